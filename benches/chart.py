@@ -6,6 +6,7 @@ The chart has an opaque background, light or dark as the viewer prefers, so it i
 
 import argparse
 import json
+import statistics
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ BENCHES = Path(__file__).resolve().parent
 CHART = BENCHES.parent / "docs" / "benchmarks.svg"
 
 CLIENTS = 256
+MILVUS_TTL_S = 60
 
 WIDTH = 760
 MARGIN = 20
@@ -62,13 +64,16 @@ class Panel:
     bars: list[Bar]
 
 
-def latest(file: str, **fields: object) -> Record:
-    """Returns the last record of a JSON Lines file that has these fields. Benchmarks append, so that is the newest."""
+def matching(file: str, **fields: object) -> list[Record]:
+    """Returns the records of a JSON Lines file that have these fields. There is at least one."""
     records: list[Record] = [json.loads(line) for line in (BENCHES / file).read_text().splitlines()]
-    for record in reversed(records):
-        if all(record.get(name) == value for name, value in fields.items()):
-            return record
-    sys.exit(f"benches/{file} has no record with {fields}")
+    found = [record for record in records if all(record.get(name) == value for name, value in fields.items())]
+    return found or sys.exit(f"benches/{file} has no record with {fields}")
+
+
+def latest(file: str, **fields: object) -> Record:
+    """Returns the last matching record. Benchmarks append, so that is the newest."""
+    return matching(file, **fields)[-1]
 
 
 def failover() -> Panel:
@@ -97,18 +102,13 @@ def silent() -> Panel:
 
 
 def milvus() -> Panel:
-    """The median insert gap after SIGKILL of Milvus' root coordinator, both from the run that included etcd."""
-    etcd = latest("milvus.json", kind="summary", store="etcd", fault="kill")
-    run = {name: etcd[name] for name in ("kind", "fault", "replicas", "ttl", "setting", "load_before")}
-    quorate = latest("milvus.json", store="quorate", **run)
-    return Panel(
-        "Milvus insert outage when its root coordinator is killed (lower is better)",
-        " s",
-        [
-            Bar("Quorate, lease policy on", "quorate", quorate["median_s"]["insert"]),
-            Bar(f"etcd, {etcd['ttl']} s session TTL", "etcd", etcd["median_s"]["insert"]),
-        ],
-    )
+    """The median gap between Strong searches after the root coordinator's host is powered off."""
+    stores = (("proxy", "quorate", "Quorate with the proxy"), ("quorate", "quorate", "Quorate"), ("etcd", "etcd", "etcd"))
+    bars = []
+    for store, system, label in stores:
+        rounds = matching("milvus.json", kind="round", store=store, fault="off", ttl=MILVUS_TTL_S)
+        bars.append(Bar(label, system, statistics.median(one["gaps_s"]["search Strong"] for one in rounds)))
+    return Panel(f"Milvus outage when its coordinator's host dies, at a TTL of {MILVUS_TTL_S} s (lower is better)", " s", bars)
 
 
 def throughput() -> Panel:

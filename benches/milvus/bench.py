@@ -13,18 +13,18 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import faults
 
 INSIDE = "QUORATE_MILVUS_BENCH_INSIDE"
 FAULTS = {
-    "none": "nothing happens: what the probes and the machine make of a calm time",
-    "kill": "SIGKILL to the active root coordinator",
-    "term": "SIGTERM to the active root coordinator",
+    **faults.MEMBER_FAULTS,
+    **faults.COORDINATOR_FAULTS,
     "leader": "SIGKILL to the store's leader",
     "rolling": "SIGTERM to each member of the store, the next when the one before has been back for --pause",
-    **faults.FAULTS,
 }
 # A calm time before a fault, and how long a kind of call must have been well for its outage to be over.
 CALM_SECONDS = 3.0
@@ -38,10 +38,11 @@ def arguments():
     say("--milvus", required=True, type=os.path.abspath, help="directory with bin/milvus, lib/ and glog.conf, see install.py")
     say("--etcd", required=True, type=os.path.abspath, help="directory with etcd and etcdctl, of release 3.5")
     say("--quorate", type=os.path.abspath, help="the binary quorate")
-    say("--store", default="quorate", help="quorate, etcd, or both with a comma [quorate]")
+    say("--store", default="quorate", help="with commas: quorate, proxy (Quorate with quorate proxy), etcd [quorate]")
     say("--replicas", type=int, default=3, help="members of the store [3]")
     say("--setting", action="append", default=[], metavar="KEY=VALUE", help="a setting of quorate serve, as in its file")
     say("--ttl", type=int, default=60, help="time to live of Milvus' sessions, seconds [60]")
+    say("--fence-ttl", default="3s", help="of the root coordinators' proxies [3s]")
     say("--fault", default="none,kill", help="\n".join(f"{name}: {what}" for name, what in FAULTS.items()))
     say("--rounds", type=int, default=5, help="of each fault [5]")
     say("--etcd-rounds", type=int, help="of each fault over etcd, where one may take a minute [as --rounds]")
@@ -54,10 +55,10 @@ def arguments():
     given = parser.parse_args()
     given.store = given.store.split(",")
     given.fault = given.fault.split(",")
-    if unknown := (set(given.fault) - set(FAULTS)) | (set(given.store) - {"quorate", "etcd"}):
+    if unknown := (set(given.fault) - set(FAULTS)) | (set(given.store) - {"quorate", "proxy", "etcd"}):
         parser.error(f"there is no {', '.join(unknown)}")
-    if "quorate" in given.store and not given.quorate:
-        parser.error("--store quorate needs --quorate")
+    if set(given.store) != {"etcd"} and not given.quorate:
+        parser.error("--store quorate and --store proxy need --quorate")
     return given
 
 
@@ -87,6 +88,8 @@ def started(name, given, directory):
     store.start()
     (directory / "milvus").mkdir()
     milvus = Milvus(given.milvus, directory / "milvus", store, given.ttl, given.standalone)
+    if name == "proxy":
+        milvus.use_proxies(given.quorate, given.fence_ttl)
     began = time.monotonic()
     milvus.start()
     healthy = time.monotonic()
@@ -95,11 +98,10 @@ def started(name, given, directory):
     return store, milvus
 
 
-def apply(fault, store, milvus, given):
+def apply(fault, store, milvus, given, round_end):
+    if fault in faults.COORDINATOR_FAULTS:
+        return faults.takeover(fault, store, milvus, round_end)
     return {
-        "none": lambda: None,
-        "kill": lambda: faults.takeover(store, lambda: milvus.strike_active(signal.SIGKILL)),
-        "term": lambda: faults.takeover(store, lambda: milvus.strike_active(signal.SIGTERM)),
         "leader": store.kill_leader,
         "rolling": lambda: store.restart_all(given.pause),
     }[fault]()
@@ -110,13 +112,15 @@ def one_round(fault, name, store, milvus, given):
     import probes
     from process import until
 
-    silent = faults.SilentMember(fault, store, given.ttl) if fault in faults.FAULTS else None
-    probes.collection("smoke", name)
-    running = probes.Probes(name)
+    with ThreadPoolExecutor() as pool:
+        created = pool.submit(probes.collection, "smoke", name)
+        member_fault = faults.MemberFault(fault, store, milvus) if fault in faults.MEMBER_FAULTS else None
+        created.result()
+    running, round_end = probes.Probes(name), ExitStack()
     try:
         until("every kind of call is well", lambda: running.quiet(CALM_SECONDS))
         start = time.monotonic()
-        observed = silent.apply(milvus.fell) if silent else apply(fault, store, milvus, given)
+        observed = member_fault.apply() if member_fault else apply(fault, store, milvus, given, round_end)
         over = lambda: time.monotonic() - start >= given.window and (milvus.fell() or running.quiet(CALM_SECONDS))
         try:
             until("every kind of call is well again", over, patience=OUTAGE_SECONDS)
@@ -126,6 +130,7 @@ def one_round(fault, name, store, milvus, given):
         fell = milvus.fell()
     finally:
         running.stop()
+        round_end.close()
     if not fell:
         store.mend()
         milvus.mend()
@@ -137,12 +142,12 @@ def run(given, directory):
     import probes
     from report import Report
 
-    about = {key: getattr(given, key) for key in ("label", "replicas", "ttl", "setting", "window", "pause")}
+    about = {key: getattr(given, key) for key in ("label", "replicas", "ttl", "fence_ttl", "setting", "window", "pause")}
     report = Report(given.json, about)
     for name in given.store:
         store, milvus = started(name, given, directory / name)
         try:
-            rounds = given.rounds if name == "quorate" or given.etcd_rounds is None else given.etcd_rounds
+            rounds = given.rounds if name != "etcd" or given.etcd_rounds is None else given.etcd_rounds
             # In turns, so that an hour of the machine is not one fault's alone.
             for number in range(1, rounds + 1):
                 for fault in [] if given.standalone else given.fault:

@@ -1,26 +1,37 @@
-"""Faults that silence one member of the store, and what they do to Milvus' sessions.
-
-The fault always hits the member that carries the most keepalive streams. Leadership is moved first where necessary.
-The firewall rules apply only to the benchmark's own network namespace.
-"""
+"""Faults of one member of the store, and of Milvus' active root coordinator."""
 
 import json
+import os
 import re
 import signal
 import subprocess
 import time
+import urllib.request
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Any, Protocol
 
-FAULTS = {
-    "freeze-follower": "SIGSTOP to a follower of the store for 30 s",
-    "freeze-leader": "the same to its leader",
-    "cut-follower": "a follower loses its peers for the TTL plus 5 s, while clients still reach it",
-    "cut-leader": "the same for the leader",
+from host_faults import descendants, firewall, frozen, is_alive, powered_off, run
+
+MEMBER_FAULTS = {
+    "none": "nothing happens for as long as a member's fault lasts",
+    "kill-follower": "SIGKILL to a follower of the store, which stays down for 40 s",
+    "freeze-follower": "SIGSTOP to a follower for 40 s",
+    "off-follower": "a follower's host is powered off for 40 s",
+    "cut-follower": "a follower loses its peers for 40 s, while clients still reach it",
+    "quorum": "SIGKILL to a majority of the members, which stay down for 40 s",
+    **{f"{kind}-leader": f"as {kind}-follower, for the leader" for kind in ("kill", "freeze", "off", "cut")},
 }
-FREEZE_SECONDS = 30
+COORDINATOR_FAULTS = {
+    "kill": "SIGKILL to the active root coordinator",
+    "term": "SIGTERM to the active root coordinator",
+    "freeze": "SIGSTOP to the active root coordinator",
+    "off": "the active root coordinator's host is powered off",
+}
+FAULT_SECONDS = 40
+# A member may also do harm when it returns.
+AFTER_FAULT_SECONDS = 4
+TRANSFERS_MAX = 20
 SESSIONS = "by-dev/meta/session/"
 # Member n runs with this group id plus n, so that a firewall rule can match the connections that it opens.
 FIRST_GROUP = 7000
@@ -38,10 +49,18 @@ class Store(Protocol):
     def port(self, number: int, offset: int) -> int: ...
     def clients(self) -> list[str]: ...
     def leader(self) -> int | None: ...
+    def mend(self) -> None: ...
 
 
-def run(*command: str) -> str:
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+class Milvus(Protocol):
+    """The part of milvus.Milvus that the faults use."""
+
+    ttl: int
+    processes: dict[str, Any]
+    proxies: dict[str, str]
+
+    def active(self) -> str: ...
+    def fell(self) -> list[str]: ...
 
 
 def etcdctl(store: Store, member: int, *arguments: str) -> Any:
@@ -51,16 +70,6 @@ def etcdctl(store: Store, member: int, *arguments: str) -> Any:
 def leases(store: Store, member: int) -> set[int]:
     """The leases that hold a Milvus session."""
     return {key["lease"] for key in etcdctl(store, member, "get", "--prefix", SESSIONS)["kvs"] if "lease" in key}
-
-
-@contextmanager
-def firewall(rules: list[str]) -> Iterator[None]:
-    try:
-        for rule in rules:
-            run("iptables", "-A", "OUTPUT", "-p", "tcp", *rule.split())
-        yield
-    finally:
-        run("iptables", "-F", "OUTPUT")
 
 
 def keepalive_request(lease: int) -> str:
@@ -93,23 +102,30 @@ def keepalive_streams(store: Store, ttl: int) -> dict[int, int]:
     raise TimeoutError("some session was not renewed for a whole TTL")
 
 
+def member_id(store: Store, member: int) -> int:
+    return int(etcdctl(store, member, "endpoint", "status")[0]["Status"]["header"]["member_id"])
+
+
 def move_leader(store: Store, to: int) -> None:
     leader = store.leader()
     if leader is None:
         raise RuntimeError("the store has no leader")
     if leader != to:
-        member_id = etcdctl(store, to, "endpoint", "status")[0]["Status"]["header"]["member_id"]
-        run(store.etcdctl, "--endpoints", store.clients()[leader], "move-leader", f"{member_id:x}")
+        run(store.etcdctl, "--endpoints", store.clients()[leader], "move-leader", f"{member_id(store, to):x}")
 
 
-@contextmanager
-def frozen(store: Store, member: int) -> Iterator[None]:
-    process = store.members[member].child
-    process.send_signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        process.send_signal(signal.SIGCONT)
+def member_in_use(store: Store, proxy: str) -> int:
+    """The member that the proxy at this address uses."""
+    with urllib.request.urlopen(f"http://{proxy}/metrics", timeout=2) as page:
+        (node,) = re.findall(r"^quorate_proxy_replica (\d+)$", page.read().decode(), re.MULTILINE)
+    return [member_id(store, member) for member in range(store.size)].index(int(node))
+
+
+def busiest_member(store: Store, milvus: Milvus) -> int:
+    """The member that the active root coordinator's proxy uses, or else the one with the most keepalive streams."""
+    if milvus.proxies:
+        return member_in_use(store, milvus.proxies[milvus.active()])
+    return Counter(keepalive_streams(store, milvus.ttl).values()).most_common(1)[0][0]
 
 
 def cut_off_rules(store: Store, member: int) -> list[str]:
@@ -122,23 +138,45 @@ def cut_off_rules(store: Store, member: int) -> list[str]:
     ]
 
 
-class SilentMember:
-    """One round of a fault. Creating it chooses the member, which takes up to a third of the TTL."""
+class MemberFault:
+    """One round of a fault. Creating it chooses the member and moves leadership, which takes up to a third of the TTL."""
 
-    def __init__(self, fault: str, store: Store, ttl: int) -> None:
-        self.fault, self.store, self.ttl = fault, store, ttl
-        self.streams = keepalive_streams(store, ttl)
-        ((self.member, self.stream_count),) = Counter(self.streams.values()).most_common(1)
-        self.healthy = (self.member + 1) % store.size
-        if fault.endswith("leader"):
-            move_leader(store, self.member)
-        elif store.leader() == self.member:
-            move_leader(store, self.healthy)
+    def __init__(self, fault: str, store: Store, milvus: Milvus) -> None:
+        self.kind, _, self.role = fault.partition("-")
+        self.store, self.milvus = store, milvus
+        self.member = busiest_member(store, milvus) if self.role else 0
+        for _ in range(TRANSFERS_MAX):
+            self.healthy = (self.member + 1) % store.size
+            if not self.role or (store.leader() == self.member) == (self.role == "leader"):
+                break
+            move_leader(store, self.member if self.role == "leader" else self.healthy)
+            if milvus.proxies:
+                # A proxy whose probe fails during the transfer switches to another member.
+                time.sleep(1)
+                self.member = busiest_member(store, milvus)
 
-    def apply(self, exited: Callable[[], list[str]]) -> dict[str, object]:
+    def inject(self) -> AbstractContextManager[None]:
+        process = self.store.members[self.member]
+        if self.kind == "kill":
+            process.kill()
+        elif self.kind == "quorum":
+            for member in sorted(set(self.store.members) - {self.healthy})[: self.store.size // 2 + 1]:
+                self.store.members[member].kill()
+        elif self.kind == "freeze":
+            return frozen(process.child.pid)
+        elif self.kind == "off":
+            return powered_off(process.child.pid)
+        elif self.kind == "cut":
+            return firewall(cut_off_rules(self.store, self.member))
+        return nullcontext()
+
+    def apply(self) -> dict[str, object]:
         """Returns when each lease ended and each Milvus process exited, in seconds from the start of the fault."""
-        if (self.store.leader() == self.member) != self.fault.endswith("leader"):
+        if self.role and (self.store.leader() == self.member) != (self.role == "leader"):
             raise RuntimeError("leadership has changed before the fault")
+        if self.role and self.milvus.proxies and busiest_member(self.store, self.milvus) != self.member:
+            raise RuntimeError("the proxy has switched to another member before the fault")
+        sessions = leases(self.store, self.healthy)
         lost: dict[int, int] = {}
         exits: dict[str, int] = {}
         began = time.monotonic()
@@ -146,41 +184,40 @@ class SilentMember:
         def observe(seconds: float) -> None:
             end = time.monotonic() + seconds
             while time.monotonic() < end:
-                time.sleep(1)
+                time.sleep(2)
                 # A serializable read, so that it also works during an election.
-                keys = etcdctl(self.store, self.healthy, "get", "--prefix", "--consistency=s", SESSIONS)["kvs"]
+                keys = etcdctl(self.store, self.healthy, "get", "--prefix", "--consistency=s", SESSIONS).get("kvs", [])
                 now = round(time.monotonic() - began)
-                for lease in self.streams.keys() - {key.get("lease") for key in keys}:
+                for lease in sessions - {key.get("lease") for key in keys}:
                     lost.setdefault(lease, now)
-                for name in exited():
+                for name in self.milvus.fell():
                     exits.setdefault(name, now)
 
-        if self.fault.startswith("freeze"):
-            with frozen(self.store, self.member):
-                observe(FREEZE_SECONDS)
-        else:
-            with firewall(cut_off_rules(self.store, self.member)):
-                observe(self.ttl + 5)
-        # The member may do harm when it returns, and a process learns of a lost lease only at its next renewal.
-        observe(self.ttl / 3 + 3)
-        return {
-            "sessions": len(self.streams),
-            "streams_at_member": self.stream_count,
-            "leases_lost_s": sorted(lost.values()),
-            "exits_s": exits,
-        }
+        with self.inject():
+            observe(FAULT_SECONDS)
+        self.store.mend()
+        observe(AFTER_FAULT_SECONDS)
+        return {"sessions": len(sessions), "leases_lost_s": sorted(lost.values()), "exits_s": exits}
 
 
-def takeover(store: Store, fail_coordinator: Callable[[], None]) -> dict[str, object]:
-    """Returns the time from the active root coordinator's failure until the standby holds its key."""
+def takeover(fault: str, store: Store, milvus: Milvus, round_end: ExitStack) -> dict[str, object]:
+    """Fails the active root coordinator until `round_end`. Returns how long the standby took to hold its key."""
+    process = milvus.processes[milvus.active()]
+    coordinator = descendants(process.child.pid)[-1]
     revision = etcdctl(store, 0, "get", SESSIONS + "rootcoord")["header"]["revision"]
     watch = [store.etcdctl, "--endpoints", store.clients()[0], "watch", f"--rev={revision + 1}", SESSIONS + "rootcoord"]
     with subprocess.Popen(["timeout", "150", *watch], stdout=subprocess.PIPE, text=True) as events:
         try:
-            fail_coordinator()
+            # The watch must be open before the takeover, which can be faster than etcdctl's start.
+            time.sleep(0.5)
+            process.wanted = False
             began = time.monotonic()
+            if fault == "off":
+                round_end.enter_context(powered_off(process.child.pid))
+            else:
+                os.kill(coordinator, {"kill": signal.SIGKILL, "term": signal.SIGTERM, "freeze": signal.SIGSTOP}[fault])
             if events.stdout is None or "PUT\n" not in events.stdout:
                 raise TimeoutError("no standby took over")
-            return {"takeover_s": round(time.monotonic() - began, 3)}
+            return {"takeover_s": round(time.monotonic() - began, 3), "old_process_gone": not is_alive(coordinator)}
         finally:
             events.terminate()

@@ -31,6 +31,9 @@ ROLES = {
 }
 STANDALONE = {"standalone": ("standalone", 9201, {})}
 
+# As the guide says: how soon callers give up on a coordinator whose host is gone, in milliseconds.
+KEEPALIVE = {"keepAliveTime": 10000, "keepAliveTimeout": 1000}
+
 # In Milvus' code every port has the same default.
 PORTS = {
     "proxy": PROXY_PORT,
@@ -61,7 +64,7 @@ def configuration(clients, queue, data, ttl, standby):
         "quotaAndLimits": {"enabled": True},
         # As the guide says: a coordinator that is told to stop ends at once, and not after its open calls or ten seconds; and
         # whoever calls it pauses for half a second at most.
-        "grpc": {"gracefulStopTimeout": 0, "client": {"maxBackoff": 0.5, "maxMaxAttempts": 100}},
+        "grpc": {"gracefulStopTimeout": 0, "client": {"maxBackoff": 0.5, "maxMaxAttempts": 100, **KEEPALIVE}},
         "indexCoord": {"enableActiveStandby": standby},
     }
     for role, port in PORTS.items():
@@ -81,6 +84,16 @@ class Milvus:
         self.standalone = standalone
         self.processes = {}
         self.broker = None
+        self.proxies = {}
+        self.wrappers = {}
+
+    def use_proxies(self, quorate: str, fence_ttl: str) -> None:
+        """Runs each process under its own `quorate proxy`. Those that have a standby are fenced."""
+        for name, (_, port, _) in self.roles.items():
+            self.proxies[name] = f"{HOST}:{port + 100}"
+            flags = ["--listen", self.proxies[name], "--seeds", ",".join(self.store.clients())]
+            fence = ["--fence-ttl", fence_ttl] if name in ROOTS.values() else []
+            self.wrappers[name] = [quorate, "proxy", *flags, *fence, "--"]
 
     def start(self):
         address = None if self.standalone else self.start_broker()
@@ -121,7 +134,9 @@ class Milvus:
             "DEPLOY_MODE": "STANDALONE" if self.standalone else "CLUSTER",
             **settings,
         }
-        command = [str(self.installation / "bin" / "milvus"), "run", role]
+        if name in self.proxies:
+            environment["ETCD_ENDPOINTS"] = self.proxies[name]
+        command = [*self.wrappers.get(name, []), str(self.installation / "bin" / "milvus"), "run", role]
         log = self.directory / f"{name}.log"
         self.processes[name] = Process(name, command, log, cwd=place, env=environment)
 
@@ -141,9 +156,6 @@ class Milvus:
         if session is None:
             return None
         return ROOTS[int(json.loads(session)["Address"].rpartition(":")[2])]
-
-    def strike_active(self, number):
-        self.processes[self.active()].strike(number)
 
     def fell(self):
         return [name for name, process in self.processes.items() if process.fell()]

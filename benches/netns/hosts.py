@@ -43,11 +43,12 @@ class Hosts:
     subnets = itertools.count(1)
 
     def __init__(self, delay_ms: float = 0) -> None:
-        subnet = next(self.subnets)
+        self.subnet = subnet = next(self.subnets)
         self.bridge = f"br{subnet}"
         self.names = [f"h{subnet}-{host}" for host in range(COUNT)]
         self.addresses = [f"10.77.{subnet}.{host + 1}" for host in range(COUNT)]
         self.virtual_ip = f"10.77.{subnet}.100"
+        self.virtual_ip_interface = "eth0"
         ip(f"link add {self.bridge} up type bridge")
         ip(f"address add 10.77.{subnet}.254/24 dev {self.bridge}")
         for name, address in zip(self.names, self.addresses, strict=True):
@@ -59,6 +60,18 @@ class Hosts:
         if delay_ms:
             tunnels = [self.tunnel(host) for host in range(COUNT)]
             multiprocessing.get_context("fork").Process(target=relay, args=(tunnels, delay_ms / 1000), daemon=True).start()
+
+    def separate_client_network(self) -> None:
+        """Moves the virtual IP to a second link, which can fail while the replicas stay reachable."""
+        self.virtual_ip, self.virtual_ip_interface = f"10.78.{self.subnet}.100", "eth1"
+        ip(f"link add {self.bridge}c address 02:00:00:00:00:{self.subnet:02x} up type bridge")
+        ip(f"address add 10.78.{self.subnet}.254/24 dev {self.bridge}c")
+        for name in self.names:
+            ip(f"link add {name}c up master {self.bridge}c type veth peer name eth1 netns {name}")
+            ip(f"-n {name} link set eth1 up")
+
+    def set_client_carrier(self, host: int, *, is_up: bool) -> None:
+        ip(f"link set {self.names[host]}c {'up' if is_up else 'down'}")
 
     def command(self, host: int) -> list[str]:
         return ["nsenter", f"--net=/run/netns/{self.names[host]}"]
@@ -79,7 +92,7 @@ class Hosts:
             for number, pid in itertools.product((signal.SIGSTOP, signal.SIGKILL), pids):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, number)
-        ip(f"-n {self.names[host]} address flush dev eth0 to {self.virtual_ip}")
+        ip(f"-n {self.names[host]} address flush dev {self.virtual_ip_interface} to {self.virtual_ip}")
 
     def tunnel(self, host: int) -> int:
         """Routes the host's packets for the other hosts to the returned descriptor. Not every kernel has netem."""

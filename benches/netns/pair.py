@@ -1,5 +1,7 @@
 """Two hosts that run one program as active and standby, under `quorate run` or keepalived."""
 
+import contextlib
+import os
 import shlex
 import subprocess
 import sys
@@ -16,6 +18,24 @@ ROLE = "service"
 CHECK = f"curl -sf -m 1 -o /dev/null 127.0.0.1:{service.PORT}"
 
 
+class Log:
+    """A pipe, and the process that copies it to a file, as a log collector does."""
+
+    def __init__(self, path: Path) -> None:
+        reader, self.writer = os.pipe()
+        with path.open("ab") as file:
+            self.collector = subprocess.Popen(["cat"], stdin=reader, stdout=file)
+        os.close(reader)
+
+    def fill(self) -> None:
+        """Opens the pipe again, so that only these writes are non-blocking."""
+        writer = os.open(f"/proc/self/fd/{self.writer}", os.O_WRONLY | os.O_NONBLOCK)
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                os.write(writer, b" " * 4095 + b"\n")
+        os.close(writer)
+
+
 class Pair(ABC):
     system: str
 
@@ -24,6 +44,7 @@ class Pair(ABC):
         self.directory = directory / self.system
         self.directory.mkdir()
         self.supervisors: dict[int, subprocess.Popen[bytes]] = {}
+        self.logs = [Log(self.directory / f"supervisor-{host}.log") for host in CANDIDATES]
 
     @abstractmethod
     def supervisor_command(self, host: int) -> list[str]: ...
@@ -36,8 +57,8 @@ class Pair(ABC):
         for host in CANDIDATES:
             if host not in self.supervisors or self.supervisors[host].poll() is not None:
                 command = [*self.hosts.command(host), *self.supervisor_command(host)]
-                with (self.directory / f"supervisor-{host}.log").open("ab") as log:
-                    self.supervisors[host] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+                log = self.logs[host].writer
+                self.supervisors[host] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
 
     async def restore(self) -> None:
         """Brings back whatever a fault has ended."""
@@ -59,7 +80,7 @@ class QuoratePair(Pair):
 
     def supervisor_command(self, host: int) -> list[str]:
         candidate = ["--role", ROLE, "--name", self.hosts.names[host], "--priority", str(PRIORITIES[host])]
-        address = ["--vip", f"{self.hosts.virtual_ip}/24", "--interface", "eth0"]
+        address = ["--vip", f"{self.hosts.virtual_ip}/24", "--interface", self.hosts.virtual_ip_interface]
         return [*self.command("run", *candidate, *address, *self.options), "--", *self.program(host)]
 
     async def restore(self) -> None:

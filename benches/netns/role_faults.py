@@ -31,7 +31,16 @@ FAULTS = (
     "kill-leader",
     "power-off",
     "transfer",
+    "kill-both",
+    "lose-carrier",
+    "stall-log",
+    "fail-check",
 )
+# These leave the service where it is, or may.
+HARMLESS_FAULTS = ("cut-any", "kill-leader", "transfer")
+# The share of single faults that last until a healthy candidate serves, and how long that may take: several TTLs.
+LASTING_FAULT_SHARE = 0.5
+OUTAGE_SECONDS_MAX = 20
 # Faults end before, around and after the holder's deadline.
 FAULT_SECONDS_MAX = 5
 SECOND_FAULT_SHARE = 0.25
@@ -85,11 +94,14 @@ def send(pid: int, number: signal.Signals) -> None:
 
 
 def watchdogs(supervisor: int) -> list[int]:
+    """Empty if an earlier fault has ended the supervisor."""
     found = []
-    for children in Path(f"/proc/{supervisor}/task").glob("*/children"):
-        with contextlib.suppress(OSError):
-            pids = children.read_text().split()
-            found += [int(pid) for pid in pids if os.path.samefile(f"/proc/{pid}/exe", f"/proc/{supervisor}/exe")]
+    with contextlib.suppress(OSError):
+        for pid in Path(f"/proc/{supervisor}/task/{supervisor}/children").read_text().split():
+            # Another child, such as a check, may have exited.
+            with contextlib.suppress(OSError):
+                if os.path.samefile(f"/proc/{pid}/exe", f"/proc/{supervisor}/exe"):
+                    found.append(int(pid))
     return found
 
 
@@ -100,10 +112,24 @@ async def injected(fault: str, pair: QuoratePair, active: Instance, leader: int)
         "kill-program": [active.pid],
         "kill-supervisor": [supervisor],
         "kill-watchdog": watchdogs(supervisor),
+        "kill-both": [supervisor, *watchdogs(supervisor)],
+        "stall-log": [active.pid],
         "kill-leader": [pair.cluster.pid(leader)],
     }
     frozen = {"freeze-program": [-active.pid], "freeze-supervisor": [supervisor], "freeze-both": [supervisor, -active.pid]}
     cut = {"cut-holder": active.host, "cut-any": random.randrange(COUNT), "power-off": active.host}.get(fault)
+    log, sick = pair.logs[active.host], pair.directory / f"sick-{pair.hosts.names[active.host]}"
+    if fault == "kill-both":
+        # Neither may see the other die.
+        for pid in killed[fault]:
+            send(pid, signal.SIGSTOP)
+    elif fault == "stall-log":
+        send(log.collector.pid, signal.SIGSTOP)
+        log.fill()
+    elif fault == "lose-carrier":
+        pair.hosts.set_client_carrier(active.host, is_up=False)
+    elif fault == "fail-check":
+        sick.touch()
     for pid in killed.get(fault, []):
         send(pid, signal.SIGKILL)
     for pid in frozen.get(fault, []):
@@ -114,9 +140,12 @@ async def injected(fault: str, pair: QuoratePair, active: Instance, leader: int)
         pair.hosts.cut_off(cut)
     elif fault == "transfer":
         # It fails if the standby is not eligible, which the faults before it decide.
-        with (pair.directory / "transfer.log").open("ab") as log:
-            transfer = await asyncio.create_subprocess_exec(*pair.command("role", "transfer", ROLE), stdout=log, stderr=log)
+        with (pair.directory / "transfer.log").open("ab") as file:
+            transfer = await asyncio.create_subprocess_exec(*pair.command("role", "transfer", ROLE), stdout=file, stderr=file)
     yield
+    send(log.collector.pid, signal.SIGCONT)
+    pair.hosts.set_client_carrier(active.host, is_up=True)
+    sick.unlink(missing_ok=True)
     if fault == "transfer":
         send(transfer.pid, signal.SIGKILL)
         await transfer.wait()
@@ -151,28 +180,42 @@ async def leader_changes_keep_the_role(pair: QuoratePair) -> bool:
     return (await first_response(pair))[0] == before
 
 
-async def random_faults(pair: QuoratePair, count: int) -> Counter[str]:
-    """Deals the faults from shuffled decks, so that a short run has every kind."""
+async def random_faults(pair: QuoratePair, count: int) -> tuple[Counter[str], float]:
+    """Deals the faults from shuffled decks, so that a short run has every kind. Also returns the longest outage."""
     deck = itertools.chain.from_iterable(random.sample(FAULTS, len(FAULTS)) for _ in itertools.count())
     done: Counter[str] = Counter()
+    outages = []
+
+    async def wait_for_service(other_than: Instance | None = None) -> Instance:
+        began = time.monotonic()
+        instance, responded = await first_response(pair, other_than)
+        outages.append(responded - began)
+        return instance
+
     while done.total() < count:
         await pair.restore()
-        active, _ = await first_response(pair)
+        active = await wait_for_service()
         leader, _ = await pair.cluster.settle()
+        dealt = list(itertools.islice(deck, 2 if random.random() < SECOND_FAULT_SHARE else 1))
         async with contextlib.AsyncExitStack() as faults:
-            for fault in itertools.islice(deck, 2 if random.random() < SECOND_FAULT_SHARE else 1):
+            for fault in dealt:
                 print(f"{time.strftime('%T')} {fault} with {active}", file=sys.stderr, flush=True)
                 await faults.enter_async_context(injected(fault, pair, active, leader))
-                await asyncio.sleep(random.uniform(0, FAULT_SECONDS_MAX))
+                if len(dealt) == 1 and random.random() < LASTING_FAULT_SHARE:
+                    await wait_for_service(None if fault in HARMLESS_FAULTS else active)
+                else:
+                    await asyncio.sleep(random.uniform(0, FAULT_SECONDS_MAX))
                 done[fault] += 1
     await pair.restore()
-    await first_response(pair)
-    return done
+    await wait_for_service()
+    return done, max(outages)
 
 
 async def check(binary: Path, directory: Path, count: int) -> bool:
     # The program fails all the time here, so the usual back-off would leave the role vacant for most of the run.
     pair = QuoratePair(directory, binary, "--check", CHECK, "--backoff-max", "100ms", "--start-period", "2s", "--stop-timeout", "2s")
+    pair.options += ("--host-check", f"test ! -e {pair.directory}/sick-$QUORATE_CANDIDATE")
+    pair.hosts.separate_client_network()
     keepalived = KeepalivedPair(directory)
     monitor, keepalived_monitor = AddressMonitor(pair), AddressMonitor(keepalived)
     _, keepalived_interleaved = await asyncio.gather(partition(pair), partition(keepalived))
@@ -180,13 +223,14 @@ async def check(binary: Path, directory: Path, count: int) -> bool:
     for host in CANDIDATES:
         keepalived.hosts.power_off(host)
     role_stayed = await leader_changes_keep_the_role(pair)
-    done = await random_faults(pair, count)
+    done, outage = await random_faults(pair, count)
     runs, interleaved = interleaved_writes(pair)
     figures = {"faults": done, "runs": runs, "interleaved": interleaved, "address_samples": monitor.samples, "doubled": monitor.doubled}
-    print(json.dumps({"system": pair.system} | figures), flush=True)
+    print(json.dumps({"system": pair.system, "outage_max_s": round(outage, 1)} | figures), flush=True)
     problems = {
         "the writes of two programs are interleaved": interleaved,
         "both hosts had the virtual IP": monitor.doubled,
+        "a healthy candidate did not serve in time": outage > OUTAGE_SECONDS_MAX,
         "a fencing token did not rise": not tokens_rise(pair),
         "a change of Quorate's leader moved the role": not role_stayed,
         "the checks did not notice keepalived's two masters": not (keepalived_interleaved and keepalived_monitor.doubled),

@@ -27,7 +27,7 @@ const SERVICES: &[&str] = &[
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // A link to the top of the repository. `cargo package` replaces it with the files.
+    // A symlink to the repository's `proto` directory. `cargo package` replaces it with the files.
     let protos = PathBuf::from("proto");
     println!("cargo::rerun-if-changed={}", protos.join("quorate/v1").display());
     println!("cargo::rerun-if-changed={}", protos.join("etcd").display());
@@ -52,7 +52,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .btree_map(".")
         .codec_path("crate::LeanCodec")
-        // Keys and values go from the request into the state and from there into answers, uncopied.
+        // Keys and values pass from requests to the state, and from there to responses, without being copied.
         .bytes(".etcdserverpb")
         .bytes(".mvccpb")
         .bytes(".authpb")

@@ -8,7 +8,7 @@ const FILES: &[&str] = &[
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    // A link to the top of the repository. `cargo package` replaces it with the files.
+    // A symlink to the repository's `proto` directory. `cargo package` replaces it with the files.
     let protos = PathBuf::from("proto");
     println!(
         "cargo::rerun-if-changed={}",
@@ -17,7 +17,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let files = FILES.iter().map(|name| format!("quorate/format/v1/{name}.proto"));
     let descriptors = protox::compile(files, [&protos])?;
-    // Ordered maps: equal values must have equal bytes on every replica. Bytes: rows are shared, not copied.
+    // Maps are ordered, because equal values must encode to equal bytes on every replica. `Bytes` lets rows
+    // be shared instead of copied.
     prost_build::Config::new()
         .btree_map(["."])
         .bytes(["."])

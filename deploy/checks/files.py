@@ -15,9 +15,7 @@ from report import find
 
 COMPOSE = Path("deploy/compose.yaml")
 COMPOSE_MILVUS = Path("deploy/milvus/compose.yaml")
-VALUES = Path("deploy/milvus/values.yaml")
-# The one that README.md takes for its example.
-NAMESPACE = "coordinator"
+COMPOSE_PROXY = Path("deploy/milvus/compose-proxy.yaml")
 UNITS = Path("deploy/systemd")
 PROMETHEUS = Path("deploy/prometheus")
 DASHBOARD = Path("deploy/grafana/quorate.json")
@@ -31,7 +29,7 @@ def compose(report):
     laid = yaml.safe_load(COMPOSE_MILVUS.read_text())["services"]
     docker = find("docker")
     by_docker = docker and subprocess.run([docker, "compose", "version"], capture_output=True).returncode == 0
-    for files in ([COMPOSE], [COMPOSE, COMPOSE_MILVUS]):
+    for files in ([COMPOSE], [COMPOSE, COMPOSE_MILVUS], [COMPOSE, COMPOSE_MILVUS, COMPOSE_PROXY]):
         if not by_docker:
             schema(report, files[-1])
             continue
@@ -67,19 +65,6 @@ def schema(report, file):
     report.say(f"{file} is good by the compose specification's schema (docker compose is not here)")
 
 
-def helm(report):
-    """Milvus' values name the replicas of the kustomization, in some namespace."""
-    values = yaml.safe_load(VALUES.read_text())
-    endpoints = values["externalEtcd"]["endpoints"]
-    wanted = [f"quorate-{number}.quorate-peers.{NAMESPACE}.svc:2379" for number in range(3)]
-    good = report.check(endpoints == wanted, f"{VALUES}: the endpoints are not {wanted}")
-    good &= report.check(not values["etcd"]["enabled"], f"{VALUES}: Milvus brings an etcd of its own")
-    standby = {"replicas": 2, "activeStandby": {"enabled": True}}
-    good &= report.check(values.get("mixCoordinator") == standby, f"{VALUES}: the coordinator has no standby")
-    if good:
-        report.say(f"{VALUES} names the replicas")
-
-
 def unit(report, binary):
     """systemd-analyze wants the program to be there: it is given ours."""
     if not find("systemd-analyze"):
@@ -101,7 +86,7 @@ def dockerfiles(report):
     image = [re.sub(r"^COPY .*? /?quorate ", "COPY quorate ", stage, flags=re.M) for stage in last]
     report.check(image[0] == image[1], "the two Dockerfiles end in different images")
     if hadolint := find(os.path.join(os.path.dirname(sys.executable), "hadolint"), "hadolint"):
-        for name in ("Dockerfile", "Dockerfile.binary"):
+        for name in ("Dockerfile", "Dockerfile.binary", "milvus/Dockerfile"):
             if report.run(name, [hadolint, f"deploy/{name}"]) is not None:
                 report.say(f"{name} is good by hadolint")
     else:

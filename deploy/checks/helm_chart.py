@@ -52,7 +52,11 @@ REJECTED = {
     "settings.data_dir=/var/lib/quorate": "set by the chart",
     "tls.secretName=a,tls.certManager.issuerRef.name=b": "only one",
     "tls.clientSecretName=a": "needs tls.secretName",
+    "settings.tls.cert=a": "set by the chart",
+    "settings.auth.client_cert_user=true": "needs tls.clientSecretName",
     "restore.id=a": "needs restore.file",
+    "restore.file=a,backup.enabled=true": "needs restore.id",
+    "recover.from=quorate-0": "needs recover.id",
     "restore.id=a,restore.file=b": "needs a claim",
     "recover.id=a": "needs recover.from",
     "recover.id=a,recover.from=quorate-3": "beyond replicas",
@@ -79,7 +83,8 @@ def parse(text: str) -> list[Object]:
 
 
 def render(arguments: list[str]) -> list[Object]:
-    result = helm("template", "quorate", str(CHART), *arguments)
+    """Renders the chart as for an installation, in which Helm knows the cluster's kinds."""
+    result = helm("template", "quorate", str(CHART), "--api-versions=v1/Pod", *arguments)
     if result.returncode != 0:
         raise SystemExit(f"the chart does not render with {arguments}: {result.stderr}")
     return parse(result.stdout)
@@ -127,12 +132,49 @@ def rebuild_key() -> Iterator[str]:
             yield f"the key of a restore has changed to {key}, with {flag}"
 
 
+def plain_manifests() -> Iterator[str]:
+    """The output of `helm template` is applied whole."""
+    result = helm("template", "quorate", str(CHART), "--set=reconciler.continuous=true")
+    for each in parse(result.stdout):
+        if "helm.sh/hook" in each["metadata"].get("annotations", {}):
+            yield f"helm template prints the hook {each['metadata']['name']}"
+    if not any(each["kind"] == "Pod" for each in render([])):
+        yield "an installation has no test"
+
+
+def nested_settings() -> Iterator[str]:
+    spec = stateful_set(render([*OVERLAYS["milvus"], "--set=settings.lease.orphan_grace=3s"]))
+    variables = spec["template"]["spec"]["containers"][0]["env"]
+    values = [each["value"] for each in variables if each["name"] == "QUORATE_LEASE_ORPHAN_GRACE"]
+    if values != ["3s"]:
+        yield f"--set settings.lease.orphan_grace=3s gives {values}"
+
+
+def assigned_user() -> Iterator[str]:
+    for is_fixed in (True, False):
+        objects = render([*FEATURES["restore, TLS and auth"], f"--set=fixedUser={is_fixed}"])
+        if ("65532" in yaml.safe_dump(objects)) != is_fixed:
+            yield f"fixedUser={is_fixed} has no effect on some pod"
+
+
+def rollback_hooks() -> Iterator[str]:
+    for values in ("restore, TLS and auth", "recovery and operators"):
+        jobs = [each for each in render(FEATURES[values]) if each["kind"] == "Job"]
+        hooks = [job for job in jobs if "rollback" in job["metadata"]["annotations"]["helm.sh/hook"]]
+        if sum("--rollback" in arguments for arguments in commands(hooks)) != 2:
+            yield f"with {values}, a rollback runs a hook without --rollback"
+
+
 CHECKS = {
     "the chart passes helm lint": lint,
     f"the chart rejects {len(REJECTED)} bad values": bad_values,
     "the generated files are current": generated_files,
     "scaling restarts no pod": scaling,
     "the key of a restore is stable": rebuild_key,
+    "helm template prints no hook for the continuous reconciler": plain_manifests,
+    "a nested setting overrides the flat one": nested_settings,
+    "the fixed user can be removed": assigned_user,
+    "a rollback starts no restore": rollback_hooks,
 }
 
 

@@ -104,7 +104,8 @@ def consistent(report, name, documents):
     selectors += [("policy", d["spec"]["podSelector"]["matchLabels"]) for d in of("NetworkPolicy").values()]
     selectors += [("the set", spec["selector"]["matchLabels"])]
     for what, selector in selectors:
-        wrong(selector.items() <= labels.items(), f"{what} does not select the replicas")
+        of_pod = labels | {"statefulset.kubernetes.io/pod-name": what}
+        wrong(selector.items() <= of_pod.items(), f"{what} does not select the replicas")
     for service, document in services.items():
         for port in document["spec"]["ports"]:
             wrong(port["targetPort"] in ports, f"service {service} has no such port: {port['targetPort']}")

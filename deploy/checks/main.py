@@ -5,6 +5,7 @@ import tempfile
 
 import files
 import kubernetes
+import milvus
 import running
 from report import Report
 
@@ -15,7 +16,6 @@ def main(binary):
     environments = kubernetes.check(report)
     kubernetes.helm(report, binary)
     services, services_milvus, health = files.compose(report)
-    files.helm(report)
     files.unit(report, binary)
     files.dockerfiles(report)
     metrics = files.prometheus(report)
@@ -27,6 +27,10 @@ def main(binary):
         running.names(report, binary, [*services.values(), *services_milvus.values(), *sum(environments.values(), [])])
         running.group(report, binary, "compose", services, health, metrics, directory)
         running.group(report, binary, "compose with milvus", services_milvus, health, {}, directory)
+    for claim, problems in milvus.checks(binary).items():
+        found = list(problems)
+        if report.check(not found, "; ".join(found)):
+            report.say(claim)
     return report.end()
 
 

@@ -1,15 +1,14 @@
-# Values for Milvus' Helm chart that replace its etcd with Quorate. See docs/milvus.md.
-#
-#   helm install milvus zilliztech/milvus -f deploy/milvus/values.yaml
+# Values for Milvus' Helm chart that replace its etcd with Quorate. Alone, they connect Milvus directly to the replicas;
+# values-proxy.yaml adds the proxy. See docs/milvus-deployment.md.
 etcd:
   enabled: false
 externalEtcd:
   enabled: true
   # Quorate runs in the namespace `coordinator` here. Milvus may run in another.
   endpoints:
-    - quorate-0.quorate-peers.coordinator.svc:2379
-    - quorate-1.quorate-peers.coordinator.svc:2379
-    - quorate-2.quorate-peers.coordinator.svc:2379
+    - quorate-0.coordinator.svc:2379
+    - quorate-1.coordinator.svc:2379
+    - quorate-2.coordinator.svc:2379
 
 # The chart's default is one coordinator process, with no standby to take over.
 mixCoordinator: &standby

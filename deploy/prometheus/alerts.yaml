@@ -64,6 +64,17 @@ groups:
           description: >-
             /readyz on {{ $labels.instance }} ({{ $labels.job }} {{ $labels.namespace }}) shows the reason.
 
+      - alert: QuorateLearnerNotPromoted
+        expr: max by (job, namespace) (quorate_learners) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A member has been a learner for 15 minutes
+          description: >-
+            A learner of {{ $labels.job }} {{ $labels.namespace }} does not vote, so it adds no fault tolerance. Promote
+            it or remove it.
+
       - alert: QuorateReplicaLags
         expr: |
           max by (job, namespace) (quorate_log_committed_index)
@@ -225,6 +236,26 @@ groups:
             etcd keys use {{ $value | humanize1024 }}B on {{ $labels.instance }} ({{ $labels.job }}
             {{ $labels.namespace }}). Puts are rejected once the quota is reached. Compact old revisions, or set
             auto_compaction_retention.
+
+      # For the chart's CronJob, with the metrics of kube-state-metrics. A suspended CronJob has no next run, and gets a day.
+      - alert: QuorateBackupOld
+        expr: |
+          time() - max by (namespace, cronjob) (
+            kube_cronjob_status_last_successful_time or kube_cronjob_created{cronjob=~".*quorate.*-backup"}
+          ) > 2 * (
+            max by (namespace, cronjob) (kube_cronjob_next_schedule_time{cronjob=~".*quorate.*-backup"})
+              - max by (namespace, cronjob) (kube_cronjob_status_last_schedule_time or kube_cronjob_created)
+            or
+            0 * max by (namespace, cronjob) (kube_cronjob_created{cronjob=~".*quorate.*-backup"}) + 12 * 3600
+          )
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The last backup is older than two intervals of its schedule
+          description: >-
+            The CronJob {{ $labels.cronjob }} in {{ $labels.namespace }} has saved no backup for
+            {{ $value | humanizeDuration }}. Check the log of its last Job, and that it is not suspended.
 
       - alert: QuorateCollectionsNearLimit
         expr: max by (job, namespace) (quorate_collections) > 58000

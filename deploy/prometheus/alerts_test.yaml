@@ -201,3 +201,71 @@ tests:
               description: >-
                 a (quorate ) has 400 open files. Raise the limit on open files, or look for a client that leaks
                 connections.
+
+  # Hourly CronJobs: one works, one has failed since its first hour, one has never worked, and one is not ours.
+  - interval: 1m
+    input_series:
+      - series: 'kube_cronjob_created{namespace="works", cronjob="quorate-backup"}'
+        values: 0x300
+      - series: 'kube_cronjob_status_last_successful_time{namespace="works", cronjob="quorate-backup"}'
+        values: 0+60x300
+      - series: 'kube_cronjob_status_last_schedule_time{namespace="works", cronjob="quorate-backup"}'
+        values: 0+60x300
+      - series: 'kube_cronjob_next_schedule_time{namespace="works", cronjob="quorate-backup"}'
+        values: 3600+60x300
+      - series: 'kube_cronjob_created{namespace="fails", cronjob="quorate-backup"}'
+        values: 0x300
+      - series: 'kube_cronjob_status_last_successful_time{namespace="fails", cronjob="quorate-backup"}'
+        values: 3600x300
+      - series: 'kube_cronjob_status_last_schedule_time{namespace="fails", cronjob="quorate-backup"}'
+        values: 0+60x300
+      - series: 'kube_cronjob_next_schedule_time{namespace="fails", cronjob="quorate-backup"}'
+        values: 3600+60x300
+      - series: 'kube_cronjob_created{namespace="never", cronjob="a-quorate-backup"}'
+        values: 0x300
+      - series: 'kube_cronjob_next_schedule_time{namespace="never", cronjob="a-quorate-backup"}'
+        values: 3600x300
+      - series: 'kube_cronjob_created{namespace="fails", cronjob="other-backup"}'
+        values: 0x300
+      - series: 'kube_cronjob_status_last_successful_time{namespace="fails", cronjob="other-backup"}'
+        values: 0x300
+      - series: 'kube_cronjob_next_schedule_time{namespace="fails", cronjob="other-backup"}'
+        values: 3600x300
+    alert_rule_test:
+      - eval_time: 2h30m
+        alertname: QuorateBackupOld
+        exp_alerts: []
+      - eval_time: 5h
+        alertname: QuorateBackupOld
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: fails, cronjob: quorate-backup}
+            exp_annotations:
+              summary: The last backup is older than two intervals of its schedule
+              description: >-
+                The CronJob quorate-backup in fails has saved no backup for 4h 0m 0s. Check the log of its last Job, and
+                that it is not suspended.
+          - exp_labels: {severity: warning, namespace: never, cronjob: a-quorate-backup}
+            exp_annotations:
+              summary: The last backup is older than two intervals of its schedule
+              description: >-
+                The CronJob a-quorate-backup in never has saved no backup for 5h 0m 0s. Check the log of its last Job,
+                and that it is not suspended.
+
+  # A learner is added after five minutes and never promoted.
+  - interval: 1m
+    input_series:
+      - series: 'quorate_learners{job="quorate", instance="a"}'
+        values: 0x4 1x30
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateLearnerNotPromoted
+        exp_alerts: []
+      - eval_time: 25m
+        alertname: QuorateLearnerNotPromoted
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: quorate
+            exp_annotations:
+              summary: A member has been a learner for 15 minutes
+              description: "A learner of quorate  does not vote, so it adds no fault tolerance. Promote it or remove it."

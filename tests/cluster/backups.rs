@@ -1,6 +1,7 @@
-//! A backup of release 0.1.0, which every build restores.
+//! Checks that this build restores a backup from every release.
 //!
-//! That release wrote both files in `backups/`: the backup, and the output of `quorate snapshot inspect` for it. They never change.
+//! Each release wrote two files in `backups/`: the backup, and the output of `quorate snapshot inspect` for
+//! it. These files never change.
 
 use std::fs;
 use std::path::Path;
@@ -19,8 +20,14 @@ use crate::disaster::{json, kill_all, list, text};
 use crate::support::{LONG, Running, create_collection};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_the_first_release_is_restored_whole() {
-    let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/backups/0.1.0.snap");
+async fn backup_from_each_release_restores_completely() {
+    for release in ["0.1.0", "0.2.0"] {
+        restore(release).await;
+    }
+}
+
+async fn restore(release: &str) {
+    let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("cluster/backups/{release}.snap"));
     let recorded: Value = serde_json::from_slice(&fs::read(backup.with_extension("json")).unwrap()).unwrap();
     let inspected = json(&["snapshot", "inspect", text(&backup)]);
     for (key, value) in recorded

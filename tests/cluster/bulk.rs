@@ -58,6 +58,6 @@ fn a_large_delete_and_compaction_depose_no_leader() {
             (after.node, after.term),
             "during the bulk work",
         );
-        cluster.verdict_without_failures(load).await;
+        cluster.check_load_without_failures(load).await;
     });
 }

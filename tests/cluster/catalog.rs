@@ -1,11 +1,11 @@
-//! A proxy's catalog while leaders die.
+//! A proxy's catalog cache stays current while leaders are killed.
 
 use quorate_client::v1;
 
 use crate::support::{LONG, Running, create_collection, ended};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_catalog_misses_nothing_when_leaders_are_killed() {
+async fn catalog_cache_misses_no_change_when_leaders_are_killed() {
     let cluster = Running::with(3, |plan| plan.profile("lan")).await;
     let client = cluster.client().unwrap().with_deadline(LONG);
     let (root, catalog) = (client.root(), client.catalog());

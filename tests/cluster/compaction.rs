@@ -1,4 +1,4 @@
-//! etcd's history is forgotten by itself when that is configured, whoever leads.
+//! Automatic compaction of the etcd history, across a leader change.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::support::{LONG, Running, ended};
 
-/// Writes the key; gives the revision.
+/// Writes the key and returns the revision.
 async fn write(keys: &mut KvClient<Channel>, value: &str) -> i64 {
     let put = PutRequest {
         key: "k".into(),
@@ -20,14 +20,14 @@ async fn write(keys: &mut KvClient<Channel>, value: &str) -> i64 {
     keys.put(put).await.unwrap().into_inner().header.unwrap().revision
 }
 
-/// Waits until a revision is forgotten, and not what was written last.
-async fn forgotten(keys: &mut KvClient<Channel>, revision: i64, last: &str) {
+/// Waits until `revision` is compacted, and checks that the key still has the value `last`.
+async fn wait_until_compacted(keys: &mut KvClient<Channel>, revision: i64, last: &str) {
     let read = |revision| RangeRequest {
         key: "k".into(),
         revision,
         ..RangeRequest::default()
     };
-    let looking = async {
+    let polling = async {
         loop {
             match keys.range(read(revision)).await {
                 Ok(_) => sleep(Duration::from_millis(20)).await,
@@ -35,7 +35,7 @@ async fn forgotten(keys: &mut KvClient<Channel>, revision: i64, last: &str) {
             }
         }
     };
-    let status = timeout(LONG, looking).await.expect("it is compacted soon");
+    let status = timeout(LONG, polling).await.expect("it is compacted soon");
     let text = "etcdserver: mvcc: required revision has been compacted";
     assert_eq!((status.code(), status.message()), (Code::OutOfRange, text));
     let now = keys.range(read(0)).await.unwrap().into_inner();
@@ -43,7 +43,7 @@ async fn forgotten(keys: &mut KvClient<Channel>, revision: i64, last: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_is_forgotten_after_its_retention_also_by_the_next_leader() {
+async fn auto_compaction_continues_under_the_next_leader() {
     let cluster = Running::with(3, |plan| {
         plan.argument("--auto-compaction-mode=periodic")
             .argument("--auto-compaction-retention=1s")
@@ -54,14 +54,14 @@ async fn history_is_forgotten_after_its_retention_also_by_the_next_leader() {
     let mut keys = KvClient::new(endpoint.connect_lazy());
     let first = write(&mut keys, "1").await;
     write(&mut keys, "2").await;
-    forgotten(&mut keys, first, "2").await;
+    wait_until_compacted(&mut keys, first, "2").await;
 
     let leader = cluster.leader().await;
     leader.kill().unwrap();
     ended(leader).await;
     let third = write(&mut keys, "3").await;
     write(&mut keys, "4").await;
-    forgotten(&mut keys, third, "4").await;
+    wait_until_compacted(&mut keys, third, "4").await;
     leader.start().unwrap();
     cluster.ready(LONG).await.unwrap();
     cluster.agree().await;

@@ -1,4 +1,4 @@
-//! Processes that die or hang under load.
+//! Replicas that crash or hang under load.
 
 use quorate_client::{SessionState, v1};
 use quorate_local::State;
@@ -21,7 +21,7 @@ async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
         cluster.ready(LONG).await.unwrap();
         load.progress(50, LONG).await.unwrap();
     }
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[test]
@@ -44,13 +44,13 @@ fn kill_9_of_a_follower_is_not_noticed() {
             (after.node, after.term),
             "after a follower failed",
         );
-        cluster.verdict_without_failures(load).await;
+        cluster.check_load_without_failures(load).await;
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn five_replicas_bear_the_death_of_the_leader_and_another() {
+async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
     let cluster = Running::start(5).await;
     let load = cluster.load("five").await;
     load.progress(100, LONG).await.unwrap();
@@ -65,7 +65,7 @@ async fn five_replicas_bear_the_death_of_the_leader_and_another() {
     }
     cluster.ready(LONG).await.unwrap();
     load.progress(50, LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,12 +80,12 @@ async fn one_replica_keeps_what_it_acknowledged() {
         only.start().unwrap();
         cluster.ready(LONG).await.unwrap();
     }
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
-/// The calls that hang at the paused leader must be carried on elsewhere, and what it says when it wakes must be void.
+/// Calls that hang at the paused leader must be retried elsewhere, and it must do no harm when it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_hangs_is_replaced_and_wakes_up_harmless() {
+async fn paused_leader_is_replaced_and_resumes_harmlessly() {
     let cluster = Running::with(3, |plan| plan.profile("lan")).await;
     let load = cluster.load("paused").await;
     load.progress(100, LONG).await.unwrap();
@@ -98,7 +98,7 @@ async fn a_leader_that_hangs_is_replaced_and_wakes_up_harmless() {
         cluster.ready(LONG).await.unwrap();
         load.progress(50, LONG).await.unwrap();
     }
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[test]
@@ -121,12 +121,12 @@ fn a_follower_that_hangs_is_not_noticed() {
             (after.node, after.term),
             "after a follower failed",
         );
-        cluster.verdict_without_failures(load).await;
+        cluster.check_load_without_failures(load).await;
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_dies_at_once_and_comes_back() {
+async fn all_replicas_crash_at_once_and_recover() {
     let cluster = Running::start(3).await;
     let load = cluster.load("all").await;
     for _ in 0..2 {
@@ -141,7 +141,7 @@ async fn everything_dies_at_once_and_comes_back() {
         cluster.ready(LONG).await.unwrap();
     }
     load.progress(50, LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,7 +186,7 @@ async fn sessions_outlive_the_leader_that_opened_them() {
         leader.kill().unwrap();
         for session in &sessions {
             let mut states = session.state();
-            // Most have noticed nothing yet; those that have, get over it.
+            // Most sessions have not noticed the failure yet. Those that have must recover.
             let settled = states.wait_for(|state| !matches!(state, SessionState::Jeopardy { .. }));
             assert_eq!(*settled.await.unwrap(), SessionState::Ready);
         }

@@ -1,9 +1,12 @@
-//! Data directories of earlier builds, which every build opens.
+//! Checks that this build opens the data directories of earlier builds.
 //!
-//! Each archive in `directories/` holds what the three replicas of a cluster had on their disks when they were stopped: snapshots, logs,
-//! identities, members; and the digest of its content. They were recorded once and are never changed: when one cannot be read any more,
-//! an upgrade would lose a user's data. `RECORD_DIRECTORIES=NAME cargo test -p quorate-tests --test cluster directories` records another,
-//! for a new release or a new format.
+//! Each archive in `directories/` holds the data directories of three stopped replicas (snapshots, logs,
+//! identities and membership), and the digest of their content. Archives are never changed: if one can no
+//! longer be read, an upgrade would lose a user's data.
+//!
+//! To record an archive for a new release or format, run
+//! `RECORD_DIRECTORIES=NAME cargo test -p quorate-tests --test cluster directories`. If
+//! `QUORATE_RELEASED_BINARY` is set, that binary writes it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,10 +24,10 @@ use quorate_client::{Client, v1};
 use quorate_local::Plan;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Running, content, create_collection, ended, place};
+use crate::support::{PROGRAM, Running, content_digest, create_collection, ended, test_dir};
 
 const RECORD: &str = "RECORD_DIRECTORIES";
-/// The file in an archive with the digest of the content.
+/// The name of the file in each archive that holds the content digest.
 const DIGEST: &str = "content";
 const KEYS: usize = 30;
 
@@ -44,8 +47,8 @@ fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
     assert!(ran.unwrap().success(), "{}", archive.display());
 }
 
-/// Small snapshots and a little log behind them, so that there is some of each.
-fn often(plan: Plan) -> Plan {
+/// Takes frequent snapshots and keeps a short log, so that an archive contains both.
+fn frequent_snapshots(plan: Plan) -> Plan {
     ["--snapshot-every", "20", "--snapshot-keep", "5"]
         .into_iter()
         .fold(plan, Plan::argument)
@@ -58,7 +61,7 @@ fn channel(cluster: &Running) -> Channel {
         .connect_lazy()
 }
 
-/// Something of everything that lasts.
+/// Creates some of each kind of persistent state.
 async fn fill(cluster: &Running, client: &Client) {
     create_collection(client, "books", 2).await;
     let alias = v1::CreateAliasRequest {
@@ -129,13 +132,14 @@ async fn fill(cluster: &Running, client: &Client) {
 }
 
 async fn record(name: &str) {
-    let directory = place();
+    let directory = test_dir();
     let path = directory.path().to_owned();
-    let cluster = Running::within(directory, 3, often).await;
+    let program = env::var_os("QUORATE_RELEASED_BINARY").unwrap_or(PROGRAM.into());
+    let cluster = Running::within(directory, 3, |_| frequent_snapshots(Plan::new(&program, &path))).await;
     let client = cluster.client().unwrap();
     fill(&cluster, &client).await;
     cluster.agree().await;
-    let digest = content(&client, &cluster.processes()[0]).await;
+    let digest = content_digest(&client, &cluster.processes()[0]).await;
     client.close().await;
     for process in cluster.processes() {
         process.terminate().unwrap();
@@ -157,7 +161,7 @@ async fn record(name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn directories_of_earlier_builds_are_opened_with_all_that_is_in_them() {
+async fn directories_of_earlier_builds_open_with_all_their_data() {
     if let Some(name) = env::var(RECORD).ok().filter(|name| !name.is_empty()) {
         record(&name).await;
     }
@@ -165,16 +169,16 @@ async fn directories_of_earlier_builds_are_opened_with_all_that_is_in_them() {
     for archive in fs::read_dir(archives()).unwrap() {
         let archive = archive.unwrap().path();
         println!("{}", archive.display());
-        let directory = place();
+        let directory = test_dir();
         tar(&["-xzf"], &archive, directory.path());
         let want = fs::read_to_string(directory.path().join(DIGEST)).unwrap();
 
-        let cluster = Running::within(directory, 3, often).await;
+        let cluster = Running::within(directory, 3, frequent_snapshots).await;
         let client = cluster.client().unwrap();
         client.ready().await.unwrap();
         cluster.agree().await;
         for process in cluster.processes() {
-            assert_eq!(content(&client, process).await, want, "{}", process.name());
+            assert_eq!(content_digest(&client, process).await, want, "{}", process.name());
         }
         let described = v1::DescribeCollectionRequest {
             name: "library".to_owned(),

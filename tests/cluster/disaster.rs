@@ -1,4 +1,4 @@
-//! When things are gone: a backup that is restored elsewhere, and a quorum that is lost for good.
+//! Disaster recovery: restoring a backup into a new cluster, and recovering from a permanent loss of quorum.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,9 +10,9 @@ use quorate_client::{Client, v1};
 use quorate_local::Process;
 use serde_json::Value;
 
-use crate::support::{LONG, PROGRAM, Running, content, ended};
+use crate::support::{LONG, PROGRAM, Running, content_digest, ended};
 
-/// Runs a command to its end.
+/// Runs `quorate` to completion.
 fn quorate(arguments: &[&str]) -> Output {
     let mut command = Command::new(PROGRAM);
     command
@@ -22,28 +22,28 @@ fn quorate(arguments: &[&str]) -> Output {
     command.output().unwrap()
 }
 
-/// Runs a command that has to work; gives its one object.
+/// Runs a command that must succeed, and returns its JSON output.
 pub(crate) fn json(arguments: &[&str]) -> Value {
     let output = quorate(&[arguments, &["--output", "json"]].concat());
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{arguments:?}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{arguments:?}: {stderr}");
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// Runs a command that must not work; gives what it says.
-fn refused(code: i32, arguments: &[&str]) -> String {
+/// Runs a command that must exit with `code`, and returns its error output.
+pub(crate) fn expect_failure(code: i32, arguments: &[&str]) -> String {
     let output = quorate(arguments);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {stderr}");
     assert_eq!(output.stdout, b"", "{arguments:?}");
-    said
+    stderr
 }
 
 pub(crate) fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// A replica as it stands in a list.
+/// Formats a replica as an entry of `--replicas`.
 fn entry(process: &Process) -> String {
     let port = |address: String| address.rsplit_once(':').unwrap().1.to_owned();
     format!(
@@ -59,7 +59,7 @@ pub(crate) fn list(processes: &[Process]) -> String {
     processes.iter().map(entry).collect::<Vec<_>>().join(",")
 }
 
-async fn create_database(client: &Client, name: &str) {
+pub(crate) async fn create_database(client: &Client, name: &str) {
     let request = v1::CreateDatabaseRequest {
         name: name.to_owned(),
         ..Default::default()
@@ -67,7 +67,7 @@ async fn create_database(client: &Client, name: &str) {
     client.root().create_database(request).await.unwrap();
 }
 
-async fn has_database(client: &Client, name: &str) -> bool {
+pub(crate) async fn has_database(client: &Client, name: &str) -> bool {
     let request = v1::DescribeDatabaseRequest {
         name: name.to_owned(),
     };
@@ -84,21 +84,21 @@ pub(crate) async fn kill_all(cluster: &Running) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_under_load_becomes_another_cluster() {
-    let place = tempfile::tempdir().unwrap();
-    let file = place.path().join("backup.snap");
+async fn backup_taken_under_load_restores_into_a_new_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup.snap");
     let cluster = Running::start(3).await;
     let load = cluster.load("backup").await;
     load.progress(150, LONG).await.unwrap();
     let client = cluster.client().unwrap();
     create_database(&client, "acknowledged_before").await;
-    // Any replica may be asked.
+    // Any replica can serve a backup.
     let follower = cluster.followers().await[0].client_address();
     let saved = json(&["snapshot", "save", text(&file), "--seeds", &follower]);
     create_database(&client, "acknowledged_after").await;
     load.progress(50, LONG).await.unwrap();
     client.close().await;
-    cluster.verdict(load).await;
+    cluster.check_load(load).await;
     drop(cluster);
 
     let found = json(&["snapshot", "inspect", text(&file)]);
@@ -106,7 +106,7 @@ async fn a_backup_under_load_becomes_another_cluster() {
     assert!(found["index"].as_u64().unwrap() > 150, "{found}");
     assert_eq!(found["members"].as_array().unwrap().len(), 3);
 
-    // Another cluster's hosts, emptied.
+    // Reuse another cluster's addresses, with empty data directories.
     let other = Running::start(3).await;
     kill_all(&other).await;
     let list = list(other.processes());
@@ -137,7 +137,7 @@ async fn a_backup_under_load_becomes_another_cluster() {
     let client = other.client().unwrap();
     for process in other.processes() {
         assert_eq!(
-            content(&client, process).await,
+            content_digest(&client, process).await,
             found["content_digest"],
             "{}",
             process.name()
@@ -149,7 +149,7 @@ async fn a_backup_under_load_becomes_another_cluster() {
     assert!(has_database(&client, "acknowledged_before").await);
     assert!(!has_database(&client, "acknowledged_after").await);
     client.close().await;
-    // It is a cluster as any other: it takes load, loses its leader, and takes a restart.
+    // The restored cluster is fully functional: it serves load, and survives a leader crash and restart.
     let load = other.load("restored").await;
     load.progress(50, LONG).await.unwrap();
     let leader = other.leader().await;
@@ -158,13 +158,13 @@ async fn a_backup_under_load_becomes_another_cluster() {
     load.progress(50, LONG).await.unwrap();
     leader.start().unwrap();
     other.ready(LONG).await.unwrap();
-    other.verdict(load).await;
+    other.check_load(load).await;
 }
 
-/// A replica that is served alone; killed when it is dropped.
-struct Alone(Child);
+/// A replica that runs as a single-member cluster. Dropping it kills it.
+struct SingleReplica(Child);
 
-impl Alone {
+impl SingleReplica {
     fn start(process: &Process, log: &Path) -> Self {
         let parent = std::process::id().to_string();
         let child = Command::new(PROGRAM)
@@ -186,22 +186,23 @@ impl Alone {
     }
 }
 
-impl Drop for Alone {
+impl Drop for SingleReplica {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Kills recoveries of copies of `data` at different moments: what is left is the old directory or the new one.
-fn killed_at_any_moment_it_harms_nothing(data: &Path, name: &str, place: &Path) {
+/// Runs `quorate recover` on copies of `data` and kills it at different points. Each copy must end up either
+/// unchanged or fully recovered.
+fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
     const KILLS: u32 = 25;
     let mut ends = BTreeSet::new();
-    let mut whole = Duration::ZERO;
-    // The first one is let be, and says how long it takes.
+    let mut duration = Duration::ZERO;
+    // The first run is not killed, and measures how long a recovery takes.
     for number in 0..KILLS {
-        let copy = place.join(format!("copy-{number}"));
+        let copy = directory.join(format!("copy-{number}"));
         let copied = Command::new("cp").arg("-a").args([data, &copy]).status().unwrap();
         assert!(copied.success());
         let recover = [
@@ -222,31 +223,31 @@ fn killed_at_any_moment_it_harms_nothing(data: &Path, name: &str, place: &Path) 
             .spawn()
             .unwrap();
         if number > 0 {
-            std::thread::sleep(whole * (number - 1) / KILLS);
-            // It may have ended by itself.
+            std::thread::sleep(duration * (number - 1) / KILLS);
+            // The process may have exited already.
             let _ = child.kill();
         }
         child.wait().unwrap();
-        whole = whole.max(began.elapsed());
-        let said = refused(2, &recover);
-        let end = said.split_once("ends at index ").unwrap().1;
+        duration = duration.max(began.elapsed());
+        let stderr = expect_failure(2, &recover);
+        let end = stderr.split_once("ends at index ").unwrap().1;
         let end: u64 = end.split_once(' ').unwrap().0.parse().unwrap();
         ends.insert(end);
         assert!(
             !copy.join("next").exists() && !copy.join("next.tmp").exists(),
-            "{said}"
+            "{stderr}"
         );
         fs::remove_dir_all(&copy).unwrap();
     }
-    // The old log's end, and one entry more.
+    // The log ends either where it did before, or one entry later.
     let (first, last) = (ends.first().unwrap(), ends.last().unwrap());
     assert!(ends.len() == 2 && last - first == 1, "{ends:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_survivor_of_a_lost_quorum_becomes_a_cluster_of_its_own() {
-    let place = tempfile::tempdir().unwrap();
-    // With a snapshot below what is left of the log.
+async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    // Take snapshots, so that the survivor has both a snapshot and a log.
     let cluster = Running::with(3, |plan| {
         plan.argument("--snapshot-every")
             .argument("100")
@@ -256,11 +257,11 @@ async fn a_survivor_of_a_lost_quorum_becomes_a_cluster_of_its_own() {
     .await;
     let load = cluster.load("recover").await;
     load.progress(150, LONG).await.unwrap();
-    cluster.verdict(load).await;
+    cluster.check_load(load).await;
     let followers = cluster.followers().await;
-    let (survivor, stranger) = (followers[0], followers[1]);
+    let (survivor, old_member) = (followers[0], followers[1]);
     let client = cluster.client().unwrap();
-    let before = content(&client, survivor).await;
+    let before = content_digest(&client, survivor).await;
     client.close().await;
     let data = survivor.data_dir();
     let recover = [
@@ -271,83 +272,83 @@ async fn a_survivor_of_a_lost_quorum_becomes_a_cluster_of_its_own() {
         "--name",
         survivor.name(),
     ];
-    let said = refused(1, &recover);
-    assert!(said.contains("is in use by process"), "{said}");
+    let stderr = expect_failure(1, &recover);
+    assert!(stderr.contains("is in use by process"), "{stderr}");
 
     kill_all(&cluster).await;
-    let old = place.path().join("old");
-    fs::rename(stranger.data_dir(), &old).unwrap();
+    let old = directory.path().join("old");
+    fs::rename(old_member.data_dir(), &old).unwrap();
     for process in cluster
         .processes()
         .iter()
         .filter(|one| one.node() != survivor.node())
     {
-        // One of them was renamed.
+        // One of the directories was renamed above.
         let _ = fs::remove_dir_all(process.data_dir());
     }
     survivor.start().unwrap();
     let address = survivor.client_address();
-    let said = refused(
+    let stderr = expect_failure(
         3,
         &["leader", "show", "--seeds", &address, "--deadline-ms", "2000"],
     );
-    assert!(said.contains("no leader"), "{said}");
+    assert!(stderr.contains("no leader"), "{stderr}");
     survivor.terminate().unwrap();
     ended(survivor).await;
 
     let identity = fs::read(data.join("IDENTITY")).unwrap();
-    let said = refused(2, &recover);
+    let stderr = expect_failure(2, &recover);
     for part in [
         "can never take part",
         "kept: everything",
         "lost: what",
         "add --yes",
     ] {
-        assert!(said.contains(part), "{said}");
+        assert!(stderr.contains(part), "{stderr}");
     }
     assert_eq!(
         fs::read(data.join("IDENTITY")).unwrap(),
         identity,
         "nothing was changed"
     );
-    killed_at_any_moment_it_harms_nothing(&data, survivor.name(), place.path());
+    assert_recovery_is_atomic(&data, survivor.name(), directory.path());
     let recovered = json(&[&recover[..], &["--yes"]].concat());
     assert_eq!(recovered["client_address"], Value::from(address.clone()));
     let kept = recovered["kept"].as_str().unwrap();
     assert_eq!(fs::read(Path::new(kept).join("IDENTITY")).unwrap(), identity);
 
-    let log = place.path().join("log");
-    let _alone = Alone::start(survivor, &log);
+    let log = directory.path().join("log");
+    let _single = SingleReplica::start(survivor, &log);
     let client = Client::builder([address.clone()])
         .deadline(LONG)
         .connect()
         .unwrap();
-    // Answered once everything before it is applied.
+    // This read returns only after all earlier entries are applied.
     assert!(!has_database(&client, "written_afterwards").await);
     assert_eq!(
-        content(&client, survivor).await,
+        content_digest(&client, survivor).await,
         before,
         "all that was acknowledged"
     );
     create_database(&client, "written_afterwards").await;
 
-    // A member of the old cluster comes back, and finds a stranger at the survivor's address.
-    fs::rename(&old, stranger.data_dir()).unwrap();
-    stranger.start().unwrap();
-    let refused_it = async {
+    // A member of the old cluster returns, and the survivor rejects it as belonging to another cluster.
+    fs::rename(&old, old_member.data_dir()).unwrap();
+    old_member.start().unwrap();
+    let rejection_logged = async {
         while !fs::read_to_string(&log).unwrap().contains("another cluster") {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(LONG, refused_it)
+    tokio::time::timeout(LONG, rejection_logged)
         .await
-        .expect("it is turned away");
-    let theirs = stranger.client_address();
-    let said = refused(
+        .expect("the survivor rejects the old member");
+    let theirs = old_member.client_address();
+    let stderr = expect_failure(
         3,
         &["leader", "show", "--seeds", &theirs, "--deadline-ms", "2000"],
     );
-    assert!(said.contains("no leader"), "{said}");
+    assert!(stderr.contains("no leader"), "{stderr}");
     let status = json(&["status", "--seeds", &address]);
     assert_eq!(status["cluster_id"], recovered["cluster_id"]);
     assert_eq!(status["replicas"].as_array().unwrap().len(), 1, "{status}");

@@ -1,4 +1,4 @@
-//! Garbage on every port of every replica, while the cluster serves others.
+//! Garbage on every port of every replica, while the cluster serves other clients.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::support::{LONG, PAUSE, Running, calm};
 
-/// Connections that are held at each port without a whole message.
+/// The number of connections to each port that stay open without completing a message.
 const SLOW: usize = 20;
 
 fn ports(process: &Process) -> [String; 4] {
@@ -22,7 +22,8 @@ fn ports(process: &Process) -> [String; 4] {
     ]
 }
 
-/// Bytes that no protocol here begins with, and beginnings that go wrong later.
+/// Returns inputs that are invalid from the first byte, or that start like a valid protocol and then go
+/// wrong.
 fn garbage() -> Vec<Vec<u8>> {
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice();
     let noise: Vec<u8> = (0..300_000_u32)
@@ -37,7 +38,7 @@ fn garbage() -> Vec<Vec<u8>> {
         noise.clone(),
         preface[..12].to_vec(),
         [preface, &noise].concat(),
-        // A flood of settings, of pings, and of resets of streams that were never opened.
+        // Floods of SETTINGS, of PING, and of RST_STREAM for a stream that was never opened.
         [preface, &[0, 0, 0, 4, 0, 0, 0, 0, 0].repeat(30_000)].concat(),
         [
             preface,
@@ -45,33 +46,33 @@ fn garbage() -> Vec<Vec<u8>> {
         ]
         .concat(),
         [preface, &[0, 0, 4, 3, 0, 0, 0, 0, 9, 0, 0, 0, 0].repeat(20_000)].concat(),
-        // Frames that announce sixteen megabytes: of data, of headers, of continuation.
+        // DATA, HEADERS and CONTINUATION frames that announce 16 MB.
         [preface, &head(0, 0), &noise].concat(),
         [preface, &head(1, 4), &noise].concat(),
         [preface, &head(9, 0), &noise].concat(),
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec(),
         [b"GET / HTTP/1.1\r\nX: ".as_slice(), &b"y".repeat(300_000)].concat(),
         b"POST /metrics HTTP/1.1\r\nContent-Length: 99999999999999\r\n\r\n".to_vec(),
-        // A greeting of TLS, and of a liveness link of nobody's cluster.
+        // The start of a TLS handshake, and a liveness handshake from an unknown cluster.
         vec![0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
         hello,
-        // Direct lines: without a greeting, with an empty one, with noise for one.
+        // Direct peer connections with a missing, an empty and a random handshake.
         b"Q".to_vec(),
         b"Q\0\0".to_vec(),
         [b"Q\xff\xff".as_slice(), &noise].concat(),
     ]
 }
 
-/// Sends, and waits a while for the end of what comes back.
+/// Sends `bytes`, and waits up to two seconds for the replica to close the connection.
 async fn send(address: &str, bytes: &[u8]) {
     let Ok(mut stream) = TcpStream::connect(address).await else {
         return;
     };
-    // The other side may close in the middle of it; it should.
+    // The replica may close the connection during the write.
     let _ = stream.write_all(bytes).await;
     let _ = stream.shutdown().await;
-    let mut answer = Vec::new();
-    let _ = timeout(Duration::from_secs(2), stream.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let _ = timeout(Duration::from_secs(2), stream.read_to_end(&mut response)).await;
 }
 
 #[test]
@@ -88,7 +89,7 @@ fn garbage_on_every_port_while_the_cluster_serves() {
             for address in ports(process) {
                 for byte in 0..SLOW {
                     let mut stream = TcpStream::connect(&address).await.unwrap();
-                    // Half a beginning, or nothing at all.
+                    // Send part of the HTTP/2 preface, or nothing.
                     stream
                         .write_all(&b"PRI * HTTP/2.0\r\n\r\nSM"[..byte])
                         .await
@@ -106,19 +107,19 @@ fn garbage_on_every_port_while_the_cluster_serves() {
             }
         }
         load.progress(100, LONG).await.unwrap();
-        // Nobody may stay for ever without saying who they are.
+        // The replica must close connections that never complete a handshake.
         for mut stream in slow {
             let port = stream.peer_addr();
-            // With a reset or in order.
+            // Either a reset or an orderly close is fine.
             let ended = timeout(LONG, stream.read_to_end(&mut Vec::new())).await;
-            assert!(ended.is_ok(), "{port:?} keeps a stranger");
+            assert!(ended.is_ok(), "{port:?} keeps a connection without a handshake");
         }
         for process in cluster.processes() {
             assert_eq!(process.state(), State::Running, "{}", process.log_tail());
             let log = std::fs::read_to_string(process.log_path()).unwrap();
             assert!(!log.contains("panicked"), "{}", process.log_tail());
         }
-        cluster.verdict_without_failures(load).await;
+        cluster.check_load_without_failures(load).await;
         let after = cluster.ready(LONG).await.unwrap();
         stable.unchanged(
             (before.node, before.term),
@@ -128,12 +129,12 @@ fn garbage_on_every_port_while_the_cluster_serves() {
     });
 }
 
-/// The answer is no, by the one who checks the request or by the one who executes it.
-fn is_refused<T>(answer: &Result<T, Error>) -> bool {
-    matches!(answer, Err(Error::Invalid { .. } | Error::Refused { .. }))
+/// Returns whether the request was rejected, either by validation or by the state machine.
+fn is_rejected<T>(response: &Result<T, Error>) -> bool {
+    matches!(response, Err(Error::Invalid { .. } | Error::Refused { .. }))
 }
 
-/// Values that a careless or later client sends: each names its field, and nothing was executed.
+/// Invalid values from a careless or newer client: each error names the field, and nothing is executed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_and_oversized_values_name_their_field() {
     let cluster = Running::start(3).await;
@@ -221,19 +222,19 @@ async fn unknown_and_oversized_values_name_their_field() {
         .root()
         .list_databases(v1::ListDatabasesRequest { page: Some(page) })
         .await;
-    assert!(is_refused(&listed), "{listed:?}");
+    assert!(is_rejected(&listed), "{listed:?}");
     let page = v1::Page { rows: 1, token: long };
     let listed = client
         .root()
         .list_databases(v1::ListDatabasesRequest { page: Some(page) })
         .await;
-    assert!(is_refused(&listed), "{listed:?}");
-    let there = client
+    assert!(is_rejected(&listed), "{listed:?}");
+    let listed_collections = client
         .root()
         .list_collections(v1::ListCollectionsRequest::default())
         .await
         .unwrap();
-    assert_eq!(there.collections, [], "nothing was executed");
+    assert_eq!(listed_collections.collections, [], "nothing was executed");
     client.close().await;
     cluster.agree().await;
 }

@@ -1,4 +1,4 @@
-//! Writes with large responses: the client gets every row, and the other replicas pay nothing for them.
+//! Writes with large responses: the client gets every row, and the other replicas are not affected.
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
@@ -37,7 +37,7 @@ fn txn(ops: impl IntoIterator<Item = Op>) -> TxnRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_response_larger_than_a_snapshot_record_arrives_whole_and_stops_nobody() {
+async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_replica() {
     let cluster = Running::with(3, |plan| plan.argument("--snapshot-every=200")).await;
     let followers = cluster.followers().await;
     let (mut keys, mut others) = (keys_at(followers[0]), keys_at(followers[1]));
@@ -74,7 +74,8 @@ async fn a_response_larger_than_a_snapshot_record_arrives_whole_and_stops_nobody
         assert_eq!(whole_rows.collect::<Vec<_>>(), want);
     }
 
-    // The follower that was asked sends nothing more, so its cached result is in the first snapshot.
+    // The follower that took the request forwards nothing more, so its cached result is in the first
+    // snapshot.
     let client = cluster.client().unwrap().with_deadline(LONG);
     let status = async |process: &Process| client.cluster().status(process.node()).await.unwrap();
     let deleted_at = status(followers[0]).await.applied_index;

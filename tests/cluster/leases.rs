@@ -1,7 +1,7 @@
-//! etcd's leases under a lease policy: whose keeper is gone loses its keys soon, whose keeper lives keeps them.
+//! The lease policy: a lease whose holder is gone is revoked early, and one whose holder is alive is kept.
 //!
-//! Where nothing is to happen, something else that does happen later shows that there was time enough for it: the lease of
-//! another keeper, which breaks after, is revoked.
+//! To show that a lease is not revoked, a test disconnects another holder afterwards and waits until that
+//! lease is revoked. This proves that enough time has passed.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -26,10 +26,10 @@ use crate::support::{LONG, Running, ended};
 /// Far longer than any test here waits for a revocation.
 const TTL_S: i64 = 60;
 const TTL: Duration = Duration::from_secs(60);
-/// A stream binds its leases after a second; with time to spare on a busy machine.
-const BOUND: Duration = Duration::from_secs(2);
+/// A lease is bound to its keepalive stream after a second. This adds a margin for a busy machine.
+const BIND_TIME: Duration = Duration::from_secs(2);
 
-/// Shorter than it should be elsewhere.
+/// Shorter than a real deployment should use.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -59,8 +59,8 @@ fn key(lease: i64) -> String {
     format!("kept/{lease}")
 }
 
-/// Grants a lease, with a key of its own.
-async fn granted(address: &str, lease: i64) {
+/// Grants a lease and attaches a key to it.
+async fn grant_with_key(address: &str, lease: i64) {
     lease_client(address).lease_grant(grant(lease)).await.unwrap();
     let put = PutRequest {
         key: key(lease).into(),
@@ -70,13 +70,13 @@ async fn granted(address: &str, lease: i64) {
     KvClient::new(channel(address)).put(put).await.unwrap();
 }
 
-async fn lives(address: &str, lease: i64) -> bool {
+async fn lease_exists(address: &str, lease: i64) -> bool {
     let range = RangeRequest {
         key: key(lease).into(),
         ..RangeRequest::default()
     };
     let mut client = KvClient::new(channel(address));
-    let asking = async {
+    let reading = async {
         loop {
             match client.range(range.clone()).await {
                 Ok(read) => return read.into_inner().count == 1,
@@ -84,82 +84,83 @@ async fn lives(address: &str, lease: i64) -> bool {
             }
         }
     };
-    timeout(LONG, asking).await.expect("it is answered")
+    timeout(LONG, reading).await.expect("it is answered")
 }
 
-/// Waits until the lease's key is gone, which must be sooner than the lease would run out.
-async fn revoked(address: &str, lease: i64) {
+/// Waits until the lease's key is gone, which must happen well before the TTL has passed.
+async fn wait_until_revoked(address: &str, lease: i64) {
     let begun = Instant::now();
     let gone = async {
-        while lives(address, lease).await {
+        while lease_exists(address, lease).await {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(TTL / 2, gone).await.expect("its keeper is gone");
+    timeout(TTL / 2, gone).await.expect("the lease is revoked early");
     println!("lease {lease} was revoked after {:?}", begun.elapsed());
 }
 
-/// Keeps leases on a connection of its own; to drop it closes the connection.
-struct Keeper {
+/// Renews leases on its own connection. Dropping it closes the connection.
+struct Holder {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
-    answers: Streaming<LeaseKeepAliveResponse>,
+    responses: Streaming<LeaseKeepAliveResponse>,
 }
 
-impl Keeper {
+impl Holder {
     async fn open(address: &str) -> Self {
-        let (requests, asked) = mpsc::channel(16);
+        let (requests, receiver) = mpsc::channel(16);
         let opened = lease_client(address)
-            .lease_keep_alive(ReceiverStream::new(asked))
+            .lease_keep_alive(ReceiverStream::new(receiver))
             .await;
-        let answers = opened.unwrap().into_inner();
-        Self { requests, answers }
+        let responses = opened.unwrap().into_inner();
+        Self { requests, responses }
     }
 
     async fn renew(&mut self, lease: i64) {
         let request = LeaseKeepAliveRequest { id: lease };
         self.requests.send(request).await.unwrap();
-        let answer = timeout(LONG, self.answers.message()).await.expect("an answer");
-        let answer = answer.unwrap().expect("an answer");
-        assert_eq!((answer.id, answer.ttl), (lease, TTL_S));
+        let response = timeout(LONG, self.responses.message()).await.expect("an answer");
+        let response = response.unwrap().expect("an answer");
+        assert_eq!((response.id, response.ttl), (lease, TTL_S));
     }
 
-    /// Grants leases and keeps them until they are bound.
+    /// Grants and renews leases, and waits until they are bound to the stream.
     async fn of(address: &str, leases: &[i64]) -> Self {
-        let mut keeper = Self::open(address).await;
+        let mut holder = Self::open(address).await;
         for lease in leases {
-            granted(address, *lease).await;
-            keeper.renew(*lease).await;
+            grant_with_key(address, *lease).await;
+            holder.renew(*lease).await;
         }
-        sleep(BOUND).await;
-        keeper
+        sleep(BIND_TIME).await;
+        holder
     }
 }
 
-/// A keeper breaks at `address` after everything that was done before, and is found out: so was whatever broke before it.
-async fn time_enough(address: &str, lease: i64) {
-    drop(Keeper::of(address, &[lease]).await);
-    revoked(address, lease).await;
+/// Disconnects a new holder and waits until its lease is revoked. Earlier disconnects have been handled by
+/// then.
+async fn wait_for_control_revocation(address: &str, lease: i64) {
+    drop(Holder::of(address, &[lease]).await);
+    wait_until_revoked(address, lease).await;
 }
 
-/// Where a process is told which lease to keep, and where.
-const KEEPS: &str = "QUORATE_TEST_KEEPS";
+/// The environment variable that passes `LEASE@ADDRESS` to the holder process.
+const HOLDER_ENV: &str = "QUORATE_TEST_KEEPS";
 
 #[tokio::test]
-#[ignore = "is started as a process by the test of its death"]
+#[ignore = "other tests start it as a process"]
 async fn keeps_a_lease_until_it_is_killed() {
-    let told = std::env::var(KEEPS).expect("a lease, and where");
-    let (lease, address) = told.split_once('@').expect("both");
-    let mut keeper = Keeper::open(address).await;
+    let setting = std::env::var(HOLDER_ENV).expect("the variable is set");
+    let (lease, address) = setting.split_once('@').expect("the value is LEASE@ADDRESS");
+    let mut holder = Holder::open(address).await;
     loop {
-        keeper.renew(lease.parse().unwrap()).await;
+        holder.renew(lease.parse().unwrap()).await;
         println!("renewed");
         sleep(TTL / 3).await;
     }
 }
 
-/// Starts that process, and waits until its lease is bound.
-async fn keeper_process(address: &str, lease: i64) -> Child {
-    granted(address, lease).await;
+/// Starts the holder process, and waits until its lease is bound.
+async fn holder_process(address: &str, lease: i64) -> Child {
+    grant_with_key(address, lease).await;
     let mut process = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
@@ -167,7 +168,7 @@ async fn keeper_process(address: &str, lease: i64) -> Child {
             "--ignored",
             "--nocapture",
         ])
-        .env(KEEPS, format!("{lease}@{address}"))
+        .env(HOLDER_ENV, format!("{lease}@{address}"))
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -178,40 +179,40 @@ async fn keeper_process(address: &str, lease: i64) -> Child {
         lines.any(|line| line.is_ok_and(|line| line.contains("renewed")))
     });
     assert!(renewed.await.unwrap(), "it renews its lease");
-    sleep(BOUND).await;
+    sleep(BIND_TIME).await;
     process
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kill_9_of_a_keeper_frees_its_keys_long_before_their_time() {
+async fn lease_of_a_killed_holder_is_revoked_long_before_its_ttl() {
     let cluster = cluster().await;
     for (lease, process) in (10..).zip(cluster.processes()) {
         let address = process.client_address();
-        let mut keeper = keeper_process(&address, lease).await;
-        assert!(lives(&address, lease).await);
-        keeper.kill().unwrap();
-        keeper.wait().unwrap();
-        revoked(&address, lease).await;
+        let mut holder = holder_process(&address, lease).await;
+        assert!(lease_exists(&address, lease).await);
+        holder.kill().unwrap();
+        holder.wait().unwrap();
+        wait_until_revoked(&address, lease).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn a_keeper_that_hangs_is_found_out_but_not_so_soon() {
+async fn lease_of_a_frozen_holder_is_revoked_only_after_the_silence_timeout() {
     let cluster = cluster().await;
     let address = cluster.processes()[0].client_address();
-    let mut keeper = keeper_process(&address, 10).await;
+    let mut holder = holder_process(&address, 10).await;
     let stopped = Instant::now();
-    let pid = rustix::process::Pid::from_child(&keeper);
+    let pid = rustix::process::Pid::from_child(&holder);
     rustix::process::kill_process(pid, rustix::process::Signal::STOP).unwrap();
-    revoked(&address, 10).await;
+    wait_until_revoked(&address, 10).await;
     assert!(
         stopped.elapsed() >= SILENT_AFTER + GRACE,
         "{:?}",
         stopped.elapsed()
     );
-    keeper.kill().unwrap();
-    keeper.wait().unwrap();
+    holder.kill().unwrap();
+    holder.wait().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -227,21 +228,22 @@ async fn silent_after_covers_a_dead_host() {
         copy_bidirectional(&mut client, &mut socket).await
     };
     let keeping = async {
-        granted(&address, 10).await;
-        let mut keeper = Keeper::open(&relay).await;
-        keeper.renew(10).await;
-        sleep(BOUND).await;
-        keeper
+        grant_with_key(&address, 10).await;
+        let mut holder = Holder::open(&relay).await;
+        holder.renew(10).await;
+        sleep(BIND_TIME).await;
+        holder
     };
-    let _keeper = tokio::select! {
-        keeper = keeping => keeper,
+    let _holder = tokio::select! {
+        holder = keeping => holder,
         ended = relaying => panic!("the connection ended: {ended:?}"),
     };
-    // From here on the kernel drops every packet for this socket: the replica gets no data, ACK, FIN or reset.
+    // From here on the kernel drops every packet for this socket: the replica gets no data, ACK, FIN or
+    // reset.
     let drop_all = SockFilter::new(u16::try_from(libc::BPF_RET | libc::BPF_K).unwrap(), 0, 0, 0);
     SockRef::from(&socket).attach_filter(&[drop_all]).unwrap();
     let died = Instant::now();
-    revoked(&address, 10).await;
+    wait_until_revoked(&address, 10).await;
     assert!(died.elapsed() >= SILENT_AFTER + GRACE, "{:?}", died.elapsed());
 }
 
@@ -251,104 +253,104 @@ async fn a_replica_that_was_frozen_does_not_orphan_the_lease_of_a_client_that_le
     let cluster = cluster().await;
     let followers = cluster.followers().await;
     let (frozen, other) = (followers[0], followers[1].client_address());
-    let mut keeper = keeper_process(&frozen.client_address(), 10).await;
+    let mut holder = holder_process(&frozen.client_address(), 10).await;
     frozen.pause().unwrap();
     // The client gives up on the connection and opens a stream elsewhere. Its next renewal is not due yet.
-    keeper.kill().unwrap();
-    keeper.wait().unwrap();
-    let _moved = Keeper::open(&other).await;
+    holder.kill().unwrap();
+    holder.wait().unwrap();
+    let _moved = Holder::open(&other).await;
     sleep(Duration::from_secs(4)).await;
     frozen.resume().unwrap();
-    time_enough(&other, 19).await;
-    assert!(lives(&other, 10).await);
+    wait_for_control_revocation(&other, 19).await;
+    assert!(lease_exists(&other, 10).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn who_renews_once_or_comes_back_in_time_keeps_its_lease() {
+async fn holder_that_renews_once_or_reconnects_in_time_keeps_its_lease() {
     let cluster = cluster().await;
     let at: Vec<_> = cluster.seeds();
-    // Once, on a stream that is closed at once, and the connection with it.
-    granted(&at[0], 10).await;
-    Keeper::open(&at[0]).await.renew(10).await;
-    // Back at another replica, with a renewal of one of its two leases.
-    drop(Keeper::of(&at[1], &[11, 12]).await);
-    let mut moved = Keeper::open(&at[2]).await;
+    // A single renewal, after which the stream and the connection close at once.
+    grant_with_key(&at[0], 10).await;
+    Holder::open(&at[0]).await.renew(10).await;
+    // A holder that reconnects to another replica and renews one of its two leases.
+    drop(Holder::of(&at[1], &[11, 12]).await);
+    let mut moved = Holder::open(&at[2]).await;
     moved.renew(11).await;
-    // Back without a word, as etcd's Go client: the next renewal is not due yet.
-    drop(Keeper::of(&at[1], &[13]).await);
-    let silent = Keeper::open(&at[2]).await;
-    // What is silent here is from the same host as the one that shows that there was time: it comes later.
-    sleep(BOUND).await;
-    time_enough(&at[0], 19).await;
+    // A holder that reconnects without renewing, as etcd's Go client does when no renewal is due.
+    drop(Holder::of(&at[1], &[13]).await);
+    let silent = Holder::open(&at[2]).await;
+    // The control holder is on the same host as the silent stream, so it must start later.
+    sleep(BIND_TIME).await;
+    wait_for_control_revocation(&at[0], 19).await;
     for lease in 10..=13 {
-        assert!(lives(&at[0], lease).await, "{lease}");
+        assert!(lease_exists(&at[0], lease).await, "{lease}");
     }
     drop((moved, silent));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn the_end_of_a_replica_orphans_nothing_in_order_or_not() {
+async fn stopping_or_killing_a_replica_orphans_no_lease() {
     let cluster = cluster().await;
     for (round, is_orderly) in [true, false].into_iter().enumerate() {
         let leases = 10 * i64::try_from(round + 1).unwrap();
         let followers = cluster.followers().await;
-        let (dies, other) = (followers[0], followers[1].client_address());
-        let keepers = Keeper::of(&dies.client_address(), &[leases, leases + 1]).await;
+        let (victim, other) = (followers[0], followers[1].client_address());
+        let holders = Holder::of(&victim.client_address(), &[leases, leases + 1]).await;
         match is_orderly {
-            true => dies.terminate().unwrap(),
-            false => dies.kill().unwrap(),
+            true => victim.terminate().unwrap(),
+            false => victim.kill().unwrap(),
         }
-        ended(dies).await;
-        time_enough(&other, leases + 9).await;
+        ended(victim).await;
+        wait_for_control_revocation(&other, leases + 9).await;
         for lease in [leases, leases + 1] {
-            assert!(lives(&other, lease).await, "{lease}");
+            assert!(lease_exists(&other, lease).await, "{lease}");
         }
-        drop(keepers);
-        dies.start().unwrap();
+        drop(holders);
+        victim.start().unwrap();
         cluster.ready(LONG).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn a_burst_orphans_nothing() {
+async fn burst_of_disconnects_orphans_no_lease() {
     let cluster = cluster().await;
     let at = cluster.seeds();
     let leases = 10..15;
     let keep = |lease| {
         let address = &at[0];
-        async move { Keeper::of(address, &[lease]).await }
+        async move { Holder::of(address, &[lease]).await }
     };
-    let keepers = futures_util::future::join_all(leases.clone().map(keep)).await;
-    drop(keepers);
-    time_enough(&at[1], 19).await;
+    let holders = futures_util::future::join_all(leases.clone().map(keep)).await;
+    drop(holders);
+    wait_for_control_revocation(&at[1], 19).await;
     for lease in leases {
-        assert!(lives(&at[1], lease).await, "{lease}");
+        assert!(lease_exists(&at[1], lease).await, "{lease}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn a_new_leader_within_the_grace_hears_of_orphans_and_of_those_who_came_back() {
+async fn new_leader_learns_of_disconnects_and_reconnects_during_the_grace_period() {
     let cluster = cluster().await;
     let leader = cluster.leader().await;
     let followers = cluster.followers().await;
     let at = [followers[0].client_address(), followers[1].client_address()];
     let (gone, back) = (
-        Keeper::of(&at[0], &[10]).await,
-        Keeper::of(&at[0], &[11, 12]).await,
+        Holder::of(&at[0], &[10]).await,
+        Holder::of(&at[0], &[11, 12]).await,
     );
     drop((gone, back));
-    let mut back = Keeper::open(&at[1]).await;
+    let mut back = Holder::open(&at[1]).await;
     back.renew(11).await;
     leader.kill().unwrap();
     ended(leader).await;
-    revoked(&at[1], 10).await;
-    time_enough(&at[1], 19).await;
+    wait_until_revoked(&at[1], 10).await;
+    wait_for_control_revocation(&at[1], 19).await;
     for lease in [11, 12] {
-        assert!(lives(&at[1], lease).await, "{lease}");
+        assert!(lease_exists(&at[1], lease).await, "{lease}");
     }
     drop(back);
 }

@@ -1,4 +1,4 @@
-//! Locks of etcd's service while leaders die and clients go away.
+//! etcd locks and elections across a leader crash and client disconnects.
 
 use std::time::Duration;
 
@@ -32,10 +32,10 @@ fn lock(lease: i64) -> LockRequest {
     }
 }
 
-/// Waits until there are so many keys that begin with a text.
+/// Waits until there are `count` keys under `prefix`.
 async fn keys(channel: &Channel, prefix: &str, count: i64) {
     let mut keys = KvClient::new(channel.clone());
-    let looking = async {
+    let polling = async {
         loop {
             let all = RangeRequest {
                 key: format!("{prefix}/").into(),
@@ -49,11 +49,13 @@ async fn keys(channel: &Channel, prefix: &str, count: i64) {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(LONG, looking).await.expect("they come or go soon");
+    timeout(LONG, polling)
+        .await
+        .expect("the key count is reached in time");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_goes_on_waiting_over_a_change_of_leader() {
+async fn waiters_keep_waiting_across_a_leader_change() {
     let cluster = Running::start(3).await;
     let followers: Vec<_> = cluster
         .followers()
@@ -70,7 +72,7 @@ async fn who_waits_goes_on_waiting_over_a_change_of_leader() {
         .await
         .unwrap()
         .into_inner();
-    let waits = tokio::spawn({
+    let lock_waiter = tokio::spawn({
         let mut locks = LockClient::new(two.clone());
         async move { locks.lock(lock(2)).await }
     });
@@ -82,7 +84,7 @@ async fn who_waits_goes_on_waiting_over_a_change_of_leader() {
     };
     let mut elections = ElectionClient::new(one.clone());
     let first = elections.campaign(campaign(1)).await.unwrap().into_inner().leader;
-    let stands = tokio::spawn({
+    let candidate = tokio::spawn({
         let mut elections = ElectionClient::new(two.clone());
         async move { elections.campaign(campaign(2)).await }
     });
@@ -93,40 +95,45 @@ async fn who_waits_goes_on_waiting_over_a_change_of_leader() {
         .await
         .unwrap()
         .into_inner();
-    let said = timeout(LONG, observed.message()).await.unwrap().unwrap().unwrap();
-    assert_eq!(said.kv.unwrap().value, "1");
+    let response = timeout(LONG, observed.message()).await.unwrap().unwrap().unwrap();
+    assert_eq!(response.kv.unwrap().value, "1");
 
     let leader = cluster.leader().await;
     leader.kill().unwrap();
     ended(leader).await;
-    // Whoever leads now has served a write by the time this is answered.
+    // When this returns, a new leader has served a write.
     lease(&one, 5).await;
     assert!(
-        !waits.is_finished() && !stands.is_finished(),
-        "their turn is not yet"
+        !lock_waiter.is_finished() && !candidate.is_finished(),
+        "the waiters must still be waiting"
     );
     let unlock = UnlockRequest { key: held.key };
     LockClient::new(one.clone()).unlock(unlock).await.unwrap();
-    let won = timeout(LONG, waits).await.unwrap().unwrap().unwrap().into_inner();
-    assert_eq!(won.key, "l/2");
-    elections.resign(ResignRequest { leader: first }).await.unwrap();
-    let leads = timeout(LONG, stands)
+    let won = timeout(LONG, lock_waiter)
         .await
         .unwrap()
         .unwrap()
         .unwrap()
         .into_inner();
-    assert_eq!(leads.leader.unwrap().key, "e/2");
-    let said = timeout(LONG, observed.message()).await.unwrap().unwrap().unwrap();
-    assert_eq!(said.kv.unwrap().value, "2");
+    assert_eq!(won.key, "l/2");
+    elections.resign(ResignRequest { leader: first }).await.unwrap();
+    let elected = timeout(LONG, candidate)
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap()
+        .into_inner();
+    assert_eq!(elected.leader.unwrap().key, "e/2");
+    let response = timeout(LONG, observed.message()).await.unwrap().unwrap().unwrap();
+    assert_eq!(response.kv.unwrap().value, "2");
 
-    // A client whose connection breaks leaves its place.
-    let waits = tokio::spawn({
+    // A waiter whose connection breaks leaves the queue.
+    let lock_waiter = tokio::spawn({
         let mut locks = LockClient::new(channel(&followers[1]));
         async move { locks.lock(lock(3)).await }
     });
     keys(&one, "l", 2).await;
-    waits.abort();
+    lock_waiter.abort();
     keys(&one, "l", 1).await;
     leader.start().unwrap();
     cluster.ready(LONG).await.unwrap();

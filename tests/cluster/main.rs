@@ -1,5 +1,6 @@
-//! Clusters of real processes on loopback: killed, stopped, restarted, fed with garbage, and judged by what their clients
-//! saw. Needs no privileges. What needs a network that can be cut stands in `tests/faults`.
+//! Tests on clusters of real processes on loopback. They kill, pause and restart replicas, send them garbage,
+//! and check what clients saw. They need no privileges. Tests that partition the network are in
+//! `tests/faults`.
 #![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
 
 mod backups;
@@ -9,6 +10,7 @@ mod compaction;
 mod crash;
 mod directories;
 mod disaster;
+mod fork;
 mod hostile;
 mod hostile_etcd;
 mod large_responses;
@@ -17,6 +19,7 @@ mod locks;
 mod members;
 mod open_files;
 mod planned;
+mod proxy;
 mod quota;
 mod restart;
 mod search;

@@ -1,4 +1,4 @@
-//! Replicas that join, are promoted, moved, removed and replaced, while clients work: no call fails.
+//! Replicas are added, promoted, moved, removed and replaced under load, and no call fails.
 
 use std::process::Output;
 
@@ -21,28 +21,28 @@ async fn quorate(cluster: &Running, arguments: &[&str]) -> Output {
     command.output().await.unwrap()
 }
 
-/// Runs it, and wants it to work.
-async fn works(cluster: &Running, arguments: &[&str]) -> String {
+/// Runs a command that must succeed, and returns its output.
+async fn expect_success(cluster: &Running, arguments: &[&str]) -> String {
     let output = quorate(cluster, arguments).await;
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Runs it, and wants it to be refused with one line.
-async fn refused(cluster: &Running, arguments: &[&str], want: &str) {
+/// Runs a command that must fail with a one-line error that contains `want`.
+async fn expect_failure(cluster: &Running, arguments: &[&str], want: &str) {
     let output = quorate(cluster, arguments).await;
-    let said = String::from_utf8(output.stderr).unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(
         !output.status.success() && output.stdout.is_empty(),
-        "{arguments:?}: {said}"
+        "{arguments:?}: {stderr}"
     );
     assert!(
-        said.contains(want) && said.lines().count() == 1,
-        "{arguments:?}: {said}"
+        stderr.contains(want) && stderr.lines().count() == 1,
+        "{arguments:?}: {stderr}"
     );
 }
 
-/// The members: names and node ids of voters, then of learners.
+/// Returns the names and node ids of the voters, and those of the learners.
 async fn members(cluster: &Running) -> (Vec<(String, u64)>, Vec<(String, u64)>) {
     let client = cluster.client().unwrap();
     let leader = client.ready().await.unwrap();
@@ -65,8 +65,8 @@ fn names(members: &[(String, u64)]) -> String {
     names.join(" ")
 }
 
-/// A removed replica ends by itself, and says why.
-async fn removed(process: &Process) {
+/// Checks that a removed replica exits by itself and logs the reason.
+async fn assert_removed(process: &Process) {
     ended(process).await;
     let tail = process.log_tail();
     assert_eq!(
@@ -79,13 +79,13 @@ async fn removed(process: &Process) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn from_three_to_five_and_back_by_others() {
+async fn cluster_grows_to_five_and_shrinks_to_three() {
     let mut cluster = Running::start(3).await;
     let load = cluster.load("grow").await;
     load.progress(100, LONG).await.unwrap();
     cluster.add().unwrap();
     cluster.add().unwrap();
-    let listed = works(&cluster, &["member", "add", "d", "e"]).await;
+    let listed = expect_success(&cluster, &["member", "add", "d", "e"]).await;
     assert!(listed.contains("learner"), "{listed}");
     let (voters, learners) = members(&cluster).await;
     assert_eq!(
@@ -94,16 +94,16 @@ async fn from_three_to_five_and_back_by_others() {
     );
     assert!(learners.iter().all(|(_, node)| *node > 3), "{learners:?}");
 
-    refused(&cluster, &["member", "promote", "d"], "4 voters").await;
-    refused(
+    expect_failure(&cluster, &["member", "promote", "d"], "4 voters").await;
+    expect_failure(
         &cluster,
         &["member", "promote", "x", "--deadline-ms", "500"],
         "x has not joined",
     )
     .await;
-    refused(&cluster, &["member", "remove", "x"], "no member has this name").await;
-    works(&cluster, &["member", "promote", "d", "e"]).await;
-    works(&cluster, &["member", "promote", "d", "e"]).await;
+    expect_failure(&cluster, &["member", "remove", "x"], "no member has this name").await;
+    expect_success(&cluster, &["member", "promote", "d", "e"]).await;
+    expect_success(&cluster, &["member", "promote", "d", "e"]).await;
     let (voters, learners) = members(&cluster).await;
     assert_eq!(
         (names(&voters), names(&learners)),
@@ -111,36 +111,36 @@ async fn from_three_to_five_and_back_by_others() {
     );
     load.progress(100, LONG).await.unwrap();
 
-    // Two of the first leave, the leader among them.
+    // Remove two of the original members, including the leader.
     let leader = cluster.leader().await.name().to_owned();
     let other = if leader == "a" { "b" } else { "a" };
-    works(&cluster, &["member", "remove", &leader, other]).await;
+    expect_success(&cluster, &["member", "remove", &leader, other]).await;
     let (voters, _) = members(&cluster).await;
     assert_eq!(voters.len(), 3, "{voters:?}");
     for name in [leader.as_str(), other] {
         let process = cluster.processes().iter().find(|process| process.name() == name);
-        removed(process.unwrap()).await;
+        assert_removed(process.unwrap()).await;
     }
     load.progress(100, LONG).await.unwrap();
-    // They have learnt it for good: with the same directory they stay out.
+    // The removal is persistent: a replica that restarts with the same directory exits again.
     let process = cluster
         .processes()
         .iter()
         .find(|process| process.name() == other)
         .unwrap();
     process.start().unwrap();
-    removed(process).await;
-    cluster.verdict_without_failures(load).await;
+    assert_removed(process).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn every_replica_gets_another_name_by_etcds_member_update() {
+async fn member_update_changes_the_address_of_every_replica() {
     let cluster = Running::start(3).await;
     let load = cluster.load("move").await;
-    let asked = format!("http://{}", cluster.followers().await[0].client_address());
-    let mut etcd = ClusterClient::connect(asked).await.unwrap();
-    // There and back: the verdict looks for each replica under its first name.
+    let endpoint = format!("http://{}", cluster.followers().await[0].client_address());
+    let mut etcd = ClusterClient::connect(endpoint).await.unwrap();
+    // Change the host and change it back, because the final check uses the original addresses.
     for host in ["localhost", "127.0.0.1"] {
         let url = |address: String| format!("http://{host}:{}", address.rsplit_once(':').unwrap().1);
         for process in cluster.processes() {
@@ -154,11 +154,11 @@ async fn every_replica_gets_another_name_by_etcds_member_update() {
             load.progress(100, LONG).await.unwrap();
         }
     }
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_replica_is_wiped_in_turn_and_takes_its_place_again() {
+async fn each_wiped_replica_rejoins_under_a_new_id() {
     let cluster = Running::start(3).await;
     let load = cluster.load("wipe").await;
     load.progress(100, LONG).await.unwrap();
@@ -171,15 +171,15 @@ async fn every_replica_is_wiped_in_turn_and_takes_its_place_again() {
         tokio::time::timeout(LONG, async {
             loop {
                 let (voters, learners) = members(&cluster).await;
-                let place = voters.iter().find(|(name, _)| name == process.name()).unwrap();
-                if learners.is_empty() && !before.contains(place) {
+                let member = voters.iter().find(|(name, _)| name == process.name()).unwrap();
+                if learners.is_empty() && !before.contains(member) {
                     break;
                 }
                 load.progress(5, LONG).await.unwrap();
             }
         })
         .await
-        .expect("it takes its old place");
+        .expect("the wiped replica becomes a voter again");
         cluster.ready(LONG).await.unwrap();
         load.progress(100, LONG).await.unwrap();
     }
@@ -192,17 +192,17 @@ async fn every_replica_is_wiped_in_turn_and_takes_its_place_again() {
         after.iter().all(|(_, node)| *node > 3),
         "no id is used again: {after:?}"
     );
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_takes_the_place_of_another_and_a_quorum_is_never_risked() {
+async fn member_replace_works_and_removal_never_risks_the_quorum() {
     let mut cluster = Running::start(3).await;
     let load = cluster.load("replace").await;
     load.progress(100, LONG).await.unwrap();
     cluster.add().unwrap();
     let old = cluster.followers().await[0].name().to_owned();
-    works(&cluster, &["member", "replace", &old, "d"]).await;
+    expect_success(&cluster, &["member", "replace", &old, "d"]).await;
     let (voters, learners) = members(&cluster).await;
     assert!(
         names(&voters).ends_with(" d") && voters.len() == 3 && learners.is_empty(),
@@ -213,10 +213,10 @@ async fn one_takes_the_place_of_another_and_a_quorum_is_never_risked() {
         .iter()
         .find(|process| process.name() == old)
         .unwrap();
-    removed(process).await;
+    assert_removed(process).await;
     load.progress(100, LONG).await.unwrap();
 
-    // One of three is down: another one cannot be removed, forced or not.
+    // With one of three replicas down, another cannot be removed, even with `--force`.
     let leader = cluster.leader().await.name().to_owned();
     let others: Vec<&str> = voters
         .iter()
@@ -231,22 +231,22 @@ async fn one_takes_the_place_of_another_and_a_quorum_is_never_risked() {
     down.kill().unwrap();
     ended(down).await;
     let want = "only 1 of the 2 future voters can be reached";
-    refused(&cluster, &["member", "remove", others[1], "--force"], want).await;
-    refused(&cluster, &["member", "remove", others[1]], "2 voters").await;
+    expect_failure(&cluster, &["member", "remove", others[1], "--force"], want).await;
+    expect_failure(&cluster, &["member", "remove", others[1]], "2 voters").await;
     load.progress(100, LONG).await.unwrap();
     down.start().unwrap();
     cluster.ready(LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn a_cluster_that_lost_its_quorum_for_good_is_recovered_and_grows_again() {
+async fn cluster_without_quorum_is_recovered_and_grows_again() {
     let cluster = Running::start(3).await;
     let load = cluster.load("before").await;
     load.progress(300, LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
-    let databases = works(&cluster, &["catalog", "database", "list"]).await;
+    cluster.check_load_without_failures(load).await;
+    let databases = expect_success(&cluster, &["catalog", "database", "list"]).await;
     for process in cluster.processes() {
         process.kill().unwrap();
         ended(process).await;
@@ -257,8 +257,8 @@ async fn a_cluster_that_lost_its_quorum_for_good_is_recovered_and_grows_again() 
     for process in [lost, also_lost] {
         std::fs::remove_dir_all(process.data_dir()).unwrap();
     }
-    // All three would form a new cluster if the survivor looked empty while it starts; they wait for a leader that cannot
-    // be.
+    // If the survivor looked empty while it starts, the three would form a new cluster. Instead they must
+    // wait for a leader, which cannot be elected.
     for process in cluster.processes() {
         process.start().unwrap();
     }
@@ -271,8 +271,8 @@ async fn a_cluster_that_lost_its_quorum_for_good_is_recovered_and_grows_again() 
         }
     })
     .await
-    .expect("it says what it waits for");
-    refused(&cluster, &["leader", "show", "--deadline-ms", "1000"], "").await;
+    .expect("the empty replica logs why it is waiting");
+    expect_failure(&cluster, &["leader", "show", "--deadline-ms", "1000"], "").await;
 
     survivor.terminate().unwrap();
     ended(survivor).await;
@@ -291,15 +291,18 @@ async fn a_cluster_that_lost_its_quorum_for_good_is_recovered_and_grows_again() 
         .unwrap();
     assert!(output.status.success(), "{output:?}");
     survivor.start().unwrap();
-    works(&cluster, &["member", "promote", lost.name(), also_lost.name()]).await;
+    expect_success(&cluster, &["member", "promote", lost.name(), also_lost.name()]).await;
     let (voters, learners) = members(&cluster).await;
     assert_eq!(
         (names(&voters), names(&learners)),
         ("a b c".to_owned(), String::new())
     );
-    assert_eq!(works(&cluster, &["catalog", "database", "list"]).await, databases);
+    assert_eq!(
+        expect_success(&cluster, &["catalog", "database", "list"]).await,
+        databases
+    );
     cluster.ready(LONG).await.unwrap();
     let load = cluster.load("after").await;
     load.progress(300, LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }

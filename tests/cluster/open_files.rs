@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-use crate::support::{PROGRAM, Running, place, until};
+use crate::support::{PROGRAM, Running, test_dir, until};
 
 const OPEN_FILES: usize = 256;
 /// The HTTP/2 preface and empty settings.
@@ -25,7 +25,7 @@ async fn connect(address: &str) -> Option<TcpStream> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
-    let directory = place();
+    let directory = test_dir();
     let (data, program) = (directory.path().to_owned(), directory.path().join("limited"));
     // A child writes the script: if this process had it open while another test forks, it could not be run.
     let written = Command::new("sh")
@@ -47,7 +47,7 @@ async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
         idle.push(stream);
         assert!(idle.len() < OPEN_FILES, "no connection was refused");
     }
-    // More than one log file holds, so the replica has to open another.
+    // Write more than one log file holds, so that the replica has to open another.
     for _ in 0..10 {
         let put = PutRequest {
             key: "k".into(),

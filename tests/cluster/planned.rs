@@ -1,4 +1,4 @@
-//! What an operator does on purpose: no call fails.
+//! Planned operations, during which no call may fail.
 
 use quorate_local::State;
 
@@ -21,7 +21,7 @@ async fn sigterm_of_the_leader_fails_no_call() {
     load.progress(150, LONG).await.unwrap();
     leader.start().unwrap();
     cluster.ready(LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,11 +42,11 @@ async fn a_rolling_restart_fails_no_call() {
         cluster.ready(LONG).await.unwrap();
         load.progress(50, LONG).await.unwrap();
     }
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_where_it_is_sent_and_fails_no_call() {
+async fn leadership_transfer_reaches_its_target_and_fails_no_call() {
     let cluster = Running::start(3).await;
     let load = cluster.load("transfer").await;
     load.progress(100, LONG).await.unwrap();
@@ -72,11 +72,11 @@ async fn leadership_goes_where_it_is_sent_and_fails_no_call() {
         .unwrap_err();
     assert!(error.to_string().contains("77"), "{error}");
     client.close().await;
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_to_another_when_the_one_that_was_named_hangs() {
+async fn leadership_transfer_picks_another_replica_when_the_target_hangs() {
     let cluster = Running::start(3).await;
     let load = cluster.load("hung").await;
     load.progress(100, LONG).await.unwrap();
@@ -90,11 +90,11 @@ async fn leadership_goes_to_another_when_the_one_that_was_named_hangs() {
     hung.resume().unwrap();
     cluster.ready(LONG).await.unwrap();
     client.close().await;
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_was_away_catches_up_by_a_snapshot() {
+async fn lagging_replica_catches_up_from_a_snapshot() {
     let cluster = Running::with(3, |plan| {
         plan.argument("--snapshot-every")
             .argument("100")
@@ -112,7 +112,7 @@ async fn a_replica_that_was_away_catches_up_by_a_snapshot() {
     ended(away).await;
     loop {
         load.progress(200, LONG).await.unwrap();
-        // Beyond what it could still have been sent when it died.
+        // The margin covers entries that the replica may have received just before it was killed.
         if client.cluster().status(leader).await.unwrap().purged_index > last + 200 {
             break;
         }
@@ -120,7 +120,7 @@ async fn a_replica_that_was_away_catches_up_by_a_snapshot() {
     away.start().unwrap();
     cluster.ready(LONG).await.unwrap();
     load.progress(50, LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
     let status = client.cluster().status(away.node()).await.unwrap();
     assert!(status.snapshot_index > last, "{status:?}");
     client.close().await;

@@ -1,4 +1,4 @@
-//! etcd's keys take no more memory than they may, at any replica, and there is a way back.
+//! Every replica enforces the storage quota for etcd keys, and compaction frees the space.
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -11,7 +11,7 @@ use crate::support::{LONG, Running};
 const QUOTA_BYTES: i64 = 1_000_000;
 const VALUE_BYTES: usize = 10_000;
 
-/// Writes the same key once more; gives the revision.
+/// Overwrites one key and returns the revision.
 async fn write(channel: &Channel) -> Result<i64, Status> {
     let put = PutRequest {
         key: "k".into(),
@@ -22,7 +22,7 @@ async fn write(channel: &Channel) -> Result<i64, Status> {
     Ok(put.into_inner().header.unwrap().revision)
 }
 
-/// Alarms, bytes that are taken, and bytes that may be.
+/// Returns the number of alarms, the bytes in use, and the quota.
 async fn space(channel: &Channel) -> (usize, i64, i64) {
     let mut maintenance = MaintenanceClient::new(channel.clone());
     let alarms = maintenance.alarm(AlarmRequest::default()).await.unwrap();
@@ -32,7 +32,7 @@ async fn space(channel: &Channel) -> (usize, i64, i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_that_take_too_much_are_refused_until_they_are_compacted() {
+async fn writes_over_the_quota_are_rejected_until_a_compaction() {
     let cluster = Running::with(3, |plan| {
         plan.argument(format!("--quota-backend-bytes={QUOTA_BYTES}"))
     })
@@ -46,7 +46,7 @@ async fn keys_that_take_too_much_are_refused_until_they_are_compacted() {
     let at_leader = channel(leader.client_address());
 
     let mut last = 0;
-    let refused = loop {
+    let rejection = loop {
         match write(&follower).await {
             Ok(revision) => last = revision,
             Err(status) => break status,
@@ -55,28 +55,28 @@ async fn keys_that_take_too_much_are_refused_until_they_are_compacted() {
     };
     let text = "etcdserver: mvcc: database space exceeded";
     assert_eq!(
-        (refused.code(), refused.message()),
+        (rejection.code(), rejection.message()),
         (Code::ResourceExhausted, text)
     );
-    let (alarms, taken, quota) = space(&follower).await;
+    let (alarms, used, quota) = space(&follower).await;
     assert_eq!((alarms, quota), (1, QUOTA_BYTES));
     assert!(
-        (QUOTA_BYTES..QUOTA_BYTES + 2 * VALUE_BYTES as i64).contains(&taken),
-        "{taken}"
+        (QUOTA_BYTES..QUOTA_BYTES + 2 * VALUE_BYTES as i64).contains(&used),
+        "{used}"
     );
-    // The alarm is asked for behind a barrier, so this one has applied it all, too.
-    assert_eq!(space(&at_leader).await, (alarms, taken, quota));
+    // Listing alarms passes a read barrier, so the leader has applied the same writes.
+    assert_eq!(space(&at_leader).await, (alarms, used, quota));
     assert_eq!(
         write(&at_leader).await.unwrap_err().code(),
         Code::ResourceExhausted
     );
 
-    // It takes as much after a restart, out of the log or a snapshot.
+    // The usage is the same after a restart, which restores it from the log or a snapshot.
     leader.kill().unwrap();
     crate::support::ended(leader).await;
     leader.start().unwrap();
     cluster.ready(LONG).await.unwrap();
-    assert_eq!(space(&at_leader).await, (alarms, taken, quota));
+    assert_eq!(space(&at_leader).await, (alarms, used, quota));
 
     let compact = CompactionRequest {
         revision: last,

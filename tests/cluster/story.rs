@@ -1,7 +1,8 @@
-//! The whole story: rows come in, are flushed, indexed and served in two replicas, while everybody is killed in turn.
+//! An end-to-end scenario: rows are inserted, flushed, indexed and served in two replicas, while the Quorate
+//! leader and query, data and index nodes are killed in turn.
 //!
-//! After each death everything is served again in bounded time. In the end the workers' own words are judged: nobody had what
-//! another one had, and what the data nodes reported counts once.
+//! After each crash, everything must be served again within a bounded time. At the end, the workers' logs
+//! must show that no two held an exclusive assignment at once, and that each reported row was counted once.
 
 mod seen;
 
@@ -10,23 +11,23 @@ use std::collections::BTreeMap;
 use quorate_local::Process;
 
 use crate::support::{Running, ended, until};
-use crate::worker_process::{Life, Worker, now_ns};
+use crate::worker_process::{Worker, WorkerLog, now_ns};
 use crate::worker_words::held_twice;
-use seen::Story;
+use seen::Scenario;
 
-/// How fast workers are. Loading a segment takes a millisecond,
-const BRISK: &str = "20";
-/// or more than a second.
+/// A worker speed at which loading a segment takes a millisecond.
+const FAST: &str = "20";
+/// A worker speed at which loading a segment takes more than a second.
 const SLOW: &str = "0.02";
 
-/// The workers that live, by name, and all that the dead ones have said.
-struct Crew<'a> {
+/// The running workers by name, and the logs of the killed ones.
+struct Workers<'a> {
     cluster: &'a Running,
     living: BTreeMap<&'static str, Worker>,
-    dead: Vec<Life>,
+    dead: Vec<WorkerLog>,
 }
 
-impl<'a> Crew<'a> {
+impl<'a> Workers<'a> {
     fn new(cluster: &'a Running) -> Self {
         Self {
             cluster,
@@ -40,29 +41,29 @@ impl<'a> Crew<'a> {
         let (kind, number) = name.split_once('-').unwrap();
         let arguments = ["--kind", kind, "--first", number, "--speed", speed];
         let mut worker = Worker::start(self.cluster, &arguments);
-        worker.says("ready").await;
+        worker.wait_for("ready").await;
         self.living.insert(name, worker);
     }
 
-    /// Ends it with kill -9; gives the moment.
+    /// Kills a worker with SIGKILL, and returns the time of the kill.
     async fn kill(&mut self, name: &str) -> u64 {
-        let life = self.living.remove(name).unwrap().killed().await;
-        let killed_ns = life.killed_ns;
-        self.dead.push(life);
+        let worker_log = self.living.remove(name).unwrap().killed().await;
+        let killed_ns = worker_log.killed_ns;
+        self.dead.push(worker_log);
         killed_ns
     }
 
-    /// Ends all; gives what each has said, also those that were killed before.
-    async fn end(self) -> Vec<Life> {
-        let mut lives = self.dead;
+    /// Kills all workers, and returns every worker's log, including those killed earlier.
+    async fn end(self) -> Vec<WorkerLog> {
+        let mut worker_logs = self.dead;
         for worker in self.living.into_values() {
-            lives.push(worker.killed().await);
+            worker_logs.push(worker.killed().await);
         }
-        lives
+        worker_logs
     }
 }
 
-/// Kills a replica, and starts it again; gives the moment of its death.
+/// Kills and restarts a replica, and returns the time of the kill.
 async fn kill(replica: &Process) -> u64 {
     replica.kill().unwrap();
     let killed_ns = now_ns();
@@ -73,54 +74,64 @@ async fn kill(replica: &Process) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
-async fn everybody_dies_in_turn_and_all_is_served_again() {
+async fn collection_is_served_again_after_each_kind_of_process_is_killed() {
     let cluster = Running::start(3).await;
-    let mut crew = Crew::new(&cluster);
+    let mut workers = Workers::new(&cluster);
     for name in [
         "proxy-1", "proxy-2", "query-1", "query-2", "query-3", "data-1", "data-2", "index-1", "index-2",
     ] {
-        crew.start(name, BRISK).await;
+        workers.start(name, FAST).await;
     }
-    let mut story = Story::begin(&cluster).await;
-    story.whole("at first", now_ns()).await;
+    let mut scenario = Scenario::begin(&cluster).await;
+    scenario.wait_until_served("at first", now_ns()).await;
 
-    story.insert().await;
+    scenario.insert().await;
     let killed_ns = kill(cluster.leader().await).await;
-    story.whole("the leader was killed", killed_ns).await;
-
-    let killed_ns = crew.kill("query-1").await;
-    story.lost("query-1").await;
-    story.whole("a query node was killed", killed_ns).await;
-    crew.start("query-4", BRISK).await;
-
-    story.insert().await;
-    let killed_ns = crew.kill("data-1").await;
-    story.lost("data-1").await;
-    story.whole("a data node was killed", killed_ns).await;
-    crew.start("data-3", BRISK).await;
-
-    story.insert().await;
-    let killed_ns = crew.kill("index-1").await;
-    story.lost("index-1").await;
-    story.whole("an index node was killed", killed_ns).await;
-
-    // A new node makes the balancer move things, and takes its time with them.
-    let leader = cluster.leader().await;
-    crew.start("query-5", SLOW).await;
-    story.moves_to("query-5").await;
-    let killed_ns = kill(leader).await;
-    // What was on its way arrives under the next leader, which goes on until there is nothing more to move.
-    while crew.living.get_mut("query-5").unwrap().says("took").await < killed_ns {}
-    until(async || story.is_even().await).await;
-    story
-        .whole("the leader was killed during a balance", killed_ns)
+    scenario
+        .wait_until_served("the leader was killed", killed_ns)
         .await;
 
-    story.drain_without_a_gap("query-2").await;
-    story.whole("a query node was emptied", now_ns()).await;
+    let killed_ns = workers.kill("query-1").await;
+    scenario.wait_until_removed("query-1").await;
+    scenario
+        .wait_until_served("a query node was killed", killed_ns)
+        .await;
+    workers.start("query-4", FAST).await;
 
-    let lives = crew.end().await;
-    assert_eq!(held_twice(&lives), Vec::<String>::new());
-    story.rows_count_once(&lives).await;
-    story.client.close().await;
+    scenario.insert().await;
+    let killed_ns = workers.kill("data-1").await;
+    scenario.wait_until_removed("data-1").await;
+    scenario
+        .wait_until_served("a data node was killed", killed_ns)
+        .await;
+    workers.start("data-3", FAST).await;
+
+    scenario.insert().await;
+    let killed_ns = workers.kill("index-1").await;
+    scenario.wait_until_removed("index-1").await;
+    scenario
+        .wait_until_served("an index node was killed", killed_ns)
+        .await;
+
+    // A new node makes the balancer move segments, and it loads them slowly.
+    let leader = cluster.leader().await;
+    workers.start("query-5", SLOW).await;
+    scenario.moves_to("query-5").await;
+    let killed_ns = kill(leader).await;
+    // The moves in flight complete under the next leader, which continues until the nodes are balanced.
+    while workers.living.get_mut("query-5").unwrap().wait_for("took").await < killed_ns {}
+    until(async || scenario.is_balanced().await).await;
+    scenario
+        .wait_until_served("the leader was killed during a balance", killed_ns)
+        .await;
+
+    scenario.drain_without_a_gap("query-2").await;
+    scenario
+        .wait_until_served("a query node was emptied", now_ns())
+        .await;
+
+    let worker_logs = workers.end().await;
+    assert_eq!(held_twice(&worker_logs), Vec::<String>::new());
+    scenario.rows_count_once(&worker_logs).await;
+    scenario.client.close().await;
 }

@@ -1,4 +1,4 @@
-//! What the tests here share: a running cluster, one at a time, and the verdict on a load.
+//! Shared helpers: a running cluster, of which there is one at a time, and the checks of a recorded workload.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
-/// Nothing here takes this long; a test that hangs should say so.
+/// A timeout that only a hanging test reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(90);
 
-/// Creates a collection with a key and a vector; its id and that of its partition.
+/// Creates a collection with a key field and a vector field. Returns its id and the id of its partition.
 pub(crate) async fn create_collection(client: &Client, name: &str, shards: u32) -> (u64, u64) {
     let create = v1::CreateCollectionRequest {
         name: name.to_owned(),
@@ -34,7 +34,7 @@ pub(crate) async fn create_collection(client: &Client, name: &str, shards: u32) 
     (created.collection_id, partitions.partitions[0].id)
 }
 
-/// A proxy's part: room for so many rows in every shard, and then a flush. Gives how many rows that are.
+/// Allocates `rows` rows in every shard and flushes them, as a proxy does. Returns the total number of rows.
 pub(crate) async fn insert(
     client: &Client,
     (collection, partition): (u64, u64),
@@ -52,17 +52,17 @@ pub(crate) async fn insert(
         ..Default::default()
     };
     let assigned = client.data().assign_segment(request).await.unwrap().assigned;
-    let given: u64 = assigned.iter().map(|assigned| assigned.rows).sum();
-    assert_eq!(given, rows * u64::from(shards), "{assigned:?}");
+    let allocated: u64 = assigned.iter().map(|assigned| assigned.rows).sum();
+    assert_eq!(allocated, rows * u64::from(shards), "{assigned:?}");
     let flush = v1::FlushRequest {
         collection_id: collection,
         ..Default::default()
     };
     client.data().flush(flush).await.unwrap();
-    given
+    allocated
 }
 
-/// The segments of a collection with their binlogs; no more than 256.
+/// Returns a collection's segments with their binlogs. Works for up to 256 segments.
 pub(crate) async fn segments(client: &Client, collection_id: u64) -> Vec<v1::Segment> {
     let list = v1::ListSegmentsRequest {
         collection_id,
@@ -76,18 +76,18 @@ pub(crate) async fn segments(client: &Client, collection_id: u64) -> Vec<v1::Seg
     client.data().get_segment_info(request).await.unwrap().segments
 }
 
-/// Their binlogs, each with its rows.
+/// Returns the id and row count of each binlog in `segments`.
 pub(crate) fn binlogs(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
     let binlogs = segments.iter().flat_map(|segment| &segment.binlogs);
     binlogs.map(|binlog| (binlog.id, binlog.rows)).collect()
 }
 
-/// One cluster at a time: several of them on a small machine would take one another's slowness for faults.
-static TURN: Semaphore = Semaphore::const_new(1);
+/// Allows one cluster at a time. Several on a small machine would slow each other enough to cause elections.
+static CLUSTER_PERMIT: Semaphore = Semaphore::const_new(1);
 
-/// Followers of the default profile wait for 250 ms at least.
+/// A stall this long may cause an election: the default profile's election timeout is at least 250 ms.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
-/// Those of the profile `lan` for 80 ms.
+/// The same for the `lan` profile, whose election timeout is at least 80 ms.
 pub(crate) const PAUSE_LAN: Duration = Duration::from_millis(60);
 
 /// Runs a test that expects a stable leader; see [`with_stable_leader`].
@@ -102,26 +102,26 @@ pub(crate) fn calm(pause: Duration, test: impl AsyncFn(&LeaderCheck)) {
     });
 }
 
-/// A place for a cluster.
-pub(crate) fn place() -> TempDir {
+/// Creates a temporary directory for a cluster.
+pub(crate) fn test_dir() -> TempDir {
     tempfile::Builder::new()
         .prefix("quorate-test-")
         .tempdir()
         .unwrap()
 }
 
-/// What a replica's state holds, in 32 digits.
-pub(crate) async fn content(client: &Client, process: &Process) -> String {
+/// Returns the digest of a replica's content, as 32 hex digits.
+pub(crate) async fn content_digest(client: &Client, process: &Process) -> String {
     let status = client.cluster().status(process.node()).await.unwrap();
     let digest = status.content_digest.iter();
     digest.map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A cluster and its place; its files are kept when the test fails.
+/// A running cluster and its directory, which is kept if the test fails.
 pub(crate) struct Running {
     cluster: Option<Cluster>,
     directory: Option<TempDir>,
-    _turn: SemaphorePermit<'static>,
+    _permit: SemaphorePermit<'static>,
 }
 
 impl std::ops::Deref for Running {
@@ -139,37 +139,37 @@ impl std::ops::DerefMut for Running {
 }
 
 impl Running {
-    /// A cluster that is ready.
+    /// Starts a cluster and waits until it is ready.
     pub(crate) async fn start(replicas: usize) -> Self {
         Self::with(replicas, |plan| plan).await
     }
 
-    /// A cluster that is ready, with more settings.
+    /// Like [`Self::start`], with extra settings.
     pub(crate) async fn with(replicas: usize, more: impl FnOnce(Plan) -> Plan) -> Self {
-        Self::within(place(), replicas, more).await
+        Self::within(test_dir(), replicas, more).await
     }
 
-    /// A cluster that is ready, in a directory where one may have been before.
+    /// Like [`Self::with`], in a directory that may hold an earlier cluster's data.
     pub(crate) async fn within(directory: TempDir, replicas: usize, more: impl FnOnce(Plan) -> Plan) -> Self {
-        let turn = TURN.acquire().await.unwrap();
+        let permit = CLUSTER_PERMIT.acquire().await.unwrap();
         let plan = more(Plan::new(PROGRAM, directory.path()).replicas(replicas));
         let cluster = Cluster::start(plan).await.unwrap();
         let running = Self {
             cluster: Some(cluster),
             directory: Some(directory),
-            _turn: turn,
+            _permit: permit,
         };
         running.ready(LONG).await.unwrap();
         running
     }
 
-    /// The replica that leads, once everybody knows it.
+    /// Returns the leader, once all replicas know it.
     pub(crate) async fn leader(&self) -> &Process {
         let leader = self.ready(LONG).await.unwrap();
         self.process_at(&leader.address).unwrap()
     }
 
-    /// Those that do not lead.
+    /// Returns all replicas except the leader.
     pub(crate) async fn followers(&self) -> Vec<&Process> {
         let leader = self.leader().await.name();
         self.processes()
@@ -181,15 +181,16 @@ impl Running {
     pub(crate) async fn load(&self, prefix: &str) -> Load {
         let shape = Shape {
             prefix: prefix.to_owned(),
-            // A call may wait for a whole cluster that is started again on a busy machine.
+            // A call may have to wait for a restart of the whole cluster on a busy machine.
             deadline: LONG,
             ..Shape::default()
         };
         Load::start(&self.seeds(), shape).await.unwrap()
     }
 
-    /// Ends the load and checks that nothing was lost, doubled or stale, and that all replicas agree.
-    pub(crate) async fn verdict(&self, load: Load) -> Recorded {
+    /// Stops the workload, and checks that nothing was lost, duplicated or stale, and that all replicas
+    /// agree.
+    pub(crate) async fn check_load(&self, load: Load) -> Recorded {
         let recorded = load.finish(LONG).await.unwrap();
         let violations = recorded.violations();
         let (writes, reads) = (recorded.record.acknowledged(), recorded.record.reads.len());
@@ -213,13 +214,13 @@ impl Running {
         recorded
     }
 
-    /// Like [`Self::verdict`]; no call may have failed either.
-    pub(crate) async fn verdict_without_failures(&self, load: Load) {
-        let recorded = self.verdict(load).await;
+    /// Like [`Self::check_load`], and also checks that no call failed.
+    pub(crate) async fn check_load_without_failures(&self, load: Load) {
+        let recorded = self.check_load(load).await;
         assert_eq!(recorded.record.failed(), Vec::<String>::new());
     }
 
-    /// All replicas have the same state.
+    /// Checks that all replicas reach the same state.
     pub(crate) async fn agree(&self) {
         let client = self.client().unwrap();
         client.ready().await.unwrap();
@@ -242,19 +243,21 @@ impl Drop for Running {
     }
 }
 
-/// Looks until it is so.
-pub(crate) async fn until(mut seen: impl AsyncFnMut() -> bool) {
-    let looking = async {
-        while !seen().await {
+/// Polls until `condition` holds.
+pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(LONG, looking).await.expect("it comes soon");
+    tokio::time::timeout(LONG, polling)
+        .await
+        .expect("the condition holds in time");
 }
 
 /// Waits until the process has ended.
 pub(crate) async fn ended(process: &Process) {
     tokio::time::timeout(LONG, process.exited())
         .await
-        .expect("it ends soon");
+        .expect("the process exits in time");
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::support::Running;
 
-/// The `nice` of a process's threads, by their name.
+/// Returns the nice values of a process's threads, by thread name.
 fn niceness(pid: u32) -> BTreeMap<String, Vec<i32>> {
     let mut threads: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for thread in std::fs::read_dir(format!("/proc/{pid}/task")).unwrap() {
         let stat = std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap();
         let (before, after) = stat.rsplit_once(") ").unwrap();
         let name = before.split_once('(').unwrap().1.to_owned();
-        // proc(5): it is the 19th value; the third is the first after the name.
+        // In proc(5), the nice value is field 19, and field 3 is the first after the name.
         let nice = after.split(' ').nth(19 - 3).unwrap().parse().unwrap();
         threads.entry(name).or_default().push(nice);
     }
@@ -19,7 +19,7 @@ fn niceness(pid: u32) -> BTreeMap<String, Vec<i32>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_have_threads_that_give_way_to_consensus() {
+async fn client_threads_have_lower_priority_than_consensus_threads() {
     let cluster = Running::start(1).await;
     let threads = niceness(cluster.processes()[0].pid().unwrap());
     let (consensus, clients) = (&threads["consensus"], &threads["clients"]);

@@ -1,4 +1,4 @@
-//! Timestamps while their leader dies.
+//! Timestamps across leader failures.
 
 use quorate_client::Client;
 use quorate_testkit::takers::Takers;
@@ -6,7 +6,7 @@ use quorate_testkit::takers::Takers;
 use crate::support::{LONG, Running, ended};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timestamps_rise_for_all_clients_over_the_death_and_the_sleep_of_leaders() {
+async fn timestamps_increase_across_killed_and_paused_leaders() {
     let cluster = Running::with(3, |plan| plan.profile("lan")).await;
     let clients: Vec<Client> = (0..3)
         .map(|_| Client::connect(cluster.seeds()).unwrap().with_deadline(LONG))
@@ -16,7 +16,7 @@ async fn timestamps_rise_for_all_clients_over_the_death_and_the_sleep_of_leaders
     for round in 0..4 {
         let leader = cluster.leader().await;
         if round == 3 {
-            // It wakes up with time that it had reserved, and must not give it out.
+            // The leader resumes with timestamps that it had reserved, and must not hand them out.
             leader.pause().unwrap();
             takers.progress(2_000, LONG).await.unwrap();
             leader.resume().unwrap();

@@ -1,4 +1,5 @@
-//! A rolling upgrade from the last release, under load. The `upgrade` stage of tests/full builds that release and runs these tests.
+//! A rolling upgrade from a release, under load. The `upgrade` stage of tests/full builds each release and
+//! runs these tests on it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,10 +16,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{LONG, PROGRAM, Running, ended, place, until};
+use crate::support::{LONG, PROGRAM, Running, ended, test_dir, until};
 
-const RELEASED_VERSION: &str = "0.1.0";
-const RELEASED_LEVEL: u32 = 7;
+/// Each release, with its feature level.
+const RELEASES: [(&str, u32); 2] = [("0.1.0", 7), ("0.2.0", 10)];
 /// Longer than any delay before a leader raises the feature level.
 const TIME_TO_RAISE: Duration = Duration::from_secs(3);
 
@@ -42,13 +43,16 @@ enum Leadership {
 }
 
 async fn roll(leadership: Leadership) {
-    let directory = place();
+    let directory = test_dir();
     let program = directory.path().join("quorate");
     install(&path_from("QUORATE_RELEASED_BINARY"), &program);
     let plan = Plan::new(&program, directory.path());
     let cluster = Running::within(directory, 3, |_| plan).await;
     let client = cluster.client().unwrap();
-    wait_for_level(&client, &cluster, RELEASED_LEVEL).await;
+    let version = status(&client, &cluster.processes()[0]).await.version;
+    let release = RELEASES.into_iter().find(|(released, _)| *released == version);
+    let (_, level) = release.unwrap_or_else(|| panic!("{version} is not a release"));
+    wait_for_level(&client, &cluster, level).await;
     let traffic = Traffic::start(&cluster).await;
     traffic.progress().await;
 
@@ -59,14 +63,14 @@ async fn roll(leadership: Leadership) {
     }
     install(Path::new(PROGRAM), &program);
     for (index, process) in order.iter().enumerate() {
-        assert_eq!(status(&client, process).await.version, RELEASED_VERSION);
+        assert_eq!(status(&client, process).await.version, version);
         process.terminate().unwrap();
         ended(process).await;
         let exited = State::Exited("exit status: 0".to_owned());
         assert_eq!(process.state(), exited, "{}", process.log_tail());
         // A stopped member holds the level back too: it may return with the old binary.
         traffic.progress().await;
-        assert_level_stays(&client, &cluster).await;
+        assert_level_stays(&client, &cluster, level).await;
 
         process.start().unwrap();
         cluster.ready(LONG).await.unwrap();
@@ -80,7 +84,7 @@ async fn roll(leadership: Leadership) {
             let elected = client.cluster().transfer_leadership(Some(leader)).await.unwrap();
             assert_eq!(elected.node, leader);
             traffic.progress().await;
-            assert_level_stays(&client, &cluster).await;
+            assert_level_stays(&client, &cluster, level).await;
         }
     }
     wait_for_level(&client, &cluster, FEATURE_LEVEL_MAX).await;
@@ -94,7 +98,8 @@ fn path_from(variable: &str) -> PathBuf {
     fs::canonicalize(path).unwrap()
 }
 
-/// Replaces the binary that replicas start from, as a package manager does. Running replicas keep the old one.
+/// Replaces the binary that replicas start from, as a package manager does. Running replicas keep the old
+/// one.
 fn install(binary: &Path, program: &Path) {
     let staged = program.with_extension("new");
     std::os::unix::fs::symlink(binary, &staged).unwrap();
@@ -111,12 +116,12 @@ async fn wait_for_level(client: &Client, cluster: &Running, level: u32) {
     }
 }
 
-async fn assert_level_stays(client: &Client, cluster: &Running) {
+async fn assert_level_stays(client: &Client, cluster: &Running, released_level: u32) {
     sleep(TIME_TO_RAISE).await;
     for process in cluster.processes() {
         if process.state() == State::Running {
             let level = status(client, process).await.feature_level;
-            assert_eq!(level, RELEASED_LEVEL, "replica {}", process.name());
+            assert_eq!(level, released_level, "replica {}", process.name());
         }
     }
 }
@@ -124,7 +129,8 @@ async fn assert_level_stays(client: &Client, cluster: &Running) {
 /// Calls through both APIs.
 struct Traffic {
     native: Load,
-    /// Its clients use one bare connection each, so a restart fails the call that finds it closed. They check consistency.
+    /// Its clients use one bare connection each, so a restart fails the call that finds it closed. They check
+    /// consistency.
     etcd: EtcdLoad,
     /// etcd's own client, which knows every endpoint, must see no failure.
     etcdctl: JoinHandle<Vec<String>>,
@@ -159,7 +165,7 @@ impl Traffic {
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
         let etcd = self.etcd.finish(LONG).await.unwrap();
-        cluster.verdict_without_failures(self.native).await;
+        cluster.check_load_without_failures(self.native).await;
 
         println!(
             "{} puts by etcdctl, {} other etcd calls",

@@ -1,7 +1,7 @@
-//! A simulated worker as a process of its own, `quorate worker`, and what it says.
+//! Runs a simulated worker, `quorate worker`, as a separate process and reads its events.
 //!
-//! Promises: nothing that it said is lost when it is killed; whoever reads it notices when it takes something twice. Left out on
-//! purpose: several workers together; see [`super::worker_words`].
+//! No event is lost when the worker is killed, and the reader panics if it takes an assignment twice.
+//! [`super::worker_words`] checks several workers together.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -16,30 +16,30 @@ use tokio::time::timeout;
 
 use crate::support::{LONG, PROGRAM, Running};
 
-/// A moment of the clock that all processes share; workers stamp their words with it.
+/// Reads the monotonic clock that all processes share. Workers stamp their events with it.
 pub(crate) fn now_ns() -> u64 {
     SystemClock.monotonic_ns()
 }
 
-/// How long it was from one moment to another; nothing when that one was before.
+/// Returns the time from `from_ns` to `to_ns`, or zero if `to_ns` is earlier.
 pub(crate) fn between(from_ns: u64, to_ns: u64) -> Duration {
     Duration::from_nanos(to_ns.saturating_sub(from_ns))
 }
 
-/// A line of a worker.
+/// One line of a worker's JSON output.
 #[derive(Debug, Clone, Default, Deserialize)]
-pub(crate) struct Word {
+pub(crate) struct Event {
     pub(crate) monotonic_ns: u64,
     pub(crate) event: String,
-    /// Of its session; with what it says of that.
+    /// The session's epoch, in events about the session.
     pub(crate) epoch: Option<u64>,
     pub(crate) work: Option<Work>,
     pub(crate) generation: Option<u32>,
-    /// Rows that it has written down, and that the cluster counts.
+    /// A binlog that the worker has written and the cluster has accepted.
     pub(crate) binlog: Option<Binlog>,
 }
 
-/// What a worker can hold.
+/// An assignment that a worker can hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub(crate) struct Work {
     pub(crate) kind: String,
@@ -56,20 +56,20 @@ pub(crate) struct Binlog {
     pub(crate) rows: u64,
 }
 
-/// All that a worker has said, and when it was killed.
+/// All events of a worker, and the time at which it was killed.
 #[derive(Debug)]
-pub(crate) struct Life {
-    pub(crate) words: Vec<Word>,
+pub(crate) struct WorkerLog {
+    pub(crate) events: Vec<Event>,
     pub(crate) killed_ns: u64,
 }
 
-/// See the module. Dropping it kills it.
+/// A worker process. Dropping it kills the process.
 pub(crate) struct Worker {
     process: Child,
-    lines: mpsc::UnboundedReceiver<Word>,
-    /// What was read so far.
-    pub(crate) said: Vec<Word>,
-    /// What it holds by that, each in its generation.
+    lines: mpsc::UnboundedReceiver<Event>,
+    /// The events read so far.
+    pub(crate) received: Vec<Event>,
+    /// The assignments that the worker holds according to those events, each with its generation.
     pub(crate) held: BTreeMap<Work, u32>,
 }
 
@@ -89,10 +89,13 @@ impl Worker {
             .spawn()
             .unwrap();
         let output = BufReader::new(process.stdout.take().unwrap());
-        let (tell, lines) = mpsc::unbounded_channel::<Word>();
+        let (sender, lines) = mpsc::unbounded_channel::<Event>();
         std::thread::spawn(move || {
             for line in output.lines() {
-                if tell.send(serde_json::from_str(&line.unwrap()).unwrap()).is_err() {
+                if sender
+                    .send(serde_json::from_str(&line.unwrap()).unwrap())
+                    .is_err()
+                {
                     break;
                 }
             }
@@ -100,7 +103,7 @@ impl Worker {
         Self {
             process,
             lines,
-            said: Vec::new(),
+            received: Vec::new(),
             held: BTreeMap::new(),
         }
     }
@@ -110,16 +113,16 @@ impl Worker {
         kill_process(pid, signal).unwrap();
     }
 
-    /// What it says next; `None` when the process has ended.
-    pub(crate) async fn next(&mut self) -> Option<&Word> {
-        let word = timeout(LONG, self.lines.recv())
+    /// Returns the next event, or `None` if the process has exited.
+    pub(crate) async fn next(&mut self) -> Option<&Event> {
+        let entry = timeout(LONG, self.lines.recv())
             .await
-            .expect("it says something")?;
-        if let Some(work) = &word.work {
-            match word.event.as_str() {
+            .expect("the worker prints an event in time")?;
+        if let Some(work) = &entry.work {
+            match entry.event.as_str() {
                 "took" => {
-                    let before = self.held.insert(work.clone(), word.generation.unwrap());
-                    assert!(before < word.generation, "taken twice: {word:?}");
+                    let before = self.held.insert(work.clone(), entry.generation.unwrap());
+                    assert!(before < entry.generation, "taken twice: {entry:?}");
                 }
                 "built" | "left" | "failed" => {
                     self.held.remove(work);
@@ -127,49 +130,49 @@ impl Worker {
                 _ => {}
             }
         }
-        self.said.push(word);
-        self.said.last()
+        self.received.push(entry);
+        self.received.last()
     }
 
-    /// Waits until it has said so; gives the moment at which it did.
-    pub(crate) async fn says(&mut self, event: &str) -> u64 {
+    /// Waits for an event of this kind, and returns its time.
+    pub(crate) async fn wait_for(&mut self, event: &str) -> u64 {
         loop {
-            let word = self.next().await;
-            let word = word.unwrap_or_else(|| panic!("it ended before it said {event}"));
-            if word.event == event {
-                return word.monotonic_ns;
+            let entry = self.next().await;
+            let entry = entry.unwrap_or_else(|| panic!("the worker exited before the event {event}"));
+            if entry.event == event {
+                return entry.monotonic_ns;
             }
         }
     }
 
-    /// Waits until it holds so many works; gives the moment at which it did.
-    pub(crate) async fn holds(&mut self, works: usize) -> u64 {
+    /// Waits until the worker holds exactly `count` assignments, and returns the time at which it did.
+    pub(crate) async fn holds(&mut self, count: usize) -> u64 {
         let mut at_ns = now_ns();
-        while self.held.len() != works {
-            at_ns = self.next().await.expect("it lives").monotonic_ns;
+        while self.held.len() != count {
+            at_ns = self.next().await.expect("the worker is running").monotonic_ns;
         }
         at_ns
     }
 
-    /// Waits until it has ended by itself; gives its exit code.
+    /// Waits until the worker exits by itself, and returns its exit code.
     pub(crate) async fn ends(&mut self) -> Option<i32> {
         while self.next().await.is_some() {}
         self.process.wait().unwrap().code()
     }
 
-    /// Ends it with kill -9.
-    pub(crate) async fn killed(mut self) -> Life {
+    /// Kills the worker with SIGKILL, and returns its log.
+    pub(crate) async fn killed(mut self) -> WorkerLog {
         let killed_ns = now_ns();
         self.signal(Signal::KILL);
         self.ends().await;
-        let words = std::mem::take(&mut self.said);
-        Life { words, killed_ns }
+        let events = std::mem::take(&mut self.received);
+        WorkerLog { events, killed_ns }
     }
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

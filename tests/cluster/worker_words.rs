@@ -1,58 +1,61 @@
-//! What several workers have said, judged together: what only one may have, no two had at the same time.
+//! Checks the logs of several workers: no two may hold an exclusive assignment at the same time.
 //!
-//! The rule is that of the simulation ([`Holders`]). Who was killed has nothing any more. Who was fenced believed to have what others
-//! had by then; that is why a worker's reports carry its epoch. Left out on purpose: what is served, which two nodes have while it moves.
+//! The rule is the simulation's ([`Holders`]). A killed worker holds nothing. A fenced worker may believe
+//! that it holds an assignment that has moved, which is why its reports carry its epoch. Query assignments
+//! are not checked, because two nodes serve one while it moves.
 
 use std::collections::BTreeSet;
 
 use quorate_testkit::invariant::holders::{Fence, Holders, Standing};
 use quorate_testkit::invariant::rows::ReportedRows;
 
-use crate::worker_process::{Life, Word, Work};
+use crate::worker_process::{Event, Work, WorkerLog};
 
-/// Says what must not have been.
-pub(crate) fn held_twice(lives: &[Life]) -> Vec<String> {
-    let (mut deeds, mut fenced) = (Vec::new(), BTreeSet::new());
-    for (number, Life { words, killed_ns }) in (1..).zip(lives) {
-        let epoch = words.iter().find_map(|word| word.epoch);
-        let who: Fence = (number, epoch.unwrap_or_default());
-        if words.iter().any(|word| word.event == "fenced") {
-            fenced.insert(who);
+/// Returns a description of each overlap.
+pub(crate) fn held_twice(worker_logs: &[WorkerLog]) -> Vec<String> {
+    let (mut timeline, mut fenced) = (Vec::new(), BTreeSet::new());
+    for (number, WorkerLog { events, killed_ns }) in (1..).zip(worker_logs) {
+        let epoch = events.iter().find_map(|entry| entry.epoch);
+        let holder: Fence = (number, epoch.unwrap_or_default());
+        if events.iter().any(|entry| entry.event == "fenced") {
+            fenced.insert(holder);
         }
-        let said = words.iter().map(|word| (word.monotonic_ns, who, Some(word)));
-        let last_ns = said.clone().map(|(at_ns, ..)| at_ns).max();
-        deeds.extend(said);
-        deeds.push((last_ns.max(Some(*killed_ns)).unwrap_or_default(), who, None));
+        let received = events
+            .iter()
+            .map(|entry| (entry.monotonic_ns, holder, Some(entry)));
+        let last_ns = received.clone().map(|(at_ns, ..)| at_ns).max();
+        timeline.extend(received);
+        timeline.push((last_ns.max(Some(*killed_ns)).unwrap_or_default(), holder, None));
     }
-    // It keeps what one worker says at one moment in order.
-    deeds.sort_by_key(|(at_ns, ..)| *at_ns);
+    // The sort is stable, so one worker's events with equal times keep their order.
+    timeline.sort_by_key(|(at_ns, ..)| *at_ns);
     let mut holders = Holders::default();
-    for (_, who, word) in deeds {
-        let Some(word) = word else {
-            holders.gone(who);
+    for (_, holder, entry) in timeline {
+        let Some(entry) = entry else {
+            holders.gone(holder);
             continue;
         };
         let is_exclusive = |kind: &str| ["data_channel", "index_task"].contains(&kind);
-        let Some(work) = word.work.as_ref().filter(|work| is_exclusive(&work.kind)) else {
+        let Some(work) = entry.work.as_ref().filter(|work| is_exclusive(&work.kind)) else {
             continue;
         };
-        match word.event.as_str() {
-            "took" => holders.take(work, who),
-            "built" | "left" | "failed" => holders.leave(work, who),
+        match entry.event.as_str() {
+            "took" => holders.take(work, holder),
+            "built" | "left" | "failed" => holders.leave(work, holder),
             _ => {}
         }
     }
-    holders.judge(|_, who| match fenced.contains(&who) {
+    holders.judge(|_, holder| match fenced.contains(&holder) {
         true => Standing::Absent,
         false => Standing::Holds,
     })
 }
 
-/// What the data nodes among them have reported.
-pub(crate) fn reported(lives: &[Life]) -> ReportedRows {
+/// Collects the binlogs that the data nodes reported.
+pub(crate) fn reported(worker_logs: &[WorkerLog]) -> ReportedRows {
     let mut rows = ReportedRows::default();
-    let words = lives.iter().flat_map(|life| &life.words);
-    for binlog in words.filter_map(|word| word.binlog) {
+    let events = worker_logs.iter().flat_map(|worker_log| &worker_log.events);
+    for binlog in events.filter_map(|entry| entry.binlog) {
         rows.reported(binlog.id, binlog.rows);
         rows.counted(binlog.id);
     }
@@ -60,12 +63,12 @@ pub(crate) fn reported(lives: &[Life]) -> ReportedRows {
 }
 
 #[test]
-fn who_takes_what_another_one_has_is_found() {
-    let life = |words: &str, killed_ns| {
-        let word = |word: &str| {
-            let (at_ns, event) = word.split_once(' ').unwrap();
+fn overlapping_holders_are_detected() {
+    let worker_log = |events: &str, killed_ns| {
+        let entry = |entry: &str| {
+            let (at_ns, event) = entry.split_once(' ').unwrap();
             let kind = "data_channel".to_owned();
-            Word {
+            Event {
                 monotonic_ns: at_ns.parse().unwrap(),
                 event: event.to_owned(),
                 work: Some(Work {
@@ -75,8 +78,8 @@ fn who_takes_what_another_one_has_is_found() {
                 ..Default::default()
             }
         };
-        let words = words.split(", ").map(word).collect();
-        Life { words, killed_ns }
+        let events = events.split(", ").map(entry).collect();
+        WorkerLog { events, killed_ns }
     };
     let cases = [
         ("one after the other", "1 took, 3 left", 9, true),
@@ -92,7 +95,7 @@ fn who_takes_what_another_one_has_is_found() {
         ),
     ];
     for (name, first, killed_ns, want) in cases {
-        let lives = [life("4 took", 9), life(first, killed_ns)];
-        assert_eq!(held_twice(&lives).is_empty(), want, "{name}");
+        let worker_logs = [worker_log("4 took", 9), worker_log(first, killed_ns)];
+        assert_eq!(held_twice(&worker_logs).is_empty(), want, "{name}");
     }
 }

@@ -1,4 +1,4 @@
-//! Workers as processes of their own: killed, started again, stopped past their time, and what becomes of their work.
+//! What happens to assignments when worker processes are killed, restarted or paused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::worker_process::{Worker, between, now_ns};
 /// A session TTL that outlasts every wait here, so that only a broken stream can end a session.
 const LONG_TTL: [&str; 2] = ["--ttl-ms", "600000"];
 
-/// A process of one data node that is fast.
+/// Starts a fast data node.
 fn data_node(cluster: &Running, name: &str, more: &[&str]) -> Worker {
     let usual = [
         "--kind",
@@ -28,7 +28,7 @@ fn data_node(cluster: &Running, name: &str, more: &[&str]) -> Worker {
     Worker::start(cluster, &[&usual[..], more].concat())
 }
 
-/// So many collections of two shards.
+/// Creates `count` collections with two shards each.
 async fn collections(cluster: &Running, count: usize) {
     let client = cluster.client().unwrap();
     for number in 0..count {
@@ -37,20 +37,20 @@ async fn collections(cluster: &Running, count: usize) {
     client.close().await;
 }
 
-/// From kill -9 of one of two data nodes until the other one holds everything.
+/// Measures the time from killing one of two data nodes until the other holds every channel.
 async fn takeover(cluster: &Running) -> Duration {
     collections(cluster, 4).await;
     let mut one = data_node(cluster, "one", &LONG_TTL);
     one.holds(8).await;
     let mut two = data_node(cluster, "two", &LONG_TTL);
-    two.says("ready").await;
+    two.wait_for("ready").await;
     let killed_ns = now_ns();
     one.signal(Signal::KILL);
-    // What the balancer moved before is there already.
+    // The balancer may have moved some channels before the kill.
     let took = between(killed_ns, two.holds(8).await);
     println!("kill -9 of a data node: its channels are with another after {took:?}");
     two.signal(Signal::TERM);
-    two.says("ended").await;
+    two.wait_for("ended").await;
     took
 }
 
@@ -67,7 +67,7 @@ async fn a_killed_workers_channels_move_after_the_grace_and_at_once_without_one(
     );
 }
 
-/// The channels, once each has a worker that consumes it.
+/// Waits until a worker consumes each channel, and returns the channels.
 async fn watched(client: &Client) -> Vec<v1::Channel> {
     let mut channels: Vec<v1::Channel> = Vec::new();
     until(async || {
@@ -82,13 +82,13 @@ async fn watched(client: &Client) -> Vec<v1::Channel> {
 /// As in a rolling restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_that_is_started_again_within_its_grace_keeps_its_work() {
-    // However slow the machine is, it comes back in time.
+    // With this grace period, the worker returns in time even on a slow machine.
     let cluster = Running::with(3, |plan| plan.argument("--session-grace-ms").argument("60000")).await;
-    let patient = ["--ttl-ms", "60000"];
-    let mut one = data_node(&cluster, "one", &patient);
-    let mut two = data_node(&cluster, "two", &patient);
-    one.says("ready").await;
-    two.says("ready").await;
+    let long_ttl = ["--ttl-ms", "60000"];
+    let mut one = data_node(&cluster, "one", &long_ttl);
+    let mut two = data_node(&cluster, "two", &long_ttl);
+    one.wait_for("ready").await;
+    two.wait_for("ready").await;
     collections(&cluster, 4).await;
     one.holds(4).await;
     two.holds(4).await;
@@ -96,20 +96,21 @@ async fn a_worker_that_is_started_again_within_its_grace_keeps_its_work() {
     let before = watched(&client).await;
 
     let killed_ns = one.killed().await.killed_ns;
-    let mut one = data_node(&cluster, "one", &patient);
+    let mut one = data_node(&cluster, "one", &long_ttl);
     one.holds(4).await;
-    assert_eq!(watched(&client).await, before, "each is with whom it was with");
-    let words = two.killed().await.words;
-    let mut news = words.iter().filter(|word| word.monotonic_ns > killed_ns);
+    assert_eq!(watched(&client).await, before, "no channel has moved");
+    let events = two.killed().await.events;
+    let mut later = events.iter().filter(|entry| entry.monotonic_ns > killed_ns);
     assert!(
-        news.all(|word| word.work.is_none()),
-        "the other one was disturbed: {words:?}"
+        later.all(|entry| entry.work.is_none()),
+        "the other one was disturbed: {events:?}"
     );
     client.close().await;
 }
 
-/// Says in the name of a session that a row of each segment was written down, and how far its channel was read.
-async fn reports_are_refused(client: &Client, session: &v1::Session, segments: &[v1::Segment]) {
+/// Reports binlogs and channel checkpoints on behalf of `session`, and checks that they are rejected as
+/// fenced.
+async fn assert_reports_are_fenced(client: &Client, session: &v1::Session, segments: &[v1::Segment]) {
     let is_fenced = |error: Error| {
         let fenced = v1::Reason::SessionFenced;
         matches!(error, Error::Refused { reason, .. } if reason == fenced)
@@ -143,8 +144,8 @@ async fn reports_are_refused(client: &Client, session: &v1::Session, segments: &
             segments: vec![saved],
             request: None,
         };
-        let answer = client.data().save_binlog_paths(written).await;
-        assert!(answer.is_err_and(is_fenced));
+        let response = client.data().save_binlog_paths(written).await;
+        assert!(response.is_err_and(is_fenced));
         let checkpoint = Some(v1::Checkpoint {
             timestamp: 1,
             ..Default::default()
@@ -159,43 +160,50 @@ async fn reports_are_refused(client: &Client, session: &v1::Session, segments: &
             }],
             request: None,
         };
-        let answer = client.data().update_channel_checkpoint(read).await;
-        assert!(answer.is_err_and(is_fenced));
+        let response = client.data().update_channel_checkpoint(read).await;
+        assert!(response.is_err_and(is_fenced));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_that_stood_still_for_too_long_has_no_say_and_stops_by_itself() {
+async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     let cluster = Running::start(3).await;
     let client = cluster.client().unwrap().with_deadline(LONG);
-    let place = create_collection(&client, "c", 2).await;
+    let ids = create_collection(&client, "c", 2).await;
     let mut stale = data_node(&cluster, "stale", &["--ttl-ms", "1000"]);
     stale.holds(2).await;
     let sessions: Vec<v1::Session> = client.sessions().list_all(None).try_collect().await.unwrap();
     stale.signal(Signal::STOP);
-    // It would have to report these.
-    let rows = insert(&client, place, 2, 1_000).await;
+    // The paused worker would have to report these rows.
+    let rows = insert(&client, ids, 2, 1_000).await;
     let mut other = data_node(&cluster, "other", &[]);
-    while other.said.iter().filter(|word| word.binlog.is_some()).count() < 2 {
+    while other
+        .received
+        .iter()
+        .filter(|entry| entry.binlog.is_some())
+        .count()
+        < 2
+    {
         other.next().await.unwrap();
     }
 
-    // When it wakes up, the first thing that it hears is that its session is over. But what it said before may be on its way for any time:
-    // so that is said here in its name, while it stands still and after it has ended.
-    let segments_there = segments(&client, place.0).await;
-    assert_eq!(segments_there.len(), 2);
-    reports_are_refused(&client, &sessions[0], &segments_there).await;
+    // When the worker resumes, it first learns that its session has ended. But a report that it sent earlier
+    // can be delayed for any time, so send such reports on its behalf, both while it is paused and after it
+    // has exited.
+    let existing = segments(&client, ids.0).await;
+    assert_eq!(existing.len(), 2);
+    assert_reports_are_fenced(&client, &sessions[0], &existing).await;
     stale.signal(Signal::CONT);
-    stale.says("fenced").await;
+    stale.wait_for("fenced").await;
     assert_eq!(stale.ends().await, Some(1));
-    reports_are_refused(&client, &sessions[0], &segments_there).await;
+    assert_reports_are_fenced(&client, &sessions[0], &existing).await;
 
-    // Nothing of it is there: the other one has the work, and its reports count alone.
-    let wrote = other.said.iter().filter_map(|word| word.binlog);
+    // No stale report took effect: the other worker has the channels, and only its reports count.
+    let wrote = other.received.iter().filter_map(|entry| entry.binlog);
     let wrote: BTreeMap<u64, u64> = wrote.map(|binlog| (binlog.id, binlog.rows)).collect();
     assert_eq!(wrote.values().sum::<u64>(), rows);
-    let shown = binlogs(&segments(&client, place.0).await);
-    assert_eq!(shown.into_iter().collect::<BTreeMap<_, _>>(), wrote);
+    let listed = binlogs(&segments(&client, ids.0).await);
+    assert_eq!(listed.into_iter().collect::<BTreeMap<_, _>>(), wrote);
     for channel in watched(&client).await {
         assert_eq!(
             (channel.worker_name.as_str(), channel.checkpoint),
@@ -205,10 +213,15 @@ async fn a_worker_that_stood_still_for_too_long_has_no_say_and_stops_by_itself()
     client.close().await;
 }
 
-/// The leader closes a connection on which nobody answers. That is no break: it must not cost the worker its session after the grace of a second.
+/// The leader closes a silent worker's connection. The worker did not close it, so its session must outlast
+/// the grace period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_that_stood_still_for_a_while_keeps_its_work() {
-    let cluster = Running::start(3).await;
+async fn briefly_paused_worker_keeps_its_assignments() {
+    let cluster = Running::with(3, |plan| {
+        plan.argument("--grpc-keepalive-interval=2s")
+            .argument("--grpc-keepalive-timeout=2s")
+    })
+    .await;
     collections(&cluster, 2).await;
     let mut slow = data_node(&cluster, "slow", &["--ttl-ms", "60000"]);
     slow.holds(4).await;
@@ -223,12 +236,12 @@ async fn a_worker_that_stood_still_for_a_while_keeps_its_work() {
     let client = cluster.client().unwrap();
     create_collection(&client, "later", 2).await;
     client.close().await;
-    // What it had it has still: `next` fails when something is taken twice, and a fenced worker ends.
+    // The worker still has its assignments: `next` fails if one is taken twice, and a fenced worker exits.
     slow.holds(6).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_leader_moves_no_work() {
+async fn leader_change_moves_no_assignment() {
     let cluster = Running::start(3).await;
     collections(&cluster, 3).await;
     let mut worker = data_node(&cluster, "one", &[]);
@@ -237,7 +250,7 @@ async fn a_change_of_leader_moves_no_work() {
     leader.kill().unwrap();
     ended(leader).await;
     cluster.ready(LONG).await.unwrap();
-    // Something new comes from the new leader; `next` fails when something is taken twice.
+    // Make the new leader send an update. `next` fails if an assignment is taken twice.
     let client = cluster.client().unwrap();
     let drop = v1::DropCollectionRequest {
         name: "c0".to_owned(),
@@ -246,6 +259,6 @@ async fn a_change_of_leader_moves_no_work() {
     client.root().drop_collection(drop).await.unwrap();
     worker.holds(4).await;
     worker.signal(Signal::TERM);
-    worker.says("ended").await;
+    worker.wait_for("ended").await;
     client.close().await;
 }

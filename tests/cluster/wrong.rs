@@ -1,4 +1,5 @@
-//! What people give wrongly to `quorate serve`: one clear line on standard error, an exit code, and nothing done.
+//! Invalid input to `quorate serve` gives one clear line on standard error and an exit code, and changes
+//! nothing.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -14,7 +15,7 @@ const LIST: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
 fn quorate(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut child = Command::new(PROGRAM)
         .args(arguments)
-        // What the log says, the limits of this machine for example, is another matter.
+        // Turn off the log, whose lines (about this machine's limits, for example) are not under test.
         .env("QUORATE_LOG", "off")
         .envs(environment.iter().copied())
         .current_dir(directory)
@@ -27,28 +28,28 @@ fn quorate(directory: &Path, arguments: &[&str], environment: &[(&str, &str)]) -
     while child.try_wait().unwrap().is_none() {
         if since.elapsed() > LONG {
             child.kill().unwrap();
-            panic!("{arguments:?} goes on");
+            panic!("{arguments:?} does not exit");
         }
         std::thread::sleep(Duration::from_millis(2));
     }
     child.wait_with_output().unwrap()
 }
 
-/// The one line on standard error.
+/// Checks that standard error is a single line, and returns it.
 fn one_line(case: &str, output: &Output) -> String {
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let lines: Vec<&str> = said.lines().collect();
-    assert_eq!(lines.len(), 1, "{case}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    let lines: Vec<&str> = stderr.lines().collect();
+    assert_eq!(lines.len(), 1, "{case}: {stderr}");
     assert!(
         lines[0].starts_with("quorate: ") && lines[0].len() < 700,
-        "{case}: {said}"
+        "{case}: {stderr}"
     );
     assert_eq!(output.stdout, b"", "{case}");
     lines[0].to_owned()
 }
 
 #[test]
-fn wrong_flags_and_settings_are_told_in_one_line() {
+fn invalid_flags_and_settings_are_reported_in_one_line() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
     file("unknown.toml", "nmae = \"a\"\n");
@@ -240,7 +241,7 @@ fn wrong_flags_and_settings_are_told_in_one_line() {
         ),
     ];
     for (case, arguments, environment, want) in cases {
-        // What is wrong is something else than the list: give a good one.
+        // Add a valid replica list, unless the case is about the list.
         let about_the_list = arguments.contains(&"--replicas")
             || environment.iter().any(|(key, _)| *key == "QUORATE_REPLICAS")
             || want.contains("replicas are listed")
@@ -266,13 +267,13 @@ fn wrong_flags_and_settings_are_told_in_one_line() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn directories_and_ports_that_cannot_be_had() {
+async fn unavailable_directories_and_ports_are_reported() {
     let cluster = Running::start(3).await;
     let taken = &cluster.processes()[0];
     let directory = tempfile::tempdir().unwrap();
     let a_file = directory.path().join("file");
     std::fs::write(&a_file, "x").unwrap();
-    // Its own are opened, and those below 1024 are for root alone.
+    // The replica opens its own ports, and only root may open those below 1024.
     let ports = quorate_local::free_ports(3).unwrap();
     let (peers, liveness) = (ports[1], ports[2]);
     let list = |client: &str| format!("a={client}/{peers}/{liveness},b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9");
@@ -326,9 +327,9 @@ async fn directories_and_ports_that_cannot_be_had() {
     cluster.agree().await;
 }
 
-/// A replica with a directory that is not its own is a stranger: it must not vote, and it must say so and end.
+/// A replica that starts with another replica's directory must not vote. It must report the error and exit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_that_is_not_the_replicas_own_is_refused() {
+async fn data_directory_of_another_replica_is_rejected() {
     let others = Running::start(3).await;
     let foreign = tempfile::tempdir().unwrap();
     for process in others.processes() {
@@ -351,7 +352,7 @@ async fn a_directory_that_is_not_the_replicas_own_is_refused() {
         .find(|name| *name != victim.name())
         .unwrap();
 
-    let refused = async |case: &str, want: &str| {
+    let assert_rejected = async |case: &str, want: &str| {
         victim.start().unwrap();
         ended(victim).await;
         let tail = victim.log_tail();
@@ -366,23 +367,23 @@ async fn a_directory_that_is_not_the_replicas_own_is_refused() {
             "{case}: {last}"
         );
     };
-    // Of another replica.
+    // The directory of another replica.
     std::fs::rename(foreign.path().join(other), victim.data_dir()).unwrap();
-    refused("of another replica", &format!("belongs to replica {other}")).await;
+    assert_rejected("of another replica", &format!("belongs to replica {other}")).await;
     std::fs::rename(victim.data_dir(), foreign.path().join(other)).unwrap();
-    // Of the replica with the same name in another cluster.
+    // The directory of the replica with the same name in another cluster.
     std::fs::rename(foreign.path().join(victim.name()), victim.data_dir()).unwrap();
-    refused("of another cluster", "another cluster").await;
+    assert_rejected("of another cluster", "another cluster").await;
     std::fs::remove_dir_all(victim.data_dir()).unwrap();
 
     load.progress(100, LONG).await.unwrap();
     std::fs::rename(&own, victim.data_dir()).unwrap();
     victim.start().unwrap();
     cluster.ready(LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }
 
-/// Damage that a checksum finds stops the replica that has it, and nobody else.
+/// Corruption that a checksum detects stops only the affected replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
     let cluster = Running::start(3).await;
@@ -417,5 +418,5 @@ async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
     std::fs::write(&chunk, good).unwrap();
     victim.start().unwrap();
     cluster.ready(LONG).await.unwrap();
-    cluster.verdict_without_failures(load).await;
+    cluster.check_load_without_failures(load).await;
 }

@@ -1,14 +1,13 @@
-//! Answers as lines of (what, value), what is masked in them, and how two of them differ.
+//! Responses flattened to (path, value) lines, with masking and comparison.
 //!
-//! Promises: what is masked keeps whether it was there, so that a missing id or a missing size is still a difference; nothing
-//! else is forgiven.
+//! Masking replaces a value but keeps its line, so a missing id or size is still a difference.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// Fields that say who answered and in which term: they differ between any two members.
-const WHO: &[&str] = &[
+/// Fields that identify the responding member and its term. They differ between any two members.
+const RESPONDER_FIELDS: &[&str] = &[
     "cluster_id",
     "member_id",
     "raft_term",
@@ -17,8 +16,8 @@ const WHO: &[&str] = &[
     "MemberID",
     "RaftTerm",
 ];
-/// Fields that two systems cannot have in common: sizes, positions, names, builds.
-const OWN: &[&str] = &[
+/// Fields that always differ between two systems: sizes, log positions, names and versions.
+const SERVER_SPECIFIC_FIELDS: &[&str] = &[
     "raftIndex",
     "raftTerm",
     "raftAppliedIndex",
@@ -35,16 +34,16 @@ const OWN: &[&str] = &[
     "etcdserver",
     "blob",
 ];
-/// What else members have of their own.
-const OF_MEMBER: &[&str] = &["ID", "id", "name", "peerURLs", "clientURLs"];
-/// Repeated fields with one entry for each member: as many as the cluster has, alike when masked.
+/// Fields that are specific to each entry of a member list.
+const MEMBER_FIELDS: &[&str] = &["ID", "id", "name", "peerURLs", "clientURLs"];
+/// Repeated fields with one entry for each member. Their lengths vary, but their masked entries are equal.
 const PER_MEMBER: &[&str] = &["members[", "peerURLs[", "clientURLs["];
-/// Seconds that may have passed of a lease since it was granted or renewed.
+/// The most seconds that may have passed since a lease was granted or renewed.
 const ELAPSED_S_MAX: i64 = 30;
-/// Longest value that is printed whole.
+/// Longer values are truncated when printed.
 const PRINTED_MAX: usize = 300;
 
-/// One fact of an answer.
+/// One field of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Line {
     path: String,
@@ -59,13 +58,13 @@ impl Line {
         }
     }
 
-    /// The same of a part of something.
+    /// Prefixes the path, for a line that is part of a larger response.
     pub(crate) fn under(mut self, prefix: &str) -> Self {
         self.path.insert_str(0, prefix);
         self
     }
 
-    /// The last name of the path, without an index.
+    /// Returns the last component of the path, without an index.
     fn field(&self) -> &str {
         let name = self.path.rsplit('.').next().unwrap_or_default();
         name.split('[').next().unwrap_or_default()
@@ -84,13 +83,13 @@ impl Line {
     }
 }
 
-/// What one call was answered.
+/// The flattened response to one call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Answer(Vec<Line>);
+pub(crate) struct Response(Vec<Line>);
 
-impl Answer {
-    /// Whether it says this of that.
-    pub(crate) fn says(&self, path: &str, value: &str) -> bool {
+impl Response {
+    /// Returns whether the response has `value` at `path`.
+    pub(crate) fn has(&self, path: &str, value: &str) -> bool {
         self.0.iter().any(|line| line.path == path && line.value == value)
     }
 
@@ -106,7 +105,7 @@ impl Answer {
         self.0.extend(lines);
     }
 
-    /// Puts a name in the place of a text that only one of the two can have.
+    /// Replaces server-specific `text` with `name` in all values.
     pub(crate) fn replace(&mut self, text: &str, name: &str) {
         for line in &mut self.0 {
             if line.value.contains(text) {
@@ -115,18 +114,18 @@ impl Answer {
         }
     }
 
-    /// All of it, as it is printed.
+    /// Formats all lines.
     pub(crate) fn print(&self) -> Vec<String> {
         self.0.iter().map(|line| line.print(' ')).collect()
     }
 
-    /// The value of a line.
+    /// Returns the value at `path`.
     pub(crate) fn get(&self, path: &str) -> Option<&str> {
         let line = self.0.iter().find(|line| line.path == path)?;
         Some(&line.value)
     }
 
-    /// Puts the names of numbers that a server chose in the place of these.
+    /// Replaces numbers that the server chose with the script's names for them.
     pub(crate) fn name(&mut self, names: &BTreeMap<String, i128>) {
         // Quorate's member ids are small enough to occur in any value. They are masked anyway.
         for (name, number) in names.iter().filter(|(_, number)| number.abs() >= 1_000) {
@@ -136,38 +135,40 @@ impl Answer {
         }
     }
 
-    /// Masks who answered.
-    pub(crate) fn masked_who(mut self) -> Self {
+    /// Masks the fields that identify the responding member.
+    pub(crate) fn mask_responder(mut self) -> Self {
         for line in &mut self.0 {
-            if WHO.contains(&line.field()) {
+            if RESPONDER_FIELDS.contains(&line.field()) {
                 "*".clone_into(&mut line.value);
             }
         }
         self
     }
 
-    /// Masks all that two systems cannot have in common.
+    /// Masks everything that always differs between two systems.
     pub(crate) fn masked(self) -> Self {
-        let Self(mut lines) = self.masked_who();
+        let Self(mut lines) = self.mask_responder();
         for line in &mut lines {
             let field = line.field();
-            let of_member = line.path.contains("member") && OF_MEMBER.contains(&field);
-            // Keys have a version, too, and that counts.
+            let of_member = line.path.contains("member") && MEMBER_FIELDS.contains(&field);
+            // A key's `version` must be compared, unlike a server's.
             let of_build = field == "version" && !line.path.contains("kv");
-            if of_member || of_build || OWN.contains(&field) {
+            if of_member || of_build || SERVER_SPECIFIC_FIELDS.contains(&field) {
                 "*".clone_into(&mut line.value);
             }
         }
-        time_left(&mut lines);
-        sorted_keys_of_leases(&mut lines);
-        let mut lines = PER_MEMBER.iter().fold(lines, |lines, list| folded(lines, list));
+        mask_remaining_ttl(&mut lines);
+        sort_lease_keys(&mut lines);
+        let mut lines = PER_MEMBER
+            .iter()
+            .fold(lines, |lines, list| collapse_repeats(lines, list));
         unstarted_members_last(&mut lines);
         Self(lines)
     }
 }
 
-/// The time that a lease has left is "fresh" when it may just have been granted.
-fn time_left(lines: &mut [Line]) {
+/// Replaces a lease's remaining TTL with "fresh" if it is close to the granted TTL.
+fn mask_remaining_ttl(lines: &mut [Line]) {
     let granted = lines
         .iter()
         .find(|line| matches!(line.field(), "grantedTTL" | "granted-ttl"));
@@ -186,8 +187,8 @@ fn time_left(lines: &mut [Line]) {
     }
 }
 
-/// etcd tells the keys of a lease in no order.
-fn sorted_keys_of_leases(lines: &mut [Line]) {
+/// etcd returns a lease's keys in no particular order.
+fn sort_lease_keys(lines: &mut [Line]) {
     let mut keys: Vec<&mut Line> = lines
         .iter_mut()
         .filter(|line| line.path.starts_with("keys[") || line.path.starts_with("stdout.keys["))
@@ -199,7 +200,8 @@ fn sorted_keys_of_leases(lines: &mut [Line]) {
     }
 }
 
-/// etcd orders members by their random ids, so an unstarted one, which has no name, can be anywhere in the list.
+/// etcd orders members by their random ids, so an unstarted one, which has no name, can be anywhere in the
+/// list.
 fn unstarted_members_last(lines: &mut [Line]) {
     let entry = |line: &Line| entry_of(&line.path, "members[");
     let named: Vec<String> = lines
@@ -227,10 +229,10 @@ fn unstarted_members_last(lines: &mut [Line]) {
     lines.sort_by_key(entry);
 }
 
-/// Leaves out entries of a list that are as the one before them, so that clusters of any size look alike.
-fn folded(lines: Vec<Line>, list: &str) -> Vec<Line> {
+/// Removes list entries that equal their predecessor, so that clusters of any size compare equal.
+fn collapse_repeats(lines: Vec<Line>, list: &str) -> Vec<Line> {
     let mut kept: Vec<Line> = Vec::new();
-    // The entry before and the one at hand: where it begins, and its lines without that.
+    // The previous entry: the path of its list, and its lines without the entry's prefix.
     let mut last: Option<(String, Vec<(String, String)>)> = None;
     let mut rest = lines.into_iter().peekable();
     while let Some(line) = rest.next() {
@@ -257,14 +259,14 @@ fn folded(lines: Vec<Line>, list: &str) -> Vec<Line> {
     kept
 }
 
-/// `a.members[3]` of `a.members[3].name`.
+/// Returns `a.members[3]` for the path `a.members[3].name`.
 fn entry_of(path: &str, list: &str) -> Option<String> {
     let at = path.find(list)?;
     let close = path[at..].find(']')?;
     Some(path[..=at + close].to_owned())
 }
 
-/// JSON as lines, like messages.
+/// Flattens JSON to lines, in the same way as protobuf messages.
 pub(crate) fn json(path: &str, value: &Value, lines: &mut Vec<Line>) {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
@@ -282,9 +284,9 @@ pub(crate) fn json(path: &str, value: &Value, lines: &mut Vec<Line>) {
     }
 }
 
-/// How `quorate` differs from `etcd`, as lines that begin with a sign: `-` is etcd's, `+` Quorate's, a blank is common.
-/// Nothing when they do not differ.
-pub(crate) fn difference(etcd: &Answer, quorate: &Answer) -> Option<Vec<String>> {
+/// Returns a diff, or `None` if the responses are equal. etcd's lines start with `-`, Quorate's with `+`, and
+/// common ones with a space.
+pub(crate) fn difference(etcd: &Response, quorate: &Response) -> Option<Vec<String>> {
     if etcd == quorate {
         return None;
     }

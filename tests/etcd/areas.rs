@@ -1,11 +1,12 @@
-//! The scripts, and which of them Quorate serves already.
+//! The list of scripts.
 
 use std::path::Path;
 
-/// One script.
+/// A script that covers one area of the API.
 pub(crate) struct Area {
     pub(crate) name: &'static str,
-    /// The service that is not served yet; such an area is listed, and runs only when it is asked for.
+    /// The service that Quorate does not implement yet, if any. Such an area is listed, but runs only on
+    /// request.
     pub(crate) waits_for: Option<&'static str>,
 }
 
@@ -15,7 +16,7 @@ const fn area(name: &'static str) -> Area {
 }
 
 impl Area {
-    /// What it does, from the file of its name.
+    /// Reads the script from the file with the area's name.
     pub(crate) fn script(&self) -> Result<String, String> {
         let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("etcd/scripts");
         std::fs::read_to_string(scripts.join(self.name)).map_err(|error| format!("{}: {error}", self.name))

@@ -1,16 +1,15 @@
-//! The crate `etcd-client` against both: what programs that use it see.
+//! Compares what the `etcd-client` crate gets from etcd and from Quorate, call by call, with ids masked.
 //!
-//! Promises: the same story at both, call by call, with ids masked. Left out on purpose: the story itself, which stands in the
-//! test kit, because the crate is built with `protoc` and so with a feature alone.
+//! The scenarios are in the test kit, behind a feature, because that crate needs `protoc`.
 
 use std::path::Path;
 
 use quorate_testkit::etcd_client::{Part, tell};
 
-use crate::answer::{Answer, Line, difference};
+use crate::answer::{Line, Response, difference};
 use crate::servers::Servers;
 
-/// Parts, and the service that is not served yet.
+/// Each scenario's test name, and the service it needs that Quorate does not implement yet, if any.
 pub(crate) const PARTS: &[(&str, Part, Option<&str>)] = &[
     ("client_kv", Part::Kv, None),
     ("client_lease", Part::Lease, None),
@@ -19,35 +18,39 @@ pub(crate) const PARTS: &[(&str, Part, Option<&str>)] = &[
     ("client_lock", Part::Lock, None),
     ("client_auth", Part::Auth, None),
 ];
-/// Fields, as `Debug` writes them, that say who answered and in which term.
-const WHO: &[&str] = &["cluster_id: ", "member_id: ", "raft_term: "];
+/// The `Debug`-formatted fields that identify the responding member and its term.
+const RESPONDER_FIELDS: &[&str] = &["cluster_id: ", "member_id: ", "raft_term: "];
 
-/// Tells a part at both, and compares.
+/// Runs a scenario against both servers and compares the transcripts.
 pub(crate) async fn run(part: Part, programs: &Path) -> Result<(), String> {
     let servers = Servers::start(programs).await?;
     let (etcd, other) = (servers.etcd(), servers.other());
     let (etcd, other) = tokio::join!(tell(part, &etcd), tell(part, &other));
     let (etcd, other) = (etcd?, other?);
     println!("{} calls", etcd.len());
-    let told = |story: &[(String, String)]| {
-        let lines = story.iter().map(|(call, answer)| Line::new(call, masked(answer)));
-        Answer::new(lines.collect())
+    let flatten = |transcript: &[(String, String)]| {
+        let lines = transcript
+            .iter()
+            .map(|(call, response)| Line::new(call, masked(response)));
+        Response::new(lines.collect())
     };
-    match difference(&told(&etcd), &told(&other)) {
+    match difference(&flatten(&etcd), &flatten(&other)) {
         None => Ok(()),
         Some(printed) => Err(printed.join("\n")),
     }
 }
 
-fn masked(answer: &str) -> String {
-    WHO.iter().fold(answer.to_owned(), |answer, field| {
-        let mut parts = answer.split(field);
-        let mut masked = parts.next().unwrap_or_default().to_owned();
-        for part in parts {
-            masked += field;
-            masked.push('*');
-            masked += part.trim_start_matches(|letter: char| letter.is_ascii_digit());
-        }
-        masked
-    })
+fn masked(response: &str) -> String {
+    RESPONDER_FIELDS
+        .iter()
+        .fold(response.to_owned(), |response, field| {
+            let mut parts = response.split(field);
+            let mut masked = parts.next().unwrap_or_default().to_owned();
+            for part in parts {
+                masked += field;
+                masked.push('*');
+                masked += part.trim_start_matches(|letter: char| letter.is_ascii_digit());
+            }
+            masked
+        })
 }

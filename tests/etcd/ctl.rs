@@ -1,7 +1,6 @@
-//! etcdctl, as its users run it: what it prints, what it complains of, and how it ends.
+//! Runs etcdctl and captures its output, error output and exit code.
 //!
-//! Promises: nothing of the environment reaches it; the addresses of the servers, and the log of its own that it mixes into
-//! its complaints, are not part of the answer.
+//! etcdctl runs with an empty environment. Server addresses are masked, and its own log lines are dropped.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -12,10 +11,10 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::answer::{Answer, Line, json};
+use crate::answer::{Line, Response, json};
 
-/// Nothing here takes this long; a call that hangs should say so.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// A timeout that only a hanging call reaches.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// etcdctl against one server.
 #[derive(Debug, Clone)]
@@ -44,7 +43,7 @@ impl Ctl {
             .args(["--endpoints", &format!("{scheme}{}", self.address)])
             .args(arguments)
             .env_clear()
-            // Threads of a program that does one call cost more than they bring.
+            // For a single call, more threads only add overhead.
             .env("GOMAXPROCS", "1")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -53,22 +52,22 @@ impl Ctl {
         command
     }
 
-    /// Runs it to its end.
-    pub(crate) async fn run(&self, arguments: &[String], input: &str) -> Answer {
+    /// Runs etcdctl to completion.
+    pub(crate) async fn run(&self, arguments: &[String], input: &str) -> Response {
         let running = async {
             let mut child = self.command(arguments).spawn()?;
             if let Some(mut stdin) = child.stdin.take() {
-                // It need not read.
+                // etcdctl may exit without reading its input.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
             child.wait_with_output().await
         };
-        let output = match timeout(PATIENCE, running).await {
+        let output = match timeout(TIMEOUT, running).await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => {
-                return Answer::new(vec![Line::new("etcdctl", format!("does not run: {error}"))]);
+                return Response::new(vec![Line::new("etcdctl", format!("does not run: {error}"))]);
             }
-            Err(_) => return Answer::new(vec![Line::new("etcdctl", "does not end")]),
+            Err(_) => return Response::new(vec![Line::new("etcdctl", "does not end")]),
         };
         let code = output
             .status
@@ -76,23 +75,23 @@ impl Ctl {
             .map_or("a signal".to_owned(), |code| code.to_string());
         let mut lines = vec![Line::new("exit", code)];
         printed(&String::from_utf8_lossy(&output.stdout), &mut lines);
-        let complaints = String::from_utf8_lossy(&output.stderr);
-        let complaints = complaints.lines().filter(|line| !line.starts_with('{'));
-        lines.extend(complaints.map(|line| Line::new("stderr", line)));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let stderr = stderr.lines().filter(|line| !line.starts_with('{'));
+        lines.extend(stderr.map(|line| Line::new("stderr", line)));
         self.without_address(lines)
     }
 
-    /// Runs it until it has printed so many lines.
-    pub(crate) async fn follow(&self, count: usize, arguments: &[String]) -> Answer {
+    /// Runs etcdctl until it has printed `count` lines.
+    pub(crate) async fn follow(&self, count: usize, arguments: &[String]) -> Response {
         let mut lines = Vec::new();
         let mut child = match self.command(arguments).spawn() {
             Ok(child) => child,
-            Err(error) => return Answer::new(vec![Line::new("etcdctl", format!("does not run: {error}"))]),
+            Err(error) => return Response::new(vec![Line::new("etcdctl", format!("does not run: {error}"))]),
         };
         if let Some(stdout) = child.stdout.take() {
             let mut printed = BufReader::new(stdout).lines();
             while lines.len() < count {
-                match timeout(PATIENCE, printed.next_line()).await {
+                match timeout(TIMEOUT, printed.next_line()).await {
                     Ok(Ok(Some(line))) => lines.push(Line::new("stdout", line)),
                     Ok(_) => break,
                     Err(_) => {
@@ -102,19 +101,19 @@ impl Ctl {
                 }
             }
         }
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = child.kill().await;
         self.without_address(lines)
     }
 
-    fn without_address(&self, lines: Vec<Line>) -> Answer {
-        let mut answer = Answer::new(lines);
-        answer.replace(&self.address, "ADDRESS");
-        answer
+    fn without_address(&self, lines: Vec<Line>) -> Response {
+        let mut response = Response::new(lines);
+        response.replace(&self.address, "ADDRESS");
+        response
     }
 }
 
-/// What it prints is JSON, or lines.
+/// Flattens etcdctl's output, which is either JSON or plain text.
 fn printed(text: &str, lines: &mut Vec<Line>) {
     let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     match values {
@@ -127,7 +126,7 @@ fn printed(text: &str, lines: &mut Vec<Line>) {
     }
 }
 
-/// A line of text, or a field of `-w fields`.
+/// Parses a line of plain text or of `-w fields` output.
 fn line_of(line: &str) -> Line {
     let field = line.strip_prefix('"').and_then(|line| line.split_once("\" : "));
     match field {

@@ -1,4 +1,5 @@
-//! A plain HTTP client for the gateway and the probes. It compares JSON as it is sent, without the proto descriptors.
+//! A plain HTTP client for the gateway and the probes. It compares JSON as it is sent, without the proto
+//! descriptors.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::answer::{Answer, Line, json};
+use crate::answer::{Line, Response, json};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -22,10 +23,10 @@ pub(crate) struct Request {
     pub(crate) lines_max: usize,
 }
 
-pub(crate) async fn send(address: &str, request: &Request, token: Option<&str>) -> Result<Answer, String> {
+pub(crate) async fn send(address: &str, request: &Request, token: Option<&str>) -> Result<Response, String> {
     let lines = timeout(TIMEOUT, exchange(address, request, token)).await;
     let lines = lines.map_err(|_| "no complete response in time")?;
-    lines.map(Answer::new).map_err(|error| error.to_string())
+    lines.map(Response::new).map_err(|error| error.to_string())
 }
 
 async fn exchange(address: &str, request: &Request, token: Option<&str>) -> io::Result<Vec<Line>> {
@@ -59,8 +60,8 @@ async fn exchange(address: &str, request: &Request, token: Option<&str>) -> io::
     Ok(lines)
 }
 
-/// Quorate's errors have the shape of etcd's own 3.5 builds. Debian builds etcd with a newer gateway library, whose errors
-/// have only `code` and `message`.
+/// Quorate's errors have the shape of etcd's own 3.5 builds. Debian builds etcd with a newer gateway library,
+/// whose errors have only `code` and `message`.
 fn without_redundant_error_fields(mut value: Value) -> Value {
     let Some(object) = value.as_object_mut() else {
         return value;

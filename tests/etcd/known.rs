@@ -1,14 +1,15 @@
-//! Differences that are on purpose: read from one file, where each has its reason.
+//! Intentional differences from etcd, which the file `differences` lists with their reasons.
 //!
-//! Promises: a difference is on purpose only in the area, at the operation and with the very lines that the file says; an entry
-//! whose operation no longer differs, or is in no script, fails the test that would have met it.
+//! An entry matches only its own area, operation and exact lines. An entry whose operation no longer differs,
+//! or is in no script, fails the test of its area.
 
 use std::collections::BTreeSet;
 
-/// The file. An entry is a block of lines: the area in brackets and the operation, why, and what differs.
+/// Each entry is a block of lines: the area in brackets and the operation, the reason, and the differing
+/// lines.
 const FILE: &str = include_str!("differences");
 
-/// One of them.
+/// One intentional difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Known {
     pub(crate) area: String,
@@ -17,11 +18,11 @@ pub(crate) struct Known {
     lines: Vec<String>,
 }
 
-/// Whatever etcd says, where that is long and beside the point.
+/// Matches any output of etcd, for cases where that is long and irrelevant.
 const ANYTHING: &str = "- ...";
 
 impl Known {
-    fn is(&self, printed: &[String]) -> bool {
+    fn matches(&self, printed: &[String]) -> bool {
         let differing = printed.iter().filter(|line| !line.starts_with(' '));
         if self.lines.iter().any(|line| line == ANYTHING) {
             let ours = |line: &&String| line.starts_with('+');
@@ -31,7 +32,7 @@ impl Known {
     }
 }
 
-/// All of them.
+/// Returns all intentional differences.
 pub(crate) fn all() -> Result<Vec<Known>, String> {
     read(FILE)
 }
@@ -72,14 +73,14 @@ fn read(file: &str) -> Result<Vec<Known>, String> {
     }
 }
 
-/// What an area has met of the differences that are on purpose.
+/// Tracks which of an area's intentional differences have occurred.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct KnownDifferences {
     known: Vec<Known>,
     met: BTreeSet<usize>,
 }
 
-impl Ledger {
+impl KnownDifferences {
     pub(crate) fn of(area: &str) -> Result<Self, String> {
         let known = all()?.into_iter().filter(|known| known.area == area).collect();
         Ok(Self {
@@ -88,15 +89,15 @@ impl Ledger {
         })
     }
 
-    /// Whether this difference is on purpose; if so it was met.
+    /// Returns whether this difference is intentional, and if so records that it occurred.
     pub(crate) fn is_known(&mut self, operation: &str, printed: &[String]) -> bool {
         let mut known = self.known.iter();
-        let at = known.position(|known| known.operation == operation && known.is(printed));
+        let at = known.position(|known| known.operation == operation && known.matches(printed));
         self.met.extend(at);
         at.is_some()
     }
 
-    /// Entries that no longer differ as they say.
+    /// Returns the entries that have not occurred.
     pub(crate) fn unmet(&self) -> Vec<&Known> {
         let unmet = self
             .known

@@ -1,20 +1,21 @@
-//! Quorate beside a real etcd: the same calls to both, and the answers compared.
+//! Differential tests: the same calls go to a real etcd and to Quorate, and the responses are compared.
 //!
-//! One node of etcd and three replicas of Quorate are started for each area, and each of hundreds of operations (see
-//! `script`) is done at both: with etcdctl 3.4 and 3.5, over HTTP, and with a client that can set every field of every message. Answers are compared
-//! field by field, errors with their codes and texts; ids, terms and the like are masked (see `answer`). Differences that are on
-//! purpose stand in the file `differences`. Then the crate `etcd-client` tells a story at both (see `client`), and random
-//! transactions follow; `QUORATE_SEED=7` replays one seed.
+//! Each area starts one etcd node and three Quorate replicas, and runs a script (see `script`) against both:
+//! with etcdctl 3.4 and 3.5, over HTTP, and with a client that can set every field of every message.
+//! Responses are compared field by field, and errors by code and message. Ids, terms and the like are masked
+//! (see `answer`). The file `differences` lists the intentional differences. The `proxy_*` tests run each
+//! area through `quorate proxy`.
 //!
-//! It needs etcd and etcdctl 3.5 in the directory that `QUORATE_ETCD_BIN` names, and for `etcd-client` the feature
-//! `quorate-testkit/etcd-client`, which is built with `protoc`; `.ci/run` says how to get both. What is missing is printed, and
-//! the tests that need it are listed as ignored; `QUORATE_REQUIRE_ETCD=1` turns this into failures. Areas that Quorate does not
-//! serve yet are listed as ignored, too (see `areas`).
+//! Other tests compare scenarios of the `etcd-client` crate (see `client`) and random transactions;
+//! `QUORATE_SEED=7` replays one seed. Multi-member etcd clusters and timing are not compared.
 //!
-//! `QUORATE_ETCD_SHOW=1` prints every operation with etcd's answer, `QUORATE_ETCD_TWICE=1` compares etcd with itself: a script that
-//! fails then is wrong.
+//! The tests need etcd and etcdctl 3.5 in the directory `QUORATE_ETCD_BIN`. Those for `etcd-client` also need
+//! the feature `quorate-testkit/etcd-client`, which needs `protoc`. `.ci/run` shows how to get both. If
+//! something is missing, it is printed and the affected tests are ignored, or fail with
+//! `QUORATE_REQUIRE_ETCD=1`. Areas that Quorate does not implement yet are also ignored (see `areas`).
 //!
-//! Left out on purpose: several members of etcd; how long anything takes.
+//! `QUORATE_ETCD_SHOW=1` prints every operation with etcd's response. `QUORATE_ETCD_TWICE=1` compares etcd
+//! with itself, which reveals faulty scripts.
 #![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
 
 mod answer;
@@ -23,7 +24,10 @@ mod client;
 mod ctl;
 mod http;
 mod known;
+mod leaderless;
 mod message;
+#[path = "../cluster/proxy/process.rs"]
+mod proxy;
 mod random;
 mod raw;
 mod redials;
@@ -46,23 +50,24 @@ use areas::{AREAS, Area};
 use client::PARTS;
 use quorate_testkit::etcd_client::IS_BUILT;
 use run::Run;
+use servers::Route;
 
-/// Where etcd and etcdctl are.
+/// The variable that names the directory of etcd and etcdctl.
 const PROGRAMS: &str = "QUORATE_ETCD_BIN";
-/// `1`: a test that cannot run fails.
+/// If this variable is `1`, a test that cannot run fails.
 const REQUIRED: &str = "QUORATE_REQUIRE_ETCD";
-/// Why the crate `etcd-client` is not tried.
+/// The reason for skipping the `etcd-client` tests.
 const UNBUILT: &str = "built without `--features quorate-testkit/etcd-client`, which needs protoc";
-/// The seed of random transactions; without it, one that is always tried and one that is new.
+/// The variable with the seed for random transactions. By default, one fixed and one random seed run.
 const SEED: &str = "QUORATE_SEED";
 
 /// Why a test does not run.
 #[derive(Debug, Clone)]
-enum Obstacle {
-    /// Something is missing here: a failure where everything is required.
+enum SkipReason {
+    /// A prerequisite is missing on this machine. This is a failure if all tests are required.
     Missing(String),
-    /// Quorate does not serve it yet.
-    Unserved(&'static str),
+    /// Quorate does not implement this service yet.
+    Unimplemented(&'static str),
 }
 
 fn main() -> ExitCode {
@@ -76,80 +81,97 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let mut trials = vec![Trial::test("scripts_can_be_read", || Ok(readable()?))];
+    let mut trials = vec![Trial::test("scripts_can_be_read", || Ok(check_scripts()?))];
     for area in AREAS {
-        let obstacle = obstacle(area.waits_for);
-        trials.push(trial(area.name.to_owned(), obstacle, |programs| {
-            blocking(in_area(area, programs))
+        let skip_reason = skip_reason(area.waits_for);
+        trials.push(trial(area.name.to_owned(), skip_reason, |programs| {
+            blocking(in_area(area, programs, Route::Direct))
+        }));
+        let (name, skip_reason) = (format!("proxy_{}", area.name), self::skip_reason(area.waits_for));
+        trials.push(trial(name, skip_reason, |programs| {
+            blocking(in_area(area, programs, Route::Proxy))
         }));
     }
     for area in AREAS.iter().filter(|area| area.name.starts_with("etcdctl")) {
         let missing = programs().and_then(|programs| old_etcdctl(&programs)).err();
         let name = format!("{}_3_4", area.name);
-        trials.push(trial(name, missing.map(Obstacle::Missing), move |programs| {
+        trials.push(trial(name, missing.map(SkipReason::Missing), move |programs| {
             blocking(async move {
-                let mut run = Run::with_etcdctl(area.name, &programs, &old_etcdctl(&programs)?).await?;
+                let mut run =
+                    Run::with_etcdctl(area.name, &programs, &old_etcdctl(&programs)?, Route::Direct).await?;
                 run.script(&area.script()?).await?;
                 run.finish(area.name).await
             })
         }));
     }
     for (name, part, waits_for) in PARTS {
-        let unbuilt = (!IS_BUILT).then(|| Obstacle::Missing(UNBUILT.to_owned()));
-        let obstacle = obstacle(*waits_for).or(unbuilt);
-        trials.push(trial((*name).to_owned(), obstacle, move |programs| {
+        let unbuilt = (!IS_BUILT).then(|| SkipReason::Missing(UNBUILT.to_owned()));
+        let skip_reason = skip_reason(*waits_for).or(unbuilt);
+        trials.push(trial((*name).to_owned(), skip_reason, move |programs| {
             blocking(async move { Box::pin(client::run(*part, &programs)).await })
         }));
     }
-    let unbuilt = (!IS_BUILT).then(|| Obstacle::Missing(UNBUILT.to_owned()));
-    let keepers = [
-        ("resets_go", resets::Of::Go, None),
-        ("resets_rust", resets::Of::Rust, unbuilt),
+    let unbuilt = (!IS_BUILT).then(|| SkipReason::Missing(UNBUILT.to_owned()));
+    let holders = [
+        ("resets_go", resets::Language::Go, None),
+        ("resets_rust", resets::Language::Rust, unbuilt),
     ];
-    for (name, of, unbuilt) in keepers {
-        let obstacle = obstacle(None).or(unbuilt);
-        trials.push(trial(name.to_owned(), obstacle, move |programs| {
-            blocking(async move { resets::run(of, &programs).await })
+    for (name, language, unbuilt) in holders {
+        let skip_reason = skip_reason(None).or(unbuilt);
+        trials.push(trial(name.to_owned(), skip_reason, move |programs| {
+            blocking(async move { resets::run(language, &programs).await })
         }));
     }
-    trials.push(trial("redials".to_owned(), obstacle(None), |programs| {
+    trials.push(trial("redials".to_owned(), skip_reason(None), |programs| {
         blocking(async move { Box::pin(redials::run(&programs)).await })
     }));
-    trials.push(trial("tls".to_owned(), obstacle(None), |programs| {
+    trials.push(trial(
+        "leaderless_calls_move".to_owned(),
+        skip_reason(None),
+        |programs| blocking(async move { Box::pin(leaderless::calls_move(&programs)).await }),
+    ));
+    trials.push(trial(
+        "leaderless_quorum_loss".to_owned(),
+        skip_reason(None),
+        |programs| blocking(async move { Box::pin(leaderless::quorum_loss_ends_nothing(&programs)).await }),
+    ));
+    trials.push(trial("tls".to_owned(), skip_reason(None), |programs| {
         blocking(async move { tls::run(&programs).await })
     }));
-    trials.push(trial("tools".to_owned(), obstacle(None), |programs| {
+    trials.push(trial("tools".to_owned(), skip_reason(None), |programs| {
         blocking(async move { Box::pin(tools::run(&programs)).await })
     }));
     for seed in seeds {
-        trials.push(trial(format!("random_{seed}"), obstacle(None), move |programs| {
-            blocking(async move { random::run(seed, &programs).await })
-        }));
+        trials.push(trial(
+            format!("random_{seed}"),
+            skip_reason(None),
+            move |programs| blocking(async move { random::run(seed, &programs).await }),
+        ));
     }
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// What is in the way of every test, or of one that needs a service.
-fn obstacle(waits_for: Option<&'static str>) -> Option<Obstacle> {
-    let unserved = waits_for.map(Obstacle::Unserved);
-    unserved.or_else(|| programs().err().map(Obstacle::Missing))
+/// Returns why a test must be skipped, if it must. `waits_for` is an unimplemented service that it needs.
+fn skip_reason(waits_for: Option<&'static str>) -> Option<SkipReason> {
+    let unimplemented_service = waits_for.map(SkipReason::Unimplemented);
+    unimplemented_service.or_else(|| programs().err().map(SkipReason::Missing))
 }
 
-/// A test, or one that is listed as ignored; which says why.
+/// Creates a test. If there is a reason to skip it, prints the reason and marks the test as ignored.
 fn trial(
     name: String,
-    obstacle: Option<Obstacle>,
+    skip_reason: Option<SkipReason>,
     test: impl FnOnce(PathBuf) -> Result<(), String> + Send + 'static,
 ) -> Trial {
     let is_required = std::env::var_os(REQUIRED).is_some_and(|value| value == "1");
-    match obstacle {
-        Some(Obstacle::Missing(why)) if is_required => {
+    match skip_reason {
+        Some(SkipReason::Missing(why)) if is_required => {
             return Trial::test(name, move || {
                 Err(Failed::from(format!("required, but it cannot run here: {why}")))
             });
         }
-        Some(Obstacle::Missing(why)) => eprintln!("skipped: {name}: {why}"),
-        Some(Obstacle::Unserved(service)) => eprintln!("skipped: {name}: {service} is not served yet"),
+        Some(SkipReason::Missing(why)) => eprintln!("skipped: {name}: {why}"),
+        Some(SkipReason::Unimplemented(service)) => eprintln!("skipped: {name}: {service} is not served yet"),
         None => return Trial::test(name, || Ok(test(programs()?)?)),
     }
     // With --include-ignored it runs as far as it can.
@@ -165,8 +187,8 @@ fn blocking(test: impl Future<Output = Result<(), String>>) -> Result<(), String
     runtime.block_on(test)
 }
 
-async fn in_area(area: &Area, programs: PathBuf) -> Result<(), String> {
-    let mut run = Run::start(area.name, &programs).await?;
+async fn in_area(area: &Area, programs: PathBuf, route: Route) -> Result<(), String> {
+    let mut run = Run::with_etcdctl(area.name, &programs, &programs, route).await?;
     run.script(&area.script()?).await?;
     run.finish(area.name).await
 }
@@ -209,8 +231,9 @@ fn seeds() -> Result<Vec<u64>, String> {
     }
 }
 
-/// Every script can be read, and every difference that is on purpose is about an operation of its script.
-fn readable() -> Result<(), String> {
+/// Checks that every script parses, and that every intentional difference refers to an operation in its
+/// script.
+fn check_scripts() -> Result<(), String> {
     let known = known::all()?;
     let mut operations = 0;
     for area in AREAS {

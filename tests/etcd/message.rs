@@ -1,8 +1,8 @@
-//! Messages of etcd's protos without a type of their own, so that scripts can write every field of every call, and answers
-//! are compared in every field, known or not.
+//! Dynamically typed etcd messages, so that scripts can set any field and responses are compared in every
+//! field, including unknown ones.
 //!
-//! Promises: what is written in protobuf's text format is what is sent; an answer becomes one line for each field that is set,
-//! in the order of field numbers. Left out on purpose: what a difference means; see `answer`.
+//! Requests are written in protobuf's text format. A response becomes one line for each field that is set, in
+//! field number order. The module `answer` compares the lines.
 
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -20,7 +20,7 @@ const PACKAGES: [&str; 3] = ["etcdserverpb", "v3lockpb", "v3electionpb"];
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("our own protos"));
 
-/// The call of this name, in whichever service it stands.
+/// Finds a method by name, in any service.
 pub(crate) fn method(name: &str) -> Option<MethodDescriptor> {
     POOL.services()
         .filter(|service| PACKAGES.contains(&service.package_name()))
@@ -28,12 +28,12 @@ pub(crate) fn method(name: &str) -> Option<MethodDescriptor> {
         .find(|method| method.name() == name)
 }
 
-/// A message in protobuf's text format.
+/// Parses a message in protobuf's text format.
 pub(crate) fn parse(kind: MessageDescriptor, text: &str) -> Result<DynamicMessage, String> {
     DynamicMessage::parse_text_format(kind, text).map_err(|error| error.to_string())
 }
 
-/// A number anywhere in a message, by the names of its fields.
+/// Returns the integer at a path of field names.
 pub(crate) fn number(message: &DynamicMessage, path: &[&str]) -> Option<i128> {
     let (first, rest) = path.split_first()?;
     let value = message.get_field_by_name(first)?;
@@ -43,13 +43,13 @@ pub(crate) fn number(message: &DynamicMessage, path: &[&str]) -> Option<i128> {
     }
 }
 
-/// A text of a message, by its field's name.
+/// Returns a string field, unless it is empty.
 pub(crate) fn text(message: &DynamicMessage, field: &str) -> Option<String> {
     let value = message.get_field_by_name(field)?;
     value.as_str().filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
-/// One line for each field that is set. `path` is what stands before their names.
+/// Returns one line for each field that is set, with `path` as the prefix of the names.
 pub(crate) fn lines(path: &str, message: &DynamicMessage) -> Vec<Line> {
     let mut lines = Vec::new();
     flatten(path, message, &mut lines);
@@ -68,27 +68,27 @@ fn flatten(path: &str, message: &DynamicMessage, lines: &mut Vec<Line>) {
         match value {
             Value::List(values) => {
                 for (index, value) in values.iter().enumerate() {
-                    one(&format!("{path}[{index}]"), value, &field.kind(), lines);
+                    flatten_value(&format!("{path}[{index}]"), value, &field.kind(), lines);
                 }
             }
-            value => one(&path, value, &field.kind(), lines),
+            value => flatten_value(&path, value, &field.kind(), lines),
         }
     }
     for unknown in message.unknown_fields() {
         let path = format!("{prefix}unknown {}", unknown.number());
         lines.push(Line::new(path, format!("{unknown:?}")));
     }
-    // That a message is there says something even when nothing is in it.
+    // An empty message differs from an absent one.
     if lines.len() == before && !path.is_empty() {
         lines.push(Line::new(path, "{}"));
     }
 }
 
-fn one(path: &str, value: &Value, kind: &Kind, lines: &mut Vec<Line>) {
+fn flatten_value(path: &str, value: &Value, kind: &Kind, lines: &mut Vec<Line>) {
     let text = match value {
         Value::Message(message) => return flatten(path, message, lines),
-        Value::Bytes(bytes) => readable(bytes),
-        Value::String(text) => readable(text.as_bytes()),
+        Value::Bytes(bytes) => escape(bytes),
+        Value::String(text) => escape(text.as_bytes()),
         Value::EnumNumber(number) => {
             let named = kind.as_enum().and_then(|kind| kind.get_value(*number));
             named.map_or_else(|| number.to_string(), |value| value.name().to_owned())
@@ -98,14 +98,14 @@ fn one(path: &str, value: &Value, kind: &Kind, lines: &mut Vec<Line>) {
         Value::I64(value) => value.to_string(),
         Value::U32(value) => value.to_string(),
         Value::U64(value) => value.to_string(),
-        // etcd's messages have no others.
+        // etcd's messages use no other types.
         other => format!("{other:?}"),
     };
     lines.push(Line::new(path, text));
 }
 
-/// Bytes as they are where that can be read, the others as numbers.
-fn readable(bytes: &[u8]) -> String {
+/// Keeps printable ASCII, and escapes other bytes as hex.
+fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for byte in bytes {
         match byte {
@@ -118,7 +118,7 @@ fn readable(bytes: &[u8]) -> String {
     text
 }
 
-/// How tonic sends and receives them. It knows the kind of the answers.
+/// A tonic codec for dynamic messages. It holds the descriptor of the response type.
 #[derive(Debug, Clone)]
 pub(crate) struct Dynamic(pub(crate) MessageDescriptor);
 

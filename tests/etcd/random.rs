@@ -1,8 +1,9 @@
-//! Random calls on a few keys: ranges with every option, puts, deletions, nested transactions, compactions.
+//! Random calls on a few keys: ranges with every option, puts, deletions, nested transactions and
+//! compactions.
 //!
-//! Promises: the seed alone decides what is asked, given the same answers; a call is text, so that one that differs can be put
-//! into a script as it is. Left out on purpose: negative revisions in transactions, which are refused on purpose in another way
-//! (see the file of differences).
+//! The seed and the responses determine the requests. Each call is generated as text, so one that reveals a
+//! difference can be pasted into a script. Transactions never use negative revisions, which Quorate
+//! intentionally rejects differently (see the file `differences`).
 
 use std::path::Path;
 
@@ -12,12 +13,12 @@ use rand::{RngExt, SeedableRng};
 use crate::run::Run;
 use crate::script::call;
 
-/// Calls of one run.
+/// The number of calls in a run.
 const CALLS: usize = 600;
-/// Keys that are near each other, and some at the edges. Of more than six that are alike in what they are sorted by, etcd's
-/// order is that of an algorithm which is not stable.
+/// Adjacent keys, and some extreme ones. There are only six, because etcd's sort is unstable for more than
+/// six equal elements.
 const KEYS: &[&str] = &["a", "a\\000", "ab", "b", "\\377", "\\377\\377"];
-/// Nesting of transactions.
+/// The maximum nesting depth of transactions.
 const DEPTH_MAX: usize = 3;
 
 /// Runs one seed.
@@ -34,7 +35,7 @@ pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
         let text = generator.call();
         run.perform(&call(text.clone())?).await;
         if run.differs() {
-            // What follows would differ because of it.
+            // Later calls would differ as a consequence.
             break;
         }
         generator.revision = run.revision().max(1);
@@ -46,43 +47,43 @@ pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
     run.finish(&format!("seed {seed}")).await
 }
 
-/// What a call may be refused for. A transaction has one kind alone: which of several refusals is told differs in cases that
-/// the file of differences lists.
+/// The kind of rejection that a call may provoke. A transaction has only one kind, because when several
+/// apply, etcd and Quorate may report different ones (see the file `differences`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Risk {
     All,
-    /// Keys that are not there. A put of a value that the same transaction has deleted kills etcd; it refuses most of these,
-    /// but not after a deletion "from a key on".
+    /// Missing keys. etcd crashes on a put that reuses a value which the same transaction has deleted. It
+    /// rejects most such transactions, but not after an open-ended range deletion.
     Keys,
-    /// Leases that are not there.
+    /// Missing leases.
     Leases,
-    /// Revisions that are forgotten or to come.
+    /// Compacted or future revisions.
     Revisions,
 }
 
 struct Generator {
     rng: StdRng,
-    /// What the call at hand may be refused for.
+    /// The kind of rejection that the current call may provoke.
     risk: Risk,
-    /// The keyspace's, as last told.
+    /// The latest revision that etcd has reported.
     revision: i64,
-    /// The last one that was compacted to.
+    /// The latest compaction revision.
     floor: i64,
-    /// Values so far, so that some differ.
+    /// A counter for generating distinct values.
     values: u32,
 }
 
 impl Generator {
-    /// Holds with so many percent.
+    /// Returns true with a probability of `percent` percent.
     fn chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
 
-    fn one<'a>(&mut self, of: &[&'a str]) -> &'a str {
+    fn pick<'a>(&mut self, of: &[&'a str]) -> &'a str {
         of[self.rng.random_range(0..of.len())]
     }
 
-    /// Whether the call at hand may be refused for this.
+    /// Returns whether the current call may provoke this kind of rejection.
     fn may(&self, risk: Risk) -> bool {
         self.risk == risk || self.risk == Risk::All
     }
@@ -96,7 +97,7 @@ impl Generator {
                 let revision = if negative {
                     "revision: -1".to_owned()
                 } else {
-                    self.at()
+                    self.read_revision()
                 };
                 format!("Range {} {revision}", self.range())
             }
@@ -113,15 +114,15 @@ impl Generator {
     }
 
     fn key(&mut self) -> String {
-        format!("key: \"{}\"", self.one(KEYS))
+        format!("key: \"{}\"", self.pick(KEYS))
     }
 
-    /// A key, or a range, or what is none because it ends before it begins.
+    /// Returns a key, a range, or an empty range that ends before it begins.
     fn keys(&mut self) -> String {
         let key = self.key();
         match self.rng.random_range(0..10) {
             0..5 => key,
-            5..8 => format!("{key} range_end: \"{}\"", self.one(KEYS)),
+            5..8 => format!("{key} range_end: \"{}\"", self.pick(KEYS)),
             8 => format!("{key} range_end: \"\\000\""),
             _ => "key: \"\\000\" range_end: \"\\000\"".to_owned(),
         }
@@ -136,8 +137,8 @@ impl Generator {
         }
     }
 
-    /// A revision of a read: mostly none, sometimes one that is forgotten or to come.
-    fn at(&mut self) -> String {
+    /// Returns the revision field of a read: usually none, and sometimes a compacted or future revision.
+    fn read_revision(&mut self) -> String {
         if !self.chance(25) {
             return String::new();
         }
@@ -148,7 +149,7 @@ impl Generator {
         format!("revision: {revision}")
     }
 
-    /// One that is there, or nearly.
+    /// Returns a revision within or just outside the readable range.
     fn some_revision(&mut self) -> i64 {
         self.rng.random_range((self.floor - 2).max(0)..=self.revision + 1)
     }
@@ -159,8 +160,8 @@ impl Generator {
             text += &format!(" limit: {}", self.rng.random_range(-1..5));
         }
         if self.chance(40) {
-            let order = self.one(&["NONE", "ASCEND", "DESCEND"]);
-            let target = self.one(&["KEY", "VERSION", "CREATE", "MOD", "VALUE"]);
+            let order = self.pick(&["NONE", "ASCEND", "DESCEND"]);
+            let target = self.pick(&["KEY", "VERSION", "CREATE", "MOD", "VALUE"]);
             text += &format!(" sort_order: {order} sort_target: {target}");
         }
         for option in ["keys_only", "count_only", "serializable"] {
@@ -230,8 +231,8 @@ impl Generator {
     fn op(&mut self, depth: usize) -> String {
         match self.rng.random_range(0..10) {
             0..3 => {
-                let at = self.at();
-                format!("request_range {{ {} {at} }}", self.range())
+                let read_revision = self.read_revision();
+                format!("request_range {{ {} {read_revision} }}", self.range())
             }
             3..7 => format!("request_put {{ {} }}", self.put()),
             7..9 => format!("request_delete_range {{ {} }}", self.delete()),
@@ -242,7 +243,7 @@ impl Generator {
 
     fn compare(&mut self) -> String {
         let keys = self.keys();
-        let result = self.one(&["EQUAL", "GREATER", "LESS", "NOT_EQUAL"]);
+        let result = self.pick(&["EQUAL", "GREATER", "LESS", "NOT_EQUAL"]);
         let (target, operand) = match self.rng.random_range(0..5) {
             0 => ("VERSION", format!("version: {}", self.rng.random_range(0..4))),
             1 => ("CREATE", format!("create_revision: {}", self.some_revision())),

@@ -1,7 +1,7 @@
-//! A client without any help: it sends the message that it is given and tells every field of what comes back.
+//! A raw gRPC client that sends exactly the given message and reports every field of the response.
 //!
-//! Promises: one request, one answer, nothing tried again; a stream's answers are told as things in their order for each watch,
-//! however the server packed them. Left out on purpose: what etcd's own clients make of it; see `ctl`.
+//! It never retries. A stream's responses are split into items, in order for each watch, however the server
+//! grouped them. The module `ctl` covers etcd's own client.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-use crate::answer::{Answer, Line};
+use crate::answer::{Line, Response};
 use crate::message::{self, Dynamic};
 
-/// Nothing here takes this long; a call that hangs should say so.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// For one more thing of a stream.
-const PATIENCE_OF_STREAM: Duration = Duration::from_secs(10);
-/// Messages of a script that a stream has not sent yet; a script sends one after the other.
+/// A timeout that only a hanging call reaches.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// The timeout for the next message of a stream.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(10);
+/// The capacity of a stream's send queue. A script sends its messages one at a time.
 const UNSENT_MAX: usize = 16;
-/// Largest answer.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of a response.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// A way to one server.
+/// A connection to one server.
 #[derive(Debug, Clone)]
 pub(crate) struct Raw(Channel);
 
@@ -41,7 +41,7 @@ impl Raw {
         &self,
         method: &MethodDescriptor,
     ) -> Result<(Grpc<Channel>, PathAndQuery, Dynamic), Status> {
-        let mut client = Grpc::new(self.0.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let mut client = Grpc::new(self.0.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let unreachable =
             |error: tonic::transport::Error| Status::unavailable(format!("not reached: {error:?}"));
         client.ready().await.map_err(unreachable)?;
@@ -50,7 +50,7 @@ impl Raw {
         Ok((client, path, Dynamic(method.output())))
     }
 
-    /// One call that is answered once, or with a stream that ends.
+    /// Makes a unary call, or a streaming call that ends by itself.
     pub(crate) async fn call(
         &self,
         method: &MethodDescriptor,
@@ -59,13 +59,15 @@ impl Raw {
     ) -> Result<DynamicMessage, Status> {
         let calling = async {
             let (mut client, path, codec) = self.ready(method).await?;
-            let answer = client.unary(with(request, token)?, path, codec).await?;
-            Ok(answer.into_inner())
+            let response = client.unary(with_token(request, token)?, path, codec).await?;
+            Ok(response.into_inner())
         };
-        timeout(PATIENCE, calling).await.unwrap_or_else(|_| Err(hung()))
+        timeout(CALL_TIMEOUT, calling)
+            .await
+            .unwrap_or_else(|_| Err(hung()))
     }
 
-    /// Begins a stream with its first message.
+    /// Opens a stream and sends its first message.
     pub(crate) async fn open(
         &self,
         method: &MethodDescriptor,
@@ -74,28 +76,30 @@ impl Raw {
     ) -> Result<Stream, Status> {
         let (mut client, path, codec) = self.ready(method).await?;
         let (requests, unsent) = mpsc::channel(UNSENT_MAX);
-        // The channel has room.
+        // The channel is empty, so this cannot fail.
         let _ = requests.try_send(first);
         let unsent = stream::unfold(unsent, |mut unsent| async move {
             let message = unsent.recv().await?;
             Some((message, unsent))
         });
-        // A call that takes one message has it only when no further one can come.
+        // A server reads a single-message request only once the request stream has ended.
         let requests = method.is_client_streaming().then_some(requests);
-        let opening = client.streaming(with(unsent, token)?, path, codec);
-        let answers = timeout(PATIENCE, opening).await.unwrap_or_else(|_| Err(hung()))?;
+        let opening = client.streaming(with_token(unsent, token)?, path, codec);
+        let responses = timeout(CALL_TIMEOUT, opening)
+            .await
+            .unwrap_or_else(|_| Err(hung()))?;
         Ok(Stream {
             method: method.clone(),
             requests,
-            answers: answers.into_inner(),
+            responses: responses.into_inner(),
             untaken: VecDeque::new(),
             last: None,
         })
     }
 }
 
-/// A request with a token.
-fn with<T>(message: T, token: Option<&str>) -> Result<Request<T>, Status> {
+/// Creates a request with an optional auth token.
+fn with_token<T>(message: T, token: Option<&str>) -> Result<Request<T>, Status> {
     let mut request = Request::new(message);
     if let Some(token) = token {
         let token = token
@@ -110,11 +114,11 @@ fn hung() -> Status {
     Status::deadline_exceeded("no answer: the test waited long enough")
 }
 
-/// An answer or an error, as lines.
-pub(crate) fn told(answer: &Result<DynamicMessage, Status>) -> Answer {
-    match answer {
-        Ok(message) => Answer::new(message::lines("", message)),
-        Err(status) => Answer::new(of_status("", status)),
+/// Flattens a response or an error to lines.
+pub(crate) fn flatten_result(response: &Result<DynamicMessage, Status>) -> Response {
+    match response {
+        Ok(message) => Response::new(message::lines("", message)),
+        Err(status) => Response::new(of_status("", status)),
     }
 }
 
@@ -128,46 +132,47 @@ fn of_status(path: &str, status: &Status) -> Vec<Line> {
 /// An open stream.
 pub(crate) struct Stream {
     method: MethodDescriptor,
-    /// `None` for a call that takes one message.
+    /// `None` if the method takes a single request message.
     requests: Option<mpsc::Sender<DynamicMessage>>,
-    answers: Streaming<DynamicMessage>,
-    /// Things that came and were not taken.
-    untaken: VecDeque<Thing>,
-    /// Of the last answer with events: its watch and the revision that it ended with, when that should be complete.
+    responses: Streaming<DynamicMessage>,
+    /// Items that have arrived but have not been taken.
+    untaken: VecDeque<Item>,
+    /// The watch and last revision of the latest response with events, unless that response was a fragment.
     last: Option<(i128, i128)>,
 }
 
-/// An event, an answer without any, or the stream's end.
-struct Thing {
+/// An event, a response without events, or the end of the stream.
+struct Item {
     watch: i128,
     lines: Vec<Line>,
 }
 
 impl Stream {
     /// Sends another message.
-    pub(crate) async fn send(&self, text: &str) -> Answer {
+    pub(crate) async fn send(&self, text: &str) -> Response {
         let request = match message::parse(self.method.input(), text) {
             Ok(request) => request,
-            Err(error) => return Answer::new(vec![Line::new("script", error)]),
+            Err(error) => return Response::new(vec![Line::new("script", error)]),
         };
         let Some(requests) = &self.requests else {
-            return Answer::new(vec![Line::new("script", "it takes one message")]);
+            return Response::new(vec![Line::new("script", "it takes one message")]);
         };
         let _ = requests.send(request).await;
-        Answer::default()
+        Response::default()
     }
 
-    /// Waits for so many things, and tells them by their watches: servers order the answers to different ones as they like.
-    pub(crate) async fn take(&mut self, things: usize) -> Answer {
-        while self.untaken.len() < things {
-            match timeout(PATIENCE_OF_STREAM, self.answers.message()).await {
+    /// Waits for `items` items and returns them sorted by watch, because servers may interleave watches in
+    /// any order.
+    pub(crate) async fn take(&mut self, items: usize) -> Response {
+        while self.untaken.len() < items {
+            match timeout(STREAM_TIMEOUT, self.responses.message()).await {
                 Ok(Ok(Some(message))) => self.unpack(&message),
                 Ok(ended) => {
                     let lines = match ended {
                         Err(status) => of_status("end.", &status),
                         _ => vec![Line::new("end", "in order")],
                     };
-                    self.untaken.push_back(Thing {
+                    self.untaken.push_back(Item {
                         watch: i128::MAX,
                         lines,
                     });
@@ -176,31 +181,31 @@ impl Stream {
                 Err(_) => break,
             }
         }
-        let missing = things.saturating_sub(self.untaken.len());
-        let mut taken: Vec<Thing> = self.untaken.drain(..things - missing).collect();
-        taken.sort_by_key(|thing| thing.watch);
-        let mut answer = Answer::default();
-        for (number, thing) in taken.into_iter().enumerate() {
-            let lines = thing.lines.into_iter();
-            answer.extend(lines.map(|line| line.under(&format!("[{number}]."))).collect());
+        let missing = items.saturating_sub(self.untaken.len());
+        let mut taken: Vec<Item> = self.untaken.drain(..items - missing).collect();
+        taken.sort_by_key(|item| item.watch);
+        let mut response = Response::default();
+        for (number, item) in taken.into_iter().enumerate() {
+            let lines = item.lines.into_iter();
+            response.extend(lines.map(|line| line.under(&format!("[{number}]."))).collect());
         }
         if missing > 0 {
-            answer.push(Line::new("missing", missing.to_string()));
+            response.push(Line::new("missing", missing.to_string()));
         }
-        answer
+        response
     }
 
-    /// What has come and was not taken.
-    pub(crate) async fn close(mut self) -> Answer {
-        while let Ok(Ok(Some(message))) = timeout(Duration::ZERO, self.answers.message()).await {
+    /// Closes the stream, and returns the items that have arrived but were not taken.
+    pub(crate) async fn close(mut self) -> Response {
+        while let Ok(Ok(Some(message))) = timeout(Duration::ZERO, self.responses.message()).await {
             self.unpack(&message);
         }
         let untaken = self.untaken.len();
         self.take(untaken).await
     }
 
-    /// Makes things of an answer. Of an answer with events the revision in its head is left out, since that depends on how many
-    /// events were packed together; that it covers them is a fact of each.
+    /// Splits a response into items. For events, the header revision is omitted, because it depends on how
+    /// the server grouped them. It is only checked to be at least each event's revision.
     fn unpack(&mut self, message: &DynamicMessage) {
         let watch = message::number(message, &["watch_id"]).unwrap_or_default();
         let events = message.get_field_by_name("events");
@@ -210,7 +215,7 @@ impl Stream {
             .unwrap_or_default();
         if events.is_empty() {
             let lines = message::lines("", message);
-            return self.untaken.push_back(Thing { watch, lines });
+            return self.untaken.push_back(Item { watch, lines });
         }
         let covered = message::number(message, &["header", "revision"]).unwrap_or_default();
         for (index, event) in events.iter().filter_map(|event| event.as_message()).enumerate() {
@@ -227,7 +232,7 @@ impl Stream {
                 ));
             }
             self.last = Some((watch, revision));
-            self.untaken.push_back(Thing { watch, lines });
+            self.untaken.push_back(Item { watch, lines });
         }
         let fragment = message
             .get_field_by_name("fragment")

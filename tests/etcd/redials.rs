@@ -1,7 +1,9 @@
-//! What the lease policy does to a live Go client whose connection breaks, with the grace period of the Milvus guide.
+//! What the lease policy does to a live Go client whose connection breaks, with the grace period of the
+//! Milvus guide.
 //!
-//! The client survives one failed redial. If it stays away for longer, its lease is revoked and it runs on without knowing:
-//! until its next renewal if it can reconnect, and for a whole TTL after its last renewal if it cannot.
+//! The client survives one failed redial. If it stays away for longer, its lease is revoked and it keeps
+//! running unaware: until its next renewal if it can reconnect, and for a whole TTL after its last renewal if
+//! it cannot.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -12,22 +14,22 @@ use quorate_local::{Cluster, Plan};
 use quorate_testkit::proxy::Proxy;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::resets::{Keeper, Of, leases, left};
-use crate::servers::{LONG, serves};
+use crate::resets::{Language, LeaseHolder, leases, remaining_ttl};
+use crate::servers::{LONG, wait_until_serving};
 
 const GRACE: Duration = Duration::from_millis(1_500);
 const TTL_S: u8 = 18;
 const TTL: Duration = Duration::from_secs(TTL_S as u64);
-/// A stream binds its lease after one second.
-const BOUND: Duration = Duration::from_secs(2);
+/// A lease is bound to its keepalive stream after one second.
+const BIND_TIME: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// etcdctl keeping a lease through a proxy that stands for its host.
+/// An etcdctl process that keeps a lease alive, through a proxy that poses as its host.
 struct Holder {
     server: String,
     lease: i64,
     proxy: Proxy,
-    process: Keeper,
+    process: LeaseHolder,
     /// Just before the first renewal.
     started: Instant,
 }
@@ -40,9 +42,11 @@ impl Holder {
         let grant = LeaseGrantRequest { id: lease, ttl };
         leases(server).lease_grant(grant).await.unwrap();
         let started = Instant::now();
-        let process = Of::Go.keeps(programs, proxy.address(), lease).unwrap();
+        let process = Language::Go
+            .start_holder(programs, proxy.address(), lease)
+            .unwrap();
         until("etcdctl connects", async || proxy.dials() == 1).await;
-        sleep(BOUND).await;
+        sleep(BIND_TIME).await;
         Self {
             server: server.to_owned(),
             lease,
@@ -53,7 +57,7 @@ impl Holder {
     }
 
     async fn has_lease(&self) -> bool {
-        left(&self.server, self.lease).await.unwrap() >= 0
+        remaining_ttl(&self.server, self.lease).await.unwrap() >= 0
     }
 
     /// Breaks the connection and refuses new ones until the lease is revoked.
@@ -63,12 +67,12 @@ impl Holder {
         self.proxy.reset();
         until("the lease is revoked", async || !self.has_lease().await).await;
         assert!(broke.elapsed() >= GRACE, "revoked after {:?}", broke.elapsed());
-        assert!(self.process.lives(), "the holder cannot know yet");
+        assert!(self.process.is_running(), "the holder cannot know yet");
     }
 
     /// Waits until etcdctl finds that its lease has ended. Returns the time since the first renewal.
     async fn notices(&mut self) -> Duration {
-        until("etcdctl exits", async || !self.process.lives()).await;
+        until("etcdctl exits", async || !self.process.is_running()).await;
         self.started.elapsed()
     }
 }
@@ -87,7 +91,7 @@ async fn survives_one_failed_redial(mut holder: Holder) {
     holder.proxy.reset();
     sleep_until(holder.started + TTL).await;
     assert_eq!(holder.proxy.dials(), 3, "the first connection and two redials");
-    assert!(holder.has_lease().await && holder.process.lives());
+    assert!(holder.has_lease().await && holder.process.is_running());
 }
 
 async fn notices_at_its_next_renewal(mut holder: Holder) {
@@ -113,7 +117,7 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     cluster.ready(LONG).await.unwrap();
     let seeds = cluster.seeds();
     for seed in &seeds {
-        serves(seed, || true).await?;
+        wait_until_serving(seed, || true).await?;
     }
     let holder = |number: u8| Holder::start(programs, &seeds[usize::from(number) - 1], number);
     tokio::join!(

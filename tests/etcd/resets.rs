@@ -1,8 +1,10 @@
-//! A lease policy before living keepers whose connections are reset: etcd's own client in Go, and the crate `etcd-client`.
+//! The lease policy must not revoke the leases of live clients whose connections are reset. This is tested
+//! with etcd's Go client and with the `etcd-client` crate.
 //!
-//! Each keeper is behind a proxy of its own, which stands for a host of its own, and keeps one lease. The proxies reset their
-//! connections one after the other, a hundred times in all; no lease may be lost. Then a keeper is killed, and its lease has to be
-//! revoked long before its time: without that, the rest would prove nothing. Left out on purpose: etcd, which has no such policy.
+//! Each holder keeps one lease alive through its own proxy, which poses as a separate host. The proxies reset
+//! their connections in turn, a hundred times in all, and no lease may be lost. Then one holder is killed,
+//! and its lease must be revoked early, which proves that the policy was active. etcd has no such policy to
+//! compare with.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -19,34 +21,39 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::servers::{LONG, serves};
+use crate::servers::{LONG, wait_until_serving};
 
-const KEEPERS: u8 = 10;
+const HOLDERS: u8 = 10;
 const ROUNDS: usize = 10;
-/// Long enough for a client to be back and to have renewed its lease, which etcd's do after a third of its time, and for that to
-/// bind the lease to the new connection.
+/// Long enough for a client to reconnect and renew its lease (etcd's clients do so after a third of the TTL),
+/// and for the lease to be bound to the new connection.
 const ROUND: Duration = Duration::from_secs(5);
-/// What is asked for, and what the policy grants.
-const ASKED_S: i64 = 60;
+/// The requested TTL, and the TTL that the policy grants.
+const REQUESTED_TTL_S: i64 = 60;
 const TTL_S: u64 = 10;
 
-/// Whose keepers.
+/// The client library that the holders use.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Of {
-    /// etcdctl's.
+pub(crate) enum Language {
+    /// etcd's Go client, through etcdctl.
     Go,
-    /// The crate `etcd-client`'s.
+    /// The `etcd-client` crate.
     Rust,
 }
 
-/// A program that keeps a lease; it ends when this is dropped.
-pub(crate) enum Keeper {
+/// A client that keeps a lease alive until it is dropped.
+pub(crate) enum LeaseHolder {
     Process(Child),
     Task(JoinHandle<String>),
 }
 
-impl Of {
-    pub(crate) fn keeps(self, programs: &Path, endpoint: &str, lease: i64) -> Result<Keeper, String> {
+impl Language {
+    pub(crate) fn start_holder(
+        self,
+        programs: &Path,
+        endpoint: &str,
+        lease: i64,
+    ) -> Result<LeaseHolder, String> {
         match self {
             Self::Go => {
                 let process = Command::new("setpriv")
@@ -67,20 +74,20 @@ impl Of {
                     .stderr(Stdio::null())
                     .spawn();
                 process
-                    .map(Keeper::Process)
+                    .map(LeaseHolder::Process)
                     .map_err(|error| format!("etcdctl does not start: {error}"))
             }
             Self::Rust => {
                 let endpoint = endpoint.to_owned();
                 let keeping = async move { etcd_client::keep(&endpoint, lease).await };
-                Ok(Keeper::Task(tokio::spawn(keeping)))
+                Ok(LeaseHolder::Task(tokio::spawn(keeping)))
             }
         }
     }
 }
 
-impl Keeper {
-    pub(crate) fn lives(&mut self) -> bool {
+impl LeaseHolder {
+    pub(crate) fn is_running(&mut self) -> bool {
         match self {
             Self::Process(process) => matches!(process.try_wait(), Ok(None)),
             Self::Task(task) => !task.is_finished(),
@@ -88,11 +95,11 @@ impl Keeper {
     }
 }
 
-impl Drop for Keeper {
+impl Drop for LeaseHolder {
     fn drop(&mut self) {
         match self {
             Self::Process(process) => {
-                // It may have ended by itself; either way nothing is left.
+                // The process may have exited already, so errors are ignored.
                 let _ = process.kill();
                 let _ = process.wait();
             }
@@ -106,14 +113,14 @@ pub(crate) fn leases(address: &str) -> LeaseClient<Channel> {
     LeaseClient::new(endpoint.connect_lazy())
 }
 
-/// What a lease has left, seconds; -1 when there is none.
-pub(crate) async fn left(address: &str, id: i64) -> Result<i64, String> {
+/// Returns a lease's remaining TTL in seconds, or -1 if it does not exist.
+pub(crate) async fn remaining_ttl(address: &str, id: i64) -> Result<i64, String> {
     let request = LeaseTimeToLiveRequest { id, keys: false };
-    let answer = leases(address).lease_time_to_live(request).await;
-    Ok(answer.map_err(|status| status.to_string())?.into_inner().ttl)
+    let response = leases(address).lease_time_to_live(request).await;
+    Ok(response.map_err(|status| status.to_string())?.into_inner().ttl)
 }
 
-pub(crate) async fn run(of: Of, programs: &Path) -> Result<(), String> {
+pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), String> {
     let text = |error: std::io::Error| error.to_string();
     let directory = tempfile::Builder::new()
         .prefix("quorate-resets-")
@@ -126,10 +133,10 @@ pub(crate) async fn run(of: Of, programs: &Path) -> Result<(), String> {
     cluster.ready(LONG).await.map_err(|error| error.to_string())?;
     let seeds = cluster.seeds();
     for seed in &seeds {
-        serves(seed, || true).await?;
+        wait_until_serving(seed, || true).await?;
     }
-    let mut kept = Vec::new();
-    for number in 0..KEEPERS {
+    let mut holders = Vec::new();
+    for number in 0..HOLDERS {
         let seed = &seeds[usize::from(number) % seeds.len()];
         let target: SocketAddr = seed.parse().map_err(|error| format!("{seed}: {error}"))?;
         let host = Ipv4Addr::new(127, 0, 1, 1 + number);
@@ -137,7 +144,7 @@ pub(crate) async fn run(of: Of, programs: &Path) -> Result<(), String> {
         let lease = 100 + i64::from(number);
         let request = LeaseGrantRequest {
             id: lease,
-            ttl: ASKED_S,
+            ttl: REQUESTED_TTL_S,
         };
         let granted = leases(seed).lease_grant(request).await;
         let granted = granted.map_err(|status| status.to_string())?.into_inner().ttl;
@@ -146,41 +153,41 @@ pub(crate) async fn run(of: Of, programs: &Path) -> Result<(), String> {
                 "a lease has {granted} s, and not the most that is granted"
             ));
         }
-        let keeper = of.keeps(programs, proxy.address(), lease)?;
-        kept.push((lease, proxy, keeper));
+        let holder = language.start_holder(programs, proxy.address(), lease)?;
+        holders.push((lease, proxy, holder));
     }
     sleep(ROUND).await;
     for round in 0..ROUNDS {
-        for (lease, proxy, keeper) in &mut kept {
+        for (lease, proxy, holder) in &mut holders {
             proxy.reset();
-            sleep(ROUND / u32::from(KEEPERS)).await;
-            if !keeper.lives() {
-                return Err(format!("round {round}: the keeper of lease {lease} gave up"));
+            sleep(ROUND / u32::from(HOLDERS)).await;
+            if !holder.is_running() {
+                return Err(format!("round {round}: the holder of lease {lease} gave up"));
             }
         }
     }
-    // Longer than the grace: what was wrongly taken for dead would be revoked by now.
+    // Wait longer than the grace period, so that any wrongly orphaned lease has been revoked.
     sleep(ROUND).await;
-    for (lease, _, keeper) in &mut kept {
-        if left(&seeds[0], *lease).await? < 0 || !keeper.lives() {
-            return Err(format!("lease {lease} is lost, although its keeper lives"));
+    for (lease, _, holder) in &mut holders {
+        if remaining_ttl(&seeds[0], *lease).await? < 0 || !holder.is_running() {
+            return Err(format!("lease {lease} is lost, although its holder is running"));
         }
     }
-    let (lease, _proxy, keeper) = kept.remove(0);
-    drop(keeper);
+    let (lease, _proxy, holder) = holders.remove(0);
+    drop(holder);
     let begun = Instant::now();
     let gone = async {
-        while left(&seeds[0], lease).await? >= 0 {
+        while remaining_ttl(&seeds[0], lease).await? >= 0 {
             sleep(Duration::from_millis(20)).await;
         }
         Ok::<_, String>(())
     };
     timeout(LONG, gone)
         .await
-        .map_err(|_| "a lease outlives its keeper".to_owned())??;
+        .map_err(|_| "a lease outlives its holder".to_owned())??;
     println!(
-        "{} resets; the lease of a keeper that was killed ended after {:?}",
-        ROUNDS * usize::from(KEEPERS),
+        "{} resets; the lease of a killed holder ended after {:?}",
+        ROUNDS * usize::from(HOLDERS),
         begun.elapsed()
     );
     let revoked = revoked(&cluster).await?;
@@ -190,7 +197,7 @@ pub(crate) async fn run(of: Of, programs: &Path) -> Result<(), String> {
     }
 }
 
-/// How many leases were revoked as orphans, at all replicas.
+/// Returns the number of leases revoked as orphans, summed over all replicas.
 async fn revoked(cluster: &Cluster) -> Result<u64, String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut revoked = 0;

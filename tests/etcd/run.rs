@@ -1,59 +1,67 @@
-//! Runs a script against both, and compares after each step.
+//! Runs a script against both servers, and compares their responses after each step.
 //!
-//! Promises: both do the same steps in the same order, at the same time; at the end all keys are compared at every revision
-//! that can still be read; every difference is told with the operation and both answers, the first ones whole.
+//! Both servers run each step concurrently. At the end, all keys are compared at the most recent readable
+//! revisions. The first differences are reported in full, with the operation and both responses.
 
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Instant;
 
-use crate::answer::{Answer, difference};
-use crate::known::Ledger;
+use crate::answer::{Response, difference};
+use crate::known::KnownDifferences;
 use crate::script::{self, Step};
-use crate::servers::{Servers, is_twice};
+use crate::servers::{Route, Servers, compares_etcd_with_itself};
 use crate::side::Side;
 
-/// Differences that are printed whole; after the first one, the others are often its consequences.
+/// The number of differences that are printed. Later ones are often consequences of the first.
 const PRINTED_MAX: usize = 8;
-/// Revisions that are compared at the end at most: the newest.
+/// The maximum number of recent revisions that are compared at the end.
 const REVISIONS_MAX: i64 = 400;
 
-/// `1`: every operation is printed with etcd's answer.
+/// If this variable is `1`, every operation is printed with etcd's response.
 const SHOW: &str = "QUORATE_ETCD_SHOW";
 
-/// Both sides, and what differed so far.
+/// Both servers, and the differences found so far.
 pub(crate) struct Run {
     servers: Servers,
     etcd: Side,
     quorate: Side,
-    ledger: Ledger,
+    known_differences: KnownDifferences,
     steps: usize,
     differences: Vec<String>,
-    /// The newest revision that etcd has told of.
+    /// The latest revision that etcd has reported.
     revision: i64,
-    /// What etcd answered last.
-    last: Answer,
+    /// etcd's latest response.
+    last: Response,
     began: Instant,
     shows: bool,
 }
 
 impl Run {
     pub(crate) async fn start(area: &str, programs: &Path) -> Result<Self, String> {
-        Self::with_etcdctl(area, programs, programs).await
+        Self::with_etcdctl(area, programs, programs, Route::Direct).await
     }
 
-    /// The same with the etcdctl in the directory `etcdctl`.
-    pub(crate) async fn with_etcdctl(area: &str, programs: &Path, etcdctl: &Path) -> Result<Self, String> {
-        let servers = Servers::start(programs).await?;
+    /// Like `start`, with the etcdctl from the directory `etcdctl`.
+    pub(crate) async fn with_etcdctl(
+        area: &str,
+        programs: &Path,
+        etcdctl: &Path,
+        route: Route,
+    ) -> Result<Self, String> {
+        let mut servers = Servers::start(programs).await?;
+        if route == Route::Proxy {
+            servers.add_proxy().await;
+        }
         Ok(Self {
             etcd: Side::new(&servers.etcd(), etcdctl),
             quorate: Side::new(&servers.other(), etcdctl),
-            ledger: Ledger::of(area)?,
+            known_differences: KnownDifferences::of(area)?,
             servers,
             steps: 0,
             differences: Vec::new(),
             revision: 0,
-            last: Answer::default(),
+            last: Response::default(),
             began: Instant::now(),
             shows: std::env::var_os(SHOW).is_some_and(|value| value == "1"),
         })
@@ -63,8 +71,8 @@ impl Run {
         self.revision
     }
 
-    /// What etcd answered to the last step.
-    pub(crate) fn last(&self) -> &Answer {
+    /// Returns etcd's response to the last step.
+    pub(crate) fn last(&self) -> &Response {
         &self.last
     }
 
@@ -72,7 +80,7 @@ impl Run {
         !self.differences.is_empty()
     }
 
-    /// Does a step at both, and compares.
+    /// Runs a step on both servers and compares the responses.
     pub(crate) async fn perform(&mut self, step: &Step) {
         self.steps += 1;
         let (mut etcd, quorate) = tokio::join!(self.etcd.perform(step), self.quorate.perform(step));
@@ -83,23 +91,23 @@ impl Run {
             .and_then(|revision| revision.parse().ok());
         self.revision = self.revision.max(revision.unwrap_or_default());
         if let Some(wrong) = ["missing", "script"].iter().find_map(|path| etcd.get(path)) {
-            self.note(
+            self.record_difference(
                 step,
                 &format!("the script is wrong, etcd itself does not do this ({wrong})"),
                 &[],
             );
         }
-        let first = quorate[0].clone().masked_who();
+        let first = quorate[0].clone().mask_responder();
         for (number, other) in (2..).zip(&quorate[1..]) {
-            if let Some(printed) = difference(&first, &other.clone().masked_who()) {
+            if let Some(printed) = difference(&first, &other.clone().mask_responder()) {
                 let what = format!("replica 1 (-) and replica {number} (+) differ");
-                self.note(step, &what, &printed);
+                self.record_difference(step, &what, &printed);
             }
         }
         if let Some(printed) = difference(&etcd.clone().masked(), &first.masked())
-            && !self.ledger.is_known(&step.text, &printed)
+            && !self.known_differences.is_known(&step.text, &printed)
         {
-            self.note(step, "etcd (-) and Quorate (+) differ", &printed);
+            self.record_difference(step, "etcd (-) and Quorate (+) differ", &printed);
         }
         if self.shows {
             println!("{}\n{}", step.text, etcd.print().join("\n"));
@@ -107,7 +115,7 @@ impl Run {
         self.last = etcd;
     }
 
-    fn note(&mut self, step: &Step, what: &str, printed: &[String]) {
+    fn record_difference(&mut self, step: &Step, what: &str, printed: &[String]) {
         let mut text = String::new();
         // Writing into a string does not fail.
         let _ = writeln!(
@@ -121,7 +129,7 @@ impl Run {
         self.differences.push(text);
     }
 
-    /// Does all steps of a script.
+    /// Runs all steps of a script.
     pub(crate) async fn script(&mut self, script: &str) -> Result<(), String> {
         for step in script::parse(script)? {
             self.perform(&step).await;
@@ -129,7 +137,7 @@ impl Run {
         Ok(())
     }
 
-    /// Compares all keys, now and as they were.
+    /// Compares all keys, at the current revision and at past ones.
     pub(crate) async fn compare_all(&mut self) -> Result<(), String> {
         let all = r#"every Range key: "\0" range_end: "\0""#;
         self.perform(&script::call(all.to_owned())?).await;
@@ -140,31 +148,31 @@ impl Run {
             let step = script::call(format!(r#"Range key: "\0" range_end: "\0" revision: {revision}"#))?;
             self.perform(&step).await;
             if self.last.get("code").is_some() {
-                // It is compacted, and so are those before.
+                // This revision is compacted, and so are all earlier ones.
                 break;
             }
         }
         Ok(())
     }
 
-    /// The verdict, after comparing everything that is stored.
+    /// Compares all stored data, and returns a report of the differences, if there are any.
     pub(crate) async fn finish(mut self, what: &str) -> Result<(), String> {
         self.compare_all().await?;
-        let unmet = match is_twice() {
+        let unmet = match compares_etcd_with_itself() {
             true => Vec::new(),
-            false => self.ledger.unmet(),
+            false => self.known_differences.unmet(),
         };
-        let mut verdict = String::new();
+        let mut report = String::new();
         for difference in self.differences.iter().take(PRINTED_MAX) {
-            let _ = writeln!(verdict, "{difference}");
+            let _ = writeln!(report, "{difference}");
         }
         if let Some(more) = self.differences.len().checked_sub(PRINTED_MAX + 1) {
-            let _ = writeln!(verdict, "and {} more differences", more + 1);
+            let _ = writeln!(report, "and {} more differences", more + 1);
         }
         for known in unmet {
             let _ = writeln!(
-                verdict,
-                "not met: the file of differences says something else of\n    {}\n",
+                report,
+                "the listed difference did not occur for\n    {}\n",
                 known.operation
             );
         }
@@ -174,9 +182,9 @@ impl Run {
             self.steps,
             self.began.elapsed().as_secs_f64()
         );
-        match verdict.is_empty() {
+        match report.is_empty() {
             true => Ok(()),
-            false => Err(verdict),
+            false => Err(report),
         }
     }
 }

@@ -1,32 +1,32 @@
-//! Scripts: operations as data, one file for each area.
+//! The script language of the differential tests, with one file for each area.
 //!
-//! Promises: a file is read as a whole before anything runs, and a line that means nothing is an error with its number. Left
-//! out on purpose: running them; see `run`.
+//! A file is parsed completely before it runs, and errors give the line number. The module `run` executes
+//! scripts.
 //!
-//! A line that begins with a blank continues the one before. What a line can say:
+//! A line that starts with a space continues the previous one. The operations are:
 //!
 //! ```text
-//! # a remark
-//! Put key: "a" value: "1"             a call by its name, with its message in protobuf's text format
-//! every Range key: "a"                the same at each replica; they must say the same
-//! gone Range key: "a"                 again and again until it finds nothing; the last answer counts
-//! there Range key: "a"               again and again until it finds something
-//! let L = LeaseGrant TTL: 60          keeps the answer's lease or member id as $L, which stands for it from then on ($L.hex: in hexadecimal)
-//! token T = Authenticate name: "a"   keeps the answer's token as T
-//! as T Put key: "a"                  any of these with that token; a name that is none is sent as it is
-//! begin c Lock name: "l"              begins a call that may take long and goes on
-//! end c                              waits for its answer
-//! drop c                             goes away instead
-//! open w Watch create_request {...}   begins a stream and sends a first message
+//! # a comment
+//! Put key: "a" value: "1"             calls a method, with its message in protobuf's text format
+//! every Range key: "a"                calls every replica; the responses must be equal
+//! gone Range key: "a"                 repeats until no key is found; the last response counts
+//! there Range key: "a"                repeats until a key is found
+//! let L = LeaseGrant TTL: 60          saves the lease or member id as $L ($L.hex in hexadecimal)
+//! token T = Authenticate name: "a"    saves the auth token as T
+//! as T Put key: "a"                   sends that token with any step; an unknown name is sent literally
+//! begin c Lock name: "l"              starts a call without waiting for it
+//! end c                               waits for its response
+//! drop c                              cancels it instead
+//! open w Watch create_request {...}   opens a stream and sends the first message
 //! send w cancel_request {...}         sends another
-//! take w 3                            waits for three things: events, or answers that are none
-//! close w                             ends it; what came meanwhile and was not taken is a difference
+//! take w 3                            waits for three items: events, or responses without events
+//! close w                             closes the stream; items that were not taken are compared too
 //! ctl get a -w json                   etcdctl; lines that begin with `|` are its standard input
 //! follow 6 watch a --rev=1            etcdctl until it has printed six lines
 //! get /health                         an HTTP request
 //! post /v3/kv/put {"key": "YQ=="}     one with a body
 //! lines 2 /v3/watch {...}             the same, until two lines have come
-//! $times(129)[key: "k#"]              a text again and again, with its number for `#`
+//! $times(129)[key: "k#"]              repeats a text, with the repetition's number for `#`
 //! ```
 
 use std::collections::BTreeMap;
@@ -36,22 +36,22 @@ use crate::http::Request;
 /// One operation.
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
-    /// As it stands in the script, in one line.
+    /// The step's text, joined into one line.
     pub(crate) text: String,
-    /// Where it stands.
+    /// The line number in the script.
     pub(crate) line: usize,
-    pub(crate) act: Act,
+    pub(crate) action: Action,
     /// The name of the token that is sent with it.
     pub(crate) token: Option<String>,
 }
 
-/// See the module.
+/// What a step does. The module documentation lists the syntax.
 #[derive(Debug, Clone)]
-pub(crate) enum Act {
+pub(crate) enum Action {
     Call {
         method: String,
         message: String,
-        how: How,
+        mode: CallMode,
     },
     Let {
         name: String,
@@ -85,7 +85,7 @@ pub(crate) enum Act {
     },
     Take {
         stream: String,
-        things: usize,
+        items: usize,
     },
     Close {
         stream: String,
@@ -101,21 +101,21 @@ pub(crate) enum Act {
     },
 }
 
-/// Where a call goes, and how often.
+/// Which replicas a call goes to, and how often.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum How {
+pub(crate) enum CallMode {
     /// To the next replica.
     Once,
-    /// To each, and what they say is the same when who says it is masked.
+    /// To every replica. The responses must be equal once the responder is masked.
     Every,
-    /// To the next, until it finds nothing.
+    /// To the next replica, repeatedly, until the call finds no key.
     UntilGone,
-    /// To the next, until it finds something.
-    UntilThere,
+    /// To the next replica, repeatedly, until the call finds a key.
+    UntilPresent,
 }
 
 impl Step {
-    /// It reads what a replica happens to have, so it must be asked of the one that was spoken with last.
+    /// Returns whether this is a serializable read, which must go to the same replica as the previous step.
     pub(crate) fn is_stale_read(&self) -> bool {
         ["serializable: true", "--consistency=s"]
             .iter()
@@ -123,7 +123,7 @@ impl Step {
     }
 }
 
-/// All steps of a script.
+/// Parses a script.
 pub(crate) fn parse(script: &str) -> Result<Vec<Step>, String> {
     let mut steps: Vec<(usize, String, String)> = Vec::new();
     for (number, line) in (1..).zip(script.lines()) {
@@ -147,14 +147,14 @@ pub(crate) fn parse(script: &str) -> Result<Vec<Step>, String> {
     steps.into_iter().map(read).collect()
 }
 
-/// One step that was made by a program.
+/// Parses one generated step.
 pub(crate) fn call(text: String) -> Result<Step, String> {
     step(0, &text, String::new()).map_err(|why| format!("{why}: {text}"))
 }
 
-fn http(method: &'static str, text: &str, lines_max: usize) -> Act {
+fn http(method: &'static str, text: &str, lines_max: usize) -> Action {
     let (path, body) = split(text);
-    Act::Http(Request {
+    Action::Http(Request {
         method,
         path: path.to_owned(),
         body: body.to_owned(),
@@ -171,9 +171,9 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
         let same = step(line, rest, input)?;
         return Ok(Step { text, token, ..same });
     }
-    let act = match word {
-        "ctl" => Act::Ctl {
-            arguments: words(rest)?,
+    let action = match word {
+        "ctl" => Action::Ctl {
+            arguments: split_arguments(rest)?,
             input,
         },
         "get" => http("GET", rest, usize::MAX),
@@ -185,14 +185,14 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
         "follow" => {
             let (lines, rest) = split(rest);
             let lines = lines.parse().map_err(|_| "how many lines?")?;
-            let arguments = words(rest)?;
-            Act::Follow { lines, arguments }
+            let arguments = split_arguments(rest)?;
+            Action::Follow { lines, arguments }
         }
         "open" => {
             let (stream, rest) = split(rest);
-            let (method, message) = known(rest)?;
+            let (method, message) = parse_call(rest)?;
             let stream = stream.to_owned();
-            Act::Open {
+            Action::Open {
                 stream,
                 method,
                 message,
@@ -201,22 +201,22 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
         "send" => {
             let (stream, message) = split(rest);
             let (stream, message) = (stream.to_owned(), message.to_owned());
-            Act::Send { stream, message }
+            Action::Send { stream, message }
         }
         "take" => {
-            let (stream, things) = split(rest);
-            let things = things.parse().map_err(|_| "how many things?")?;
+            let (stream, items) = split(rest);
+            let items = items.parse().map_err(|_| "how many things?")?;
             let stream = stream.to_owned();
-            Act::Take { stream, things }
+            Action::Take { stream, items }
         }
-        "close" => Act::Close {
+        "close" => Action::Close {
             stream: rest.to_owned(),
         },
         "let" => {
             let (name, rest) = rest.split_once(" = ").ok_or("let NAME = CALL")?;
-            let (method, message) = known(rest)?;
+            let (method, message) = parse_call(rest)?;
             let name = name.to_owned();
-            Act::Let {
+            Action::Let {
                 name,
                 method,
                 message,
@@ -224,9 +224,9 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
         }
         "token" => {
             let (name, rest) = rest.split_once(" = ").ok_or("token NAME = CALL")?;
-            let (method, message) = known(rest)?;
+            let (method, message) = parse_call(rest)?;
             let name = name.to_owned();
-            Act::Token {
+            Action::Token {
                 name,
                 method,
                 message,
@@ -234,33 +234,41 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
         }
         "begin" => {
             let (name, rest) = split(rest);
-            let (method, message) = known(rest)?;
+            let (method, message) = parse_call(rest)?;
             let name = name.to_owned();
-            Act::Begin {
+            Action::Begin {
                 name,
                 method,
                 message,
             }
         }
-        "end" => Act::End {
+        "end" => Action::End {
             name: rest.to_owned(),
         },
-        "drop" => Act::Drop {
+        "drop" => Action::Drop {
             name: rest.to_owned(),
         },
         "every" | "gone" | "there" => {
-            let (method, message) = known(rest)?;
-            let how = match word {
-                "every" => How::Every,
-                "gone" => How::UntilGone,
-                _ => How::UntilThere,
+            let (method, message) = parse_call(rest)?;
+            let mode = match word {
+                "every" => CallMode::Every,
+                "gone" => CallMode::UntilGone,
+                _ => CallMode::UntilPresent,
             };
-            Act::Call { method, message, how }
+            Action::Call {
+                method,
+                message,
+                mode,
+            }
         }
         _ => {
-            let (method, message) = known(text)?;
-            let how = How::Once;
-            Act::Call { method, message, how }
+            let (method, message) = parse_call(text)?;
+            let mode = CallMode::Once;
+            Action::Call {
+                method,
+                message,
+                mode,
+            }
         }
     };
     let text = text.to_owned();
@@ -268,7 +276,7 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
     Ok(Step {
         text,
         line,
-        act,
+        action,
         token,
     })
 }
@@ -278,8 +286,8 @@ fn split(text: &str) -> (&str, &str) {
     (word, rest.trim())
 }
 
-/// A call that exists, and its message.
-fn known(text: &str) -> Result<(String, String), String> {
+/// Splits a call into its method, which must exist, and its message.
+fn parse_call(text: &str) -> Result<(String, String), String> {
     let (method, message) = split(text);
     match crate::message::method(method) {
         Some(_) => Ok((method.to_owned(), message.to_owned())),
@@ -287,8 +295,8 @@ fn known(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Arguments: words, or what stands between quotes.
-fn words(text: &str) -> Result<Vec<String>, String> {
+/// Splits arguments at spaces, except inside quotes.
+fn split_arguments(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
@@ -310,7 +318,7 @@ fn words(text: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// Puts in what stands for something longer: `$times(3)[x]`, and numbers that a server chose.
+/// Expands `$times(3)[x]`, and the names of numbers that a server chose.
 pub(crate) fn expand(text: &str, names: &BTreeMap<String, i128>) -> Result<String, String> {
     const TIMES: &str = "$times(";
     let mut expanded = String::new();

@@ -1,7 +1,7 @@
-//! The two that are compared: one real etcd, and three replicas of Quorate; or etcd and etcd, to try a script itself.
+//! The two systems under comparison: one etcd node and three Quorate replicas, or two etcd nodes to test a
+//! script.
 //!
-//! Promises: both are new and empty, and serve when [`Servers::start`] returns; both end with it. Left out on purpose: what is
-//! said to them.
+//! Both start empty, are serving when [`Servers::start`] returns, and stop when the [`Servers`] is dropped.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,25 +14,34 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::message;
+use crate::proxy::Proxy;
 use crate::raw::Raw;
 
-/// Nothing here takes this long.
+/// A timeout that only a hanging test reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
-/// Between two looks at a server that is not ready yet.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Between choosing an etcd's ports and taking them, somebody else may.
+/// The interval between polls of a server that is not ready yet.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Another process may take etcd's ports after they were chosen, so starting it is retried.
 const ATTEMPTS: usize = 3;
 
-/// `1`: etcd takes the place of Quorate, too. A script that fails then is wrong itself.
+/// If this variable is `1`, a second etcd replaces Quorate. A script that fails then is faulty.
 const TWICE: &str = "QUORATE_ETCD_TWICE";
 
 /// Whether etcd is compared with itself.
-pub(crate) fn is_twice() -> bool {
+pub(crate) fn compares_etcd_with_itself() -> bool {
     std::env::var_os(TWICE).is_some_and(|value| value == "1")
 }
 
-/// See the module.
+/// How clients reach Quorate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Route {
+    Direct,
+    Proxy,
+}
+
+/// The running servers.
 pub(crate) struct Servers {
+    proxy: Option<Proxy>,
     etcd: Etcd,
     other: Other,
     _directory: TempDir,
@@ -49,7 +58,7 @@ impl Servers {
         let directory = directory.map_err(|error| format!("no directory: {error}"))?;
         let etcd = Etcd::start(programs, directory.path().join("etcd"));
         let other = async {
-            if is_twice() {
+            if compares_etcd_with_itself() {
                 let etcd = Etcd::start(programs, directory.path().join("other"));
                 return Ok(Other::Etcd(etcd.await?));
             }
@@ -57,10 +66,18 @@ impl Servers {
         };
         let (etcd, other) = tokio::join!(etcd, other);
         Ok(Self {
+            proxy: None,
             etcd: etcd?,
             other: other?,
             _directory: directory,
         })
+    }
+
+    /// Puts a proxy in front of the replicas.
+    pub(crate) async fn add_proxy(&mut self) {
+        if let Other::Quorate(cluster) = &self.other {
+            self.proxy = Some(Proxy::start(&cluster.seeds()).await);
+        }
     }
 
     pub(crate) fn etcd(&self) -> Vec<String> {
@@ -69,13 +86,16 @@ impl Servers {
 
     pub(crate) fn other(&self) -> Vec<String> {
         match &self.other {
-            Other::Quorate(cluster) => cluster.seeds(),
+            Other::Quorate(cluster) => match &self.proxy {
+                Some(proxy) => vec![proxy.address.clone()],
+                None => cluster.seeds(),
+            },
             Other::Etcd(etcd) => vec![etcd.address.clone()],
         }
     }
 }
 
-/// Three replicas.
+/// Starts three replicas.
 async fn quorate(directory: &Path) -> Result<Cluster, String> {
     let plan = Plan::new(
         env!("CARGO_BIN_EXE_quorate-under-test"),
@@ -84,13 +104,13 @@ async fn quorate(directory: &Path) -> Result<Cluster, String> {
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
     cluster.ready(LONG).await.map_err(|error| error.to_string())?;
     for seed in cluster.seeds() {
-        // The cluster is ready; etcd's keys are a moment later.
-        serves(&seed, || true).await?;
+        // The etcd API becomes ready shortly after the cluster does.
+        wait_until_serving(&seed, || true).await?;
     }
     Ok(cluster)
 }
 
-/// A member that is a cluster of its own.
+/// A single-member etcd cluster.
 struct Etcd {
     process: Child,
     address: String,
@@ -102,7 +122,7 @@ impl Etcd {
         for attempt in 0..ATTEMPTS {
             let mut etcd = Self::spawn(programs, &directory.join(attempt.to_string()))?;
             let (process, address) = (&mut etcd.process, &etcd.address);
-            match serves(address, || matches!(process.try_wait(), Ok(None))).await {
+            match wait_until_serving(address, || matches!(process.try_wait(), Ok(None))).await {
                 Ok(()) => return Ok(etcd),
                 Err(error) => why = error,
             }
@@ -121,7 +141,7 @@ impl Etcd {
         let program: PathBuf = programs.join("etcd");
         std::fs::create_dir_all(directory).map_err(failed)?;
         let log = File::create(directory.join("log")).map_err(failed)?;
-        // It dies with this thread, however that ends.
+        // etcd dies with this thread, however the thread ends.
         let process = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .arg(program)
@@ -136,7 +156,7 @@ impl Etcd {
                 &peers,
             ])
             .args(["--initial-cluster", &format!("one={peers}")])
-            // Answers are compared, not disks.
+            // Durability is not under test.
             .arg("--unsafe-no-fsync")
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
@@ -151,28 +171,31 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
-        // It may have ended by itself; either way nothing is left.
+        // The process may have exited already, so errors are ignored.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// Waits until leases are served, which of etcd's API come last, while it is alive. To revoke one that is not there leaves no
-/// trace: neither a key nor a revision.
-pub(crate) async fn serves(address: &str, mut is_alive: impl FnMut() -> bool) -> Result<(), String> {
+/// Waits until the server handles lease calls, which are the last to become available, or until it dies.
+/// Revoking a missing lease changes no key or revision.
+pub(crate) async fn wait_until_serving(
+    address: &str,
+    mut is_alive: impl FnMut() -> bool,
+) -> Result<(), String> {
     let method = message::method("LeaseRevoke").expect("a call of etcd's");
     let raw = Raw::new(address);
-    let asking = async {
+    let polling = async {
         loop {
             let request = message::parse(method.input(), "ID: 404").expect("a message of etcd's");
             match raw.call(&method, request, None).await {
                 Err(status) if status.code() == Code::NotFound => return true,
                 _ if !is_alive() => return false,
-                _ => sleep(LOOK_EVERY).await,
+                _ => sleep(POLL_INTERVAL).await,
             }
         }
     };
-    match timeout(LONG, asking).await {
+    match timeout(LONG, polling).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(format!("the server at {address} ended")),
         Err(_) => Err(format!("{address} does not serve")),

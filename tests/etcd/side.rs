@@ -1,7 +1,8 @@
-//! One of the two that are compared, as a script sees it: endpoints, open streams, numbers that it chose.
+//! One of the two compared systems, as a script sees it: its endpoints, open streams and the ids that it
+//! chose.
 //!
-//! Promises: a step is done once, at the next endpoint; a read that may be old goes where the step before went, since what it
-//! finds elsewhere depends on time. Left out on purpose: what the other one says; see `run`.
+//! Steps rotate through the endpoints. A serializable read goes to the previous step's endpoint, because its
+//! result at any other would depend on timing. The module `run` compares the two sides.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,29 +13,29 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use crate::answer::{Answer, Line};
+use crate::answer::{Line, Response};
 use crate::ctl::Ctl;
 use crate::http;
 use crate::message;
-use crate::raw::{Raw, Stream, told};
-use crate::script::{Act, How, Step, expand};
+use crate::raw::{Raw, Stream, flatten_result};
+use crate::script::{Action, CallMode, Step, expand};
 
-/// Until a key is gone that should go, or there that should come: the shortest lease takes seconds.
-const SEEN_WITHIN: Duration = Duration::from_secs(20);
-/// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How long to wait for a key to disappear or appear. Even the shortest lease lasts seconds.
+const POLL_TIMEOUT: Duration = Duration::from_secs(20);
+/// The interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Side {
     addresses: Vec<String>,
     raws: Vec<Raw>,
     ctls: Vec<Ctl>,
-    /// The endpoint that was spoken with last.
+    /// The index of the endpoint that was used last.
     at: usize,
     streams: BTreeMap<String, Stream>,
     calls: BTreeMap<String, JoinHandle<Result<DynamicMessage, Status>>>,
     names: BTreeMap<String, i128>,
     tokens: BTreeMap<String, String>,
-    /// What is sent with the step at hand.
+    /// The auth token of the current step.
     token: Option<String>,
 }
 
@@ -56,8 +57,8 @@ impl Side {
         }
     }
 
-    /// Does a step. More than one answer is one of each endpoint.
-    pub(crate) async fn perform(&mut self, step: &Step) -> Vec<Answer> {
+    /// Runs a step. Returns one response, or one for each endpoint.
+    pub(crate) async fn perform(&mut self, step: &Step) -> Vec<Response> {
         if !step.is_stale_read() {
             self.at = (self.at + 1) % self.raws.len();
         }
@@ -65,51 +66,55 @@ impl Side {
             let token = self.tokens.get(name);
             token.unwrap_or(name).clone()
         });
-        let mut answers = match self.act(&step.act).await {
-            Ok(answers) => answers,
-            Err(why) => vec![Answer::new(vec![Line::new("script", why)])],
+        let mut responses = match self.run_action(&step.action).await {
+            Ok(responses) => responses,
+            Err(why) => vec![Response::new(vec![Line::new("script", why)])],
         };
-        for answer in &mut answers {
-            answer.name(&self.names);
+        for response in &mut responses {
+            response.name(&self.names);
         }
-        answers
+        responses
     }
 
-    async fn act(&mut self, act: &Act) -> Result<Vec<Answer>, String> {
-        let answer = match act {
-            Act::Call { method, message, how } => return self.call(method, message, *how).await,
-            Act::Let {
+    async fn run_action(&mut self, action: &Action) -> Result<Vec<Response>, String> {
+        let response = match action {
+            Action::Call {
+                method,
+                message,
+                mode,
+            } => return self.call(method, message, *mode).await,
+            Action::Let {
                 name,
                 method,
                 message,
             } => {
-                let answer = self.raw_call(self.at, method, message).await?;
+                let response = self.raw_call(self.at, method, message).await?;
                 let number = |message| {
                     let number = message::number(message, &["ID"]);
                     let number = number.or_else(|| message::number(message, &["leader", "lease"]));
                     number.or_else(|| message::number(message, &["member", "ID"]))
                 };
-                if let Ok(message) = &answer
+                if let Ok(message) = &response
                     && let Some(number) = number(message)
                 {
                     self.names.insert(name.clone(), number);
                 }
-                told(&answer)
+                flatten_result(&response)
             }
-            Act::Token {
+            Action::Token {
                 name,
                 method,
                 message,
             } => {
-                let answer = self.raw_call(self.at, method, message).await?;
-                if let Ok(message) = &answer
+                let response = self.raw_call(self.at, method, message).await?;
+                if let Ok(message) = &response
                     && let Some(token) = message::text(message, "token")
                 {
                     self.tokens.insert(name.clone(), token);
                 }
-                told(&answer)
+                flatten_result(&response)
             }
-            Act::Begin {
+            Action::Begin {
                 name,
                 method,
                 message,
@@ -119,18 +124,18 @@ impl Side {
                 let (raw, token) = (self.raws[self.at].clone(), self.token.clone());
                 let call = tokio::spawn(async move { raw.call(&method, request, token.as_deref()).await });
                 self.calls.insert(name.clone(), call);
-                Answer::default()
+                Response::default()
             }
-            Act::End { name } => {
+            Action::End { name } => {
                 let call = self.calls.remove(name).ok_or("no such call was begun")?;
-                told(&call.await.map_err(|error| error.to_string())?)
+                flatten_result(&call.await.map_err(|error| error.to_string())?)
             }
-            Act::Drop { name } => {
+            Action::Drop { name } => {
                 let call = self.calls.remove(name).ok_or("no such call was begun")?;
                 call.abort();
-                Answer::default()
+                Response::default()
             }
-            Act::Open {
+            Action::Open {
                 stream,
                 method,
                 message,
@@ -142,47 +147,48 @@ impl Side {
                 match self.raws[self.at].open(&method, first, token).await {
                     Ok(opened) => {
                         self.streams.insert(stream.clone(), opened);
-                        Answer::default()
+                        Response::default()
                     }
-                    Err(status) => told(&Err(status)),
+                    Err(status) => flatten_result(&Err(status)),
                 }
             }
-            Act::Send { stream, message } => {
+            Action::Send { stream, message } => {
                 let message = expand(message, &self.names)?;
                 self.catch_up().await?;
                 self.stream(stream)?.send(&message).await
             }
-            Act::Take { stream, things } => self.stream(stream)?.take(*things).await,
-            Act::Close { stream } => {
+            Action::Take { stream, items } => self.stream(stream)?.take(*items).await,
+            Action::Close { stream } => {
                 let stream = self.streams.remove(stream).ok_or("no such stream")?;
                 stream.close().await
             }
-            Act::Http(request) => {
+            Action::Http(request) => {
                 self.catch_up().await?;
                 http::send(&self.addresses[self.at], request, self.token.as_deref()).await?
             }
-            Act::Ctl { arguments, input } => {
+            Action::Ctl { arguments, input } => {
                 let arguments = self.expanded(arguments)?;
                 self.ctls[self.at]
                     .run(&arguments, &expand(input, &self.names)?)
                     .await
             }
-            Act::Follow { lines, arguments } => {
+            Action::Follow { lines, arguments } => {
                 let arguments = self.expanded(arguments)?;
                 self.catch_up().await?;
                 self.ctls[self.at].follow(*lines, &arguments).await
             }
         };
-        Ok(vec![answer])
+        Ok(vec![response])
     }
 
-    /// A watch begins with what its replica has, which may be less than another has acknowledged; after a read it is not.
+    /// Brings every replica up to date with a linearizable read. A watch starts from its replica's state,
+    /// which may otherwise lag behind an acknowledged write.
     async fn catch_up(&self) -> Result<(), String> {
         for at in 0..self.raws.len() {
             let read = self
                 .raw_call(at, "Range", "key: \"none\" count_only: true")
                 .await?;
-            // Whoever may not read it was judged on a state of now, too.
+            // A denied read was also checked against the current state.
             let is_denied = |status: &Status| {
                 let codes = [
                     Code::PermissionDenied,
@@ -200,28 +206,28 @@ impl Side {
         Ok(())
     }
 
-    async fn call(&mut self, method: &str, message: &str, how: How) -> Result<Vec<Answer>, String> {
-        match how {
-            How::Once => {
-                let answer = self.raw_call(self.at, method, message).await?;
-                Ok(vec![told(&answer)])
+    async fn call(&mut self, method: &str, message: &str, mode: CallMode) -> Result<Vec<Response>, String> {
+        match mode {
+            CallMode::Once => {
+                let response = self.raw_call(self.at, method, message).await?;
+                Ok(vec![flatten_result(&response)])
             }
-            How::Every => {
-                let mut answers = Vec::new();
+            CallMode::Every => {
+                let mut responses = Vec::new();
                 for at in 0..self.raws.len() {
-                    answers.push(told(&self.raw_call(at, method, message).await?));
+                    responses.push(flatten_result(&self.raw_call(at, method, message).await?));
                 }
-                Ok(answers)
+                Ok(responses)
             }
-            How::UntilGone | How::UntilThere => {
-                let until = Instant::now() + SEEN_WITHIN;
+            CallMode::UntilGone | CallMode::UntilPresent => {
+                let until = Instant::now() + POLL_TIMEOUT;
                 loop {
-                    let answer = told(&self.raw_call(self.at, method, message).await?);
-                    let is_there = answer.get("count").is_some();
-                    if is_there == (how == How::UntilThere) || Instant::now() > until {
-                        return Ok(vec![answer]);
+                    let response = flatten_result(&self.raw_call(self.at, method, message).await?);
+                    let is_present = response.get("count").is_some();
+                    if is_present == (mode == CallMode::UntilPresent) || Instant::now() > until {
+                        return Ok(vec![response]);
                     }
-                    sleep(LOOK_EVERY).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
         }

@@ -1,7 +1,7 @@
-//! etcdctl over TLS: of this release, which speaks TLS 1.2 and nothing newer.
+//! etcdctl over TLS. This release of etcdctl supports only TLS 1.2.
 //!
-//! Promises: whoever shows a certificate of the clients' CA is served at every replica, whoever shows none at none. Left out
-//! on purpose: etcd, whose certificates are its own business.
+//! Every replica must serve a client with a certificate from the client CA, and reject a client without one.
+//! There is no comparison with etcd.
 
 use std::path::Path;
 
@@ -9,9 +9,9 @@ use quorate_local::{Cluster, Plan};
 use quorate_testkit::certificates::{Authority, Wanted};
 use tokio::time::{Instant, sleep};
 
-use crate::answer::Answer;
+use crate::answer::Response;
 use crate::ctl::Ctl;
-use crate::servers::{LONG, LOOK_EVERY};
+use crate::servers::{LONG, POLL_INTERVAL};
 
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let directory = tempfile::Builder::new().prefix("quorate-tls-").tempdir();
@@ -31,37 +31,40 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path());
     let plan = flags.iter().fold(plan, |plan, flag| plan.argument(*flag));
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
-    let known = ["--cacert", &ca, "--cert", &cert, "--key", &key];
+    let with_certificate = ["--cacert", &ca, "--cert", &cert, "--key", &key];
     for (number, seed) in cluster.seeds().iter().enumerate() {
         let ctl = Ctl::new(programs, &format!("https://{seed}"));
         let (name, value) = (format!("key{number}"), format!("value{number}"));
         let begun = Instant::now();
         // The group may still be forming.
-        while !call(&ctl, &known, &["put", &name, &value])
+        while !call(&ctl, &with_certificate, &["put", &name, &value])
             .await
-            .says("stdout", "OK")
+            .has("stdout", "OK")
         {
             if begun.elapsed() > LONG {
                 return Err(format!("{seed} takes no put over TLS"));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         for other in cluster.seeds() {
             let ctl = Ctl::new(programs, &format!("https://{other}"));
-            let got = call(&ctl, &known, &["get", "--print-value-only", &name]).await;
-            if !got.says("stdout", &value) {
+            let got = call(&ctl, &with_certificate, &["get", "--print-value-only", &name]).await;
+            if !got.has("stdout", &value) {
                 return Err(format!("{other} gives no value over TLS: {got:?}"));
             }
         }
-        let refused = call(&ctl, &["--cacert", &ca], &["--command-timeout=1s", "get", &name]).await;
-        if refused.says("exit", "0") {
-            return Err(format!("{seed} serves who shows no certificate: {refused:?}"));
+        let without_certificate =
+            call(&ctl, &["--cacert", &ca], &["--command-timeout=1s", "get", &name]).await;
+        if without_certificate.has("exit", "0") {
+            return Err(format!(
+                "{seed} serves a client without a certificate: {without_certificate:?}"
+            ));
         }
     }
     Ok(())
 }
 
-async fn call(ctl: &Ctl, tls: &[&str], call: &[&str]) -> Answer {
+async fn call(ctl: &Ctl, tls: &[&str], call: &[&str]) -> Response {
     let arguments: Vec<String> = [tls, call].concat().iter().map(|&word| word.to_owned()).collect();
     ctl.run(&arguments, "").await
 }

@@ -1,15 +1,16 @@
-//! What docs/etcd-migration.md promises of etcd's own tools: mirrors in both directions, and backups.
+//! Checks the claims of docs/etcd-migration.md about etcd's own tools: mirroring in both directions, and
+//! backups.
 //!
-//! Left out on purpose: a mirror whose destination dies.
+//! A mirror whose destination fails is not tested.
 
 use std::path::Path;
 
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use crate::answer::Answer;
+use crate::answer::Response;
 use crate::ctl::Ctl;
-use crate::servers::{LOOK_EVERY, Servers};
+use crate::servers::{POLL_INTERVAL, Servers};
 
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let servers = Servers::start(programs).await?;
@@ -19,21 +20,21 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     backup(&Ctl::new(programs, quorate)).await
 }
 
-/// What was there before a mirror began arrives, and so does what changes while it runs.
+/// Checks that a mirror copies both the existing keys and later changes.
 async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(), String> {
     let (source, copy) = (Ctl::new(programs, from), Ctl::new(programs, to));
     for line in [format!("put {name}/stays 1"), format!("put {name}/goes 2")] {
         call(&source, &line).await?;
     }
     let arguments = ["make-mirror".to_owned(), to.to_owned()];
-    // It is killed when it is dropped, and after the patience of any call, which bounds all of this.
+    // The mirror is killed when it is dropped or when etcdctl's timeout passes, which bounds the waits below.
     let mirroring = source.run(&arguments, "");
     let changing = async {
-        same(&source, &copy).await?;
+        wait_until_equal(&source, &copy).await?;
         for line in [format!("del {name}/goes"), format!("put {name}/new 3")] {
             call(&source, &line).await?;
         }
-        same(&source, &copy).await
+        wait_until_equal(&source, &copy).await
     };
     tokio::select! {
         ended = mirroring => Err(format!("{name}: the copy differs, and the mirror has ended: {ended:?}")),
@@ -42,11 +43,11 @@ async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(),
 }
 
 /// Waits until both have the same keys and values.
-async fn same(source: &Ctl, copy: &Ctl) -> Result<(), String> {
+async fn wait_until_equal(source: &Ctl, copy: &Ctl) -> Result<(), String> {
     const ALL: &str = "get --from-key !";
     let want = call(source, ALL).await?.print();
     while call(copy, ALL).await?.print() != want {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -64,14 +65,14 @@ async fn backup(quorate: &Ctl) -> Result<(), String> {
     }
 }
 
-async fn call(ctl: &Ctl, line: &str) -> Result<Answer, String> {
+async fn call(ctl: &Ctl, line: &str) -> Result<Response, String> {
     let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
     succeeded(ctl.run(&arguments, "").await)
 }
 
-fn succeeded(answer: Answer) -> Result<Answer, String> {
-    match answer.says("exit", "0") {
-        true => Ok(answer),
-        false => Err(format!("etcdctl failed: {answer:?}")),
+fn succeeded(response: Response) -> Result<Response, String> {
+    match response.has("exit", "0") {
+        true => Ok(response),
+        false => Err(format!("etcdctl failed: {response:?}")),
     }
 }

@@ -1,9 +1,9 @@
-"""Saves snapshots of real etcd servers, restores them into Quorate, and compares the two.
+"""Saves snapshots of real etcd servers, restores them into Quorate, exports them back, and compares all three.
 
     check.py QUORATE ETCD_BIN [OTHER_ETCD_BIN...]
 
 Each ETCD_BIN is a directory with `etcd`. The first also has the `etcdctl` that is used throughout, and is the one
-whose snapshot is grown to measure how the import scales.
+whose snapshot is grown to measure how the import and the export scale.
 """
 
 import base64
@@ -112,25 +112,32 @@ def key(number):
 
 
 @contextlib.contextmanager
-def etcd(directory, work):
+def etcd(directory, work, snapshot=None, user=None):
     port, peer_port = free_ports(2)
     client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
+    if snapshot:
+        flags = [f"--data-dir={work}/etcd", f"--initial-cluster=default={peer}", f"--initial-advertise-peer-urls={peer}"]
+        subprocess.run([f"{ETCD_BINS[0]}/etcdutl", "snapshot", "restore", snapshot, *flags], check=True, capture_output=True)
     command = [
         f"{directory}/etcd", f"--data-dir={work}/etcd", f"--max-txn-ops={BATCH}", f"--initial-cluster=default={peer}",
         f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
         f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
     ]
     with open(work / "etcd.log", "w") as log, running(command, stderr=log) as process:
-        server = Server(port)
+        server = Server(port, user)
         server.wait_until_serving(process)
         yield server
 
 
 def restore(snapshot, data_dir, name, replicas, *flags):
-    """Returns the command's result and its CPU time in seconds."""
     command = [QUORATE, "snapshot", "restore", snapshot, f"--data-dir={data_dir}", f"--name={name}", f"--replicas={replicas}"]
+    return timed([*command, *flags])
+
+
+def timed(command):
+    """Returns the command's result and its CPU time in seconds."""
     before = os.times()
-    result = subprocess.run([*command, "--output=json", *flags], stdout=subprocess.PIPE, check=True)
+    result = subprocess.run([*command, "--output=json"], stdout=subprocess.PIPE, check=True)
     after = os.times()
     cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
     return json.loads(result.stdout), cpu_s
@@ -224,28 +231,77 @@ def compare(directory, work):
     print(f"{len(keys)} keys at 5 revisions, {len(events)} events, leases and users are the same")
 
 
+def way_back(directory, work):
+    """From etcd to Quorate and back, with writes in between."""
+    with etcd(directory, work) as source:
+        compacted, leases = fill(source)
+        source.run("snapshot", "save", work / "etcd.db")
+    with quorate(work / "etcd.db", work, "a", user=ROOT) as (replica,):
+        moved = replica.revision()
+        replica.run("del", "key/2", "--prefix")
+        replica.run("put", "large", "x" * 100_000)
+        replica.run("lease", "revoke", f"{leases[0]:x}")
+        replica.run("user", "add", "new:new-secret")
+        replica.run("user", "grant-role", "new", "reader")
+        replica.run("compact", compacted + 1)
+        revisions = (compacted + 1, (compacted + moved) // 2, moved, moved + 1, moved + 3)
+        keys = [all_keys(replica, revision) for revision in revisions]
+        events = replica.events(compacted + 2, moved + 3)
+        short = replica.json("lease", "grant", 20)["ID"]
+        replica.run("put", "short", "lived", f"--lease={short:x}")
+        replica.run("snapshot", "save", work / "backup.snap")
+    assert timed([QUORATE, "snapshot", "export", work / "backup.snap", work / "back.db"])[0]["not_exported"] == []
+
+    # This also runs bbolt's own consistency check.
+    subprocess.run([f"{ETCD_BINS[0]}/etcdutl", "snapshot", "status", work / "back.db"], check=True, capture_output=True)
+    (work / "back").mkdir()
+    with etcd(directory, work / "back", work / "back.db", ROOT) as back:
+        assert back.json("get", "short", f"--rev={moved + 4}")["kvs"][0]["lease"] == short
+        for revision, want in zip(revisions, keys, strict=True):
+            assert len(want) > KEYS * 0.8 and all_keys(back, revision) == want, f"keys at {revision}"
+        back.fails("compacted", "get", "compacted", f"--rev={compacted}")
+        assert [event for event in back.events(compacted + 2, moved + 3) if event["kv"]["mod_revision"] <= moved + 3] == events
+        assert back.json("lease", "timetolive", f"{leases[1]:x}")["granted-ttl"] == 7200
+        for user in (READER, "new:new-secret"):
+            back.run("get", key(1), user=user)
+            back.fails("permission denied", "put", key(1), "x", user=user)
+        (expiry,) = back.events(moved + 5, moved + 5)
+        assert (expiry["type"], expiry["kv"]["key"]) == (1, encode("short")), expiry
+        # etcd changes the exported pages: it deletes from them, and copies them.
+        back.run("compact", moved + 5, "--physical")
+        back.run("defrag")
+        assert all_keys(back, 0) == keys[-1]
+    print(f"{len(keys[0])} keys at 5 revisions, {len(events)} events, leases and users are the same in etcd again")
+
+
 def scale(directory, work):
-    cpu_s = []
+    cpu_s = {"import": [], "export": []}
     with etcd(directory, work) as source:
         for start, end in ((0, KEYS), (KEYS, KEYS * SCALE)):
             source.put_all(range(start, end), "value")
             source.run("snapshot", "save", work / f"{end}.db")
     for count in (KEYS, KEYS * SCALE):
-        cpu_s.append(restore(work / f"{count}.db", work / str(count), "a", "a=127.0.0.1")[1])
-        print(f"{count} keys: {cpu_s[-1]:.2f} s of CPU")
-    growth = cpu_s[1] / cpu_s[0] / SCALE
-    assert growth <= CPU_PER_KEY_GROWTH_MAX, f"the CPU time per key grew {growth:.1f} times"
+        cpu_s["import"].append(restore(work / f"{count}.db", work / str(count), "a", "a=127.0.0.1")[1])
+        with quorate(work / f"{count}.db", work, [f"of-{count}"]) as (replica,):
+            replica.run("snapshot", "save", work / f"{count}.snap")
+        exported, seconds = timed([QUORATE, "snapshot", "export", work / f"{count}.snap", work / f"{count}-back.db"])
+        assert exported["keys"] == count
+        cpu_s["export"].append(seconds)
+    for name, (small, large) in cpu_s.items():
+        print(f"{name}: {small:.2f} s of CPU for {KEYS} keys, {large:.2f} s for {KEYS * SCALE}")
+        growth = large / small / SCALE
+        assert growth <= CPU_PER_KEY_GROWTH_MAX, f"the CPU time per key grew {growth:.1f} times"
 
 
 def main():
-    for check, directory in [*((compare, directory) for directory in ETCD_BINS), (scale, ETCD_BINS[0])]:
+    for check, directory in [*((compare, directory) for directory in ETCD_BINS), (way_back, ETCD_BINS[0]), (scale, ETCD_BINS[0])]:
         version = subprocess.check_output([f"{directory}/etcd", "--version"], text=True).splitlines()[0]
         print(f"{check.__name__}: {version}", flush=True)
         with tempfile.TemporaryDirectory() as work:
             try:
                 check(directory, Path(work))
             except Exception:
-                for log in Path(work).glob("*.log"):
+                for log in Path(work).rglob("*.log"):
                     print(f"--- {log.name}", *log.read_text().splitlines()[-20:], sep="\n", file=sys.stderr)
                 raise
 

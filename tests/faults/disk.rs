@@ -1,5 +1,5 @@
-//! Disks that are full: the replica stops and says so, the others go on, and it comes back when there is room again. And one that hangs while its
-//! replica is killed.
+//! Disk faults. A replica with a full disk reports it and stops, the others continue, and it recovers once
+//! space is free. A leader that is killed while its disk hangs is replaced.
 
 use std::fs;
 use std::time::Duration;
@@ -21,29 +21,29 @@ pub(crate) const TESTS: &[Test] = &[
     ),
 ];
 
-/// These need file systems that can stand still.
+/// These tests need file systems that can be frozen.
 pub(crate) const ON_DEVICES: &[Test] = &[(
     "a_leader_that_is_killed_while_its_disk_hangs_is_replaced_before_the_timeout",
     killed_while_its_disk_hangs,
 )];
 
-/// Fills the disk of the host that `choose` names; the group must go on without it, and with it later.
+/// Fills the disk of the host that `choose` returns. The cluster must continue without it, and later with it.
 fn full_disk(choose: impl Fn(&Running, usize) -> usize + Sync) {
-    let rooms = [(); 3].map(|()| Room::new(64).unwrap());
+    let disks = [(); 3].map(|()| Room::new(64).unwrap());
     let plan = (0..3).fold(plan(), |plan, host| {
-        plan.data_dir(host, rooms[host].path().join("data"))
+        plan.data_dir(host, disks[host].path().join("data"))
     });
     on_group(plan, async |group| {
         let leader = group.ready(&group.all()).await;
         let full = choose(group, leader);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
-        rooms[full].fill().unwrap();
+        disks[full].fill().unwrap();
         let code = group.processes()[full].exited(LONG).await.unwrap();
         let log = group.processes()[full].log();
         let last = log.lines().last().unwrap_or_default();
-        println!("it said: {last}");
-        assert_eq!(code, Some(4), "stopped by a fault; it said: {last}");
+        println!("last log line: {last}");
+        assert_eq!(code, Some(4), "stopped by a fault; last log line: {last}");
         assert!(
             last.starts_with("quorate: ") && last.to_lowercase().contains("space"),
             "{last}"
@@ -51,23 +51,23 @@ fn full_disk(choose: impl Fn(&Running, usize) -> usize + Sync) {
         group.ready(&group.others(&[full])).await;
         load.progress(200, LONG).await.unwrap();
 
-        // Starting again without room is refused, not half done.
+        // A restart on the full disk must fail cleanly.
         group.processes()[full].start().unwrap();
         let code = group.processes()[full].exited(LONG).await.unwrap();
         let log = group.processes()[full].log();
         let last = log.lines().last().unwrap_or_default();
-        println!("started again, it said: {last}");
+        println!("started again, last log line: {last}");
         assert!(code == Some(1) || code == Some(4), "{code:?}: {last}");
         assert!(
             last.starts_with("quorate: ") && last.to_lowercase().contains("space"),
             "{last}"
         );
 
-        rooms[full].free().unwrap();
+        disks[full].free().unwrap();
         group.processes()[full].start().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }
 
@@ -101,7 +101,9 @@ fn killed_while_its_disk_hangs() {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(LONG, waiting).await.expect("somebody writes");
+        timeout(LONG, waiting)
+            .await
+            .expect("a thread blocks on the frozen disk");
         process.strike().unwrap();
         let new = group.replaced(old, &group.others(&[old])).await;
         let change = group.status(new, LONG).await.unwrap().last_leader_change;
@@ -116,16 +118,16 @@ fn killed_while_its_disk_hangs() {
         process.exited(LONG).await.unwrap();
         process.start().unwrap();
         group.ready(&group.all()).await;
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }
 
-/// Whether a thread of the process is in the kernel and cannot be disturbed there.
+/// Returns whether a thread of the process is in uninterruptible sleep.
 fn waits_for_a_disk(pid: u32) -> bool {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     tasks.flatten().any(|task| {
         let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
-        // The state follows the name, which is in brackets and may hold anything.
+        // The state follows the name, which is in parentheses and may contain any character.
         stat.rsplit_once(") ")
             .is_some_and(|(_, rest)| rest.starts_with('D'))
     })

@@ -1,7 +1,8 @@
-//! What a network and a disk can do to a cluster of real processes. Needs root: namespaces, a packet filter, mounts.
+//! Network and disk faults on clusters of real processes. The tests need root for namespaces, packet filters
+//! and mounts.
 //!
-//! Where that is missing, every test is listed as ignored and the reason printed; `QUORATE_REQUIRE_PRIVILEGED=1` turns
-//! this into failures. What runs without privileges stands in `tests/cluster`.
+//! Without it, every test is ignored and the reason is printed. `QUORATE_REQUIRE_PRIVILEGED=1` makes them
+//! fail instead. Tests that need no privileges are in `tests/cluster`.
 #![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
 
 mod calm;
@@ -9,6 +10,7 @@ mod calm;
 mod device;
 mod disk;
 mod partition;
+mod proxy;
 mod stateful_set;
 mod support;
 mod virtual_ip;
@@ -18,17 +20,18 @@ use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// What a test is called, and what it does.
+/// A test's name and function.
 type Test = (&'static str, fn());
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
-    // Timing is tested, and the machine may be small: one after the other.
+    // Run one test at a time, because they depend on timing and the machine may be small.
     arguments.test_threads = Some(1);
     let no_network = quorate_testkit::netns::unavailable();
     let no_devices = no_network.clone().or_else(device::unavailable);
     let in_networks = [
         partition::TESTS,
+        proxy::TESTS,
         witness::TESTS,
         disk::TESTS,
         stateful_set::TESTS,
@@ -44,7 +47,8 @@ fn main() -> ExitCode {
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// The tests that need all this, of which something may be `unavailable`.
+/// Creates trials for `tests`, which require `needs`. `unavailable` is the reason why they cannot run, if
+/// any.
 fn trials(tests: &[Test], needs: &str, unavailable: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
     if let Some(reason) = &unavailable {

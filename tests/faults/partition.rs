@@ -1,5 +1,5 @@
-//! Networks that fall apart, and heal. The clients reach every replica all the time: a deposed leader must answer none of
-//! their reads and acknowledge none of their writes.
+//! Network partitions that form and heal. Clients can always reach every replica, and a deposed leader must
+//! neither serve their reads nor acknowledge their writes.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use tonic::Request;
 use tonic_health::pb::health_check_response::ServingStatus;
 
 use crate::Test;
-use crate::calm::on_calm_group;
+use crate::calm::on_stable_group;
 use crate::support::{LONG, Running, on_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
@@ -33,12 +33,13 @@ pub(crate) const TESTS: &[Test] = &[
     ("partitions_in_a_row", partitions_in_a_row),
 ];
 
-/// Asks a replica directly, past every client's wisdom: it must neither answer a read nor acknowledge a write.
-async fn serves_nobody(group: &Running, host: usize) {
-    let patience = Duration::from_secs(2);
+/// Checks that a replica serves no read and acknowledges no write. It is called directly, without redirects
+/// or retries.
+async fn assert_not_serving(group: &Running, host: usize) {
+    let deadline = Duration::from_secs(2);
     let mut root = v1::root_client::RootClient::new(group.channel(host));
     let mut read = Request::new(v1::ListDatabasesRequest::default());
-    read.set_timeout(patience);
+    read.set_timeout(deadline);
     let read = root.list_databases(read).await;
     assert!(read.is_err(), "a deposed leader answered a read: {read:?}");
     let name = "written_at_a_deposed_leader".to_owned();
@@ -46,7 +47,7 @@ async fn serves_nobody(group: &Running, host: usize) {
         name,
         ..Default::default()
     });
-    write.set_timeout(patience);
+    write.set_timeout(deadline);
     let write = root.create_database(write).await;
     assert!(write.is_err(), "a deposed leader acknowledged a write: {write:?}");
 }
@@ -59,17 +60,17 @@ fn leader_in_the_minority() {
         load.progress(200, LONG).await.unwrap();
         group.network().isolate(leader).unwrap();
         let cut = Instant::now();
-        // From the first moment on, not only when it has noticed.
-        serves_nobody(group, leader).await;
+        // The leader must stop serving at once, before it has noticed the partition.
+        assert_not_serving(group, leader).await;
         let next = group.replaced(leader, &rest).await;
         assert!(rest.contains(&next));
         load.progress(200, LONG).await.unwrap();
         println!("writes go on {:?} after the cut", cut.elapsed());
-        serves_nobody(group, leader).await;
+        assert_not_serving(group, leader).await;
         group.network().heal().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }
 
@@ -88,43 +89,48 @@ fn leader_in_the_minority_of_five() {
         let next = group.replaced(leader, &rest).await;
         assert!(rest.contains(&next));
         load.progress(200, LONG).await.unwrap();
-        serves_nobody(group, leader).await;
+        assert_not_serving(group, leader).await;
         group.network().heal().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }
 
 fn leader_in_the_majority() {
-    on_calm_group(async |group, stable| {
+    on_stable_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
-        let lonely = group.others(&[leader])[0];
+        let isolated = group.others(&[leader])[0];
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
-        let reign = group.reign(leader).await;
-        group.network().isolate(lonely).unwrap();
+        let leader_term = group.leader_term(leader).await;
+        group.network().isolate(isolated).unwrap();
         load.progress(100, LONG).await.unwrap();
-        // Long enough for it to have asked for votes many times.
-        let unheard = |status: &v1::StatusResponse| status.peers.iter().all(|peer| !peer.linked);
+        // Wait long enough for the isolated replica to have requested votes many times.
+        let has_no_links = |status: &v1::StatusResponse| status.peers.iter().all(|peer| !peer.linked);
         group
-            .until(lonely, "the lonely replica has lost its links", unheard)
+            .until(isolated, "the isolated replica has lost its links", has_no_links)
             .await;
         load.progress(400, LONG).await.unwrap();
-        // It still takes the leader for one, and must not be sent clients for that.
-        group.until_health(lonely, ServingStatus::NotServing).await;
+        // The isolated replica still believes in the old leader, but its health check must not attract
+        // clients.
+        group.until_health(isolated, ServingStatus::NotServing).await;
         group.network().heal().unwrap();
-        group.until_health(lonely, ServingStatus::Serving).await;
+        group.until_health(isolated, ServingStatus::Serving).await;
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
         for host in group.all() {
-            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
+            stable.unchanged(
+                leader_term,
+                group.leader_term(host).await,
+                &format!("as host {host} sees it"),
+            );
         }
     });
 }
 
-/// Cuts one direction of the leader's links; it must be replaced, and heal.
+/// Cuts the leader's links in one direction. The leader must be replaced, and rejoin when the links heal.
 fn leader_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
     on_group(plan(), async |group| {
         let leader = group.ready(&group.all()).await;
@@ -142,7 +148,7 @@ fn leader_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
         group.network().heal().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }
 
@@ -154,29 +160,37 @@ fn leader_cannot_receive() {
     leader_one_way(|group, leader, other| group.network().cut_one_way(Host(other), Host(leader)).unwrap());
 }
 
-/// Cuts one direction of a follower's links; nobody may be deposed, not even when it heals.
+/// Cuts a follower's links in one direction. The leader must not change, even when the links heal.
 fn follower_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
-    on_calm_group(async |group, stable| {
+    on_stable_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
         let follower = group.others(&[leader])[0];
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
-        let reign = group.reign(leader).await;
+        let leader_term = group.leader_term(leader).await;
         for other in group.others(&[follower]) {
             cut(group, follower, other);
         }
-        let unheard = |status: &v1::StatusResponse| status.peers.iter().all(|peer| !peer.linked);
+        let has_no_links = |status: &v1::StatusResponse| status.peers.iter().all(|peer| !peer.linked);
         group
-            .until(follower, "the follower has lost its links", unheard)
+            .until(follower, "the follower has lost its links", has_no_links)
             .await;
         load.progress(400, LONG).await.unwrap();
-        stable.unchanged(reign, group.reign(leader).await, "while a follower was cut off");
+        stable.unchanged(
+            leader_term,
+            group.leader_term(leader).await,
+            "while a follower was cut off",
+        );
         group.network().heal().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
         for host in group.all() {
-            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
+            stable.unchanged(
+                leader_term,
+                group.leader_term(host).await,
+                &format!("as host {host} sees it"),
+            );
         }
     });
 }
@@ -193,14 +207,14 @@ fn follower_cannot_receive() {
     });
 }
 
-/// The leader and one follower lose sight of each other; the third sees both. The leader still has a majority.
+/// Cuts the link between the leader and one follower. The leader keeps a majority with the other follower.
 fn one_link_left() {
-    on_calm_group(async |group, stable| {
+    on_stable_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
-        let reign = group.reign(leader).await;
+        let leader_term = group.leader_term(leader).await;
         group.network().cut(Host(leader), Host(rest[0])).unwrap();
         let node = group.node(leader).0;
         let unlinked = |status: &v1::StatusResponse| {
@@ -213,15 +227,19 @@ fn one_link_left() {
             .until(rest[0], "the follower has lost its link to the leader", unlinked)
             .await;
         load.progress(400, LONG).await.unwrap();
-        stable.unchanged(reign, group.reign(leader).await, "while a follower was cut off");
+        stable.unchanged(
+            leader_term,
+            group.leader_term(leader).await,
+            "while a follower was cut off",
+        );
         group.network().heal().unwrap();
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }
 
-/// One leader after the other is cut off, and comes back while its successor is cut off.
+/// Isolates each new leader in turn, and heals the network once it has been replaced.
 fn partitions_in_a_row() {
     on_group(plan(), async |group| {
         let load = group.load().await;
@@ -234,6 +252,6 @@ fn partitions_in_a_row() {
         }
         group.ready(&group.all()).await;
         load.progress(100, LONG).await.unwrap();
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }

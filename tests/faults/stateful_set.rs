@@ -1,6 +1,6 @@
-//! The pods of a StatefulSet, with the environment that deploy/ gives them and names that are resolved: started in any
-//! order, wiped, moved to other addresses, killed all at once. Each time it is one and the same cluster, nothing is lost, and
-//! nobody has to do anything by hand.
+//! Simulates the pods of a StatefulSet, with the environment from deploy/ and with name resolution. Pods
+//! start in any order, lose their volumes, move to other addresses and are all killed at once. They must
+//! always form the same cluster without losing data or needing an operator.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -29,12 +29,13 @@ fn pods() -> Plan {
     plan().stateful_set(DOMAIN)
 }
 
-/// The address of a pod that has moved.
+/// Returns a pod's address after it has moved.
 fn elsewhere(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, 100 + u8::try_from(host).unwrap())
 }
 
-/// Waits until all three are voters of one cluster with one leader, and gives the cluster's id and the leader's host.
+/// Waits until all three pods are voters of one cluster with one leader. Returns the cluster id and the
+/// leader's host.
 async fn one_cluster(group: &Group) -> (Vec<u8>, usize) {
     let whole = group.whole(LONG).await.unwrap();
     (whole.cluster_id, whole.leader)
@@ -50,8 +51,8 @@ async fn load(group: &Group) -> Load {
     Load::start(&seeds, shape).await.unwrap()
 }
 
-/// Nothing was lost, doubled or stale, no call failed, and all replicas agree.
-async fn verdict(group: &Group, load: Load) {
+/// Checks that nothing was lost, duplicated or stale, that no call failed, and that all replicas agree.
+async fn check_load(group: &Group, load: Load) {
     let recorded = load.finish(LONG).await.unwrap();
     let violations = recorded.violations();
     assert!(
@@ -96,7 +97,7 @@ fn third_pod_comes_late() {
         };
         first.start().unwrap();
         second.start().unwrap();
-        // They know of one another, and do not form a cluster of two.
+        // The two pods know of each other, but must not form a cluster of two.
         timeout(LONG, async {
             while !(first.log().contains("waiting for quorate-2")
                 && second.log().contains("waiting for quorate-2"))
@@ -105,7 +106,7 @@ fn third_pod_comes_late() {
             }
         })
         .await
-        .expect("they say for whom they wait");
+        .expect("both pods log that they wait for the third");
         for host in 0..2 {
             let status = group.says(host).await.expect("it answers");
             assert_eq!(status.role(), v1::Role::Forming);
@@ -115,7 +116,7 @@ fn third_pod_comes_late() {
         let load = load(group).await;
         load.progress(300, LONG).await.unwrap();
         assert_eq!(one_cluster(group).await.0, formed);
-        verdict(group, load).await;
+        check_load(group, load).await;
     });
 }
 
@@ -169,6 +170,6 @@ fn wiped_moved_and_killed() {
             process.start().unwrap();
         }
         still_one().await;
-        verdict(group, load).await;
+        check_load(group, load).await;
     });
 }

@@ -1,4 +1,4 @@
-//! What the tests here share: a group in namespaces, and the verdict on a load.
+//! Shared helpers: a cluster in network namespaces, and the checks of a recorded workload.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// Nothing here takes this long; a test that hangs should say so.
+/// A timeout that only a hanging test reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(90);
 
-/// The tests' own settings: short timeouts, so that silence is noticed soon.
+/// The default settings of these tests, with short timeouts so that silent failures are detected soon.
 pub(crate) fn plan() -> Plan {
     Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"))
         .argument("--profile")
@@ -53,17 +53,17 @@ impl Running {
         self.others(&[])
     }
 
-    /// The host whose replica leads, once all of `hosts` know it.
+    /// Waits until all of `hosts` know the leader, and returns its host.
     pub(crate) async fn ready(&self, hosts: &[usize]) -> usize {
         let leader = self.group.ready(hosts, LONG).await.unwrap();
         self.host(leader.node)
     }
 
-    /// The host whose replica leads instead of that at `old`, once all of `hosts` know it.
+    /// Waits until all of `hosts` know a leader other than `old`, and returns its host.
     pub(crate) async fn replaced(&self, old: usize, hosts: &[usize]) -> usize {
         let waiting = async {
             loop {
-                // At first they all still believe in the old one.
+                // At first the replicas still report the old leader.
                 match self.ready(hosts).await {
                     leader if leader == old => sleep(Duration::from_millis(10)).await,
                     leader => return leader,
@@ -83,51 +83,51 @@ impl Running {
         Load::start(&self.seeds(), shape).await.unwrap()
     }
 
-    /// Who leads in which term, as one replica sees it.
-    pub(crate) async fn reign(&self, host: usize) -> (u64, u64) {
+    /// Returns the term and the leader's node id, as one replica sees them.
+    pub(crate) async fn leader_term(&self, host: usize) -> (u64, u64) {
         let topology = self.status(host, LONG).await.unwrap().topology.unwrap();
         (topology.term, topology.leader.unwrap_or_default().node_id)
     }
 
-    /// Waits until the replica at `host` says what is wanted of itself.
+    /// Waits until the status of the replica on `host` satisfies `wanted`.
     pub(crate) async fn until(&self, host: usize, what: &str, wanted: impl Fn(&v1::StatusResponse) -> bool) {
-        let asking = async {
+        let polling = async {
             while !wanted(&self.status(host, LONG).await.unwrap()) {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(LONG, asking)
+        timeout(LONG, polling)
             .await
             .unwrap_or_else(|_| panic!("waited too long until {what}"));
     }
 
-    /// Waits until gRPC health at `host` says so.
+    /// Waits until the gRPC health check on `host` returns `wanted`.
     pub(crate) async fn until_health(&self, host: usize, wanted: ServingStatus) {
         let mut health = HealthClient::new(self.channel(host));
-        let asking = async {
+        let polling = async {
             loop {
-                let answer = health.check(HealthCheckRequest::default()).await;
-                if answer.is_ok_and(|answer| answer.get_ref().status() == wanted) {
+                let response = health.check(HealthCheckRequest::default()).await;
+                if response.is_ok_and(|response| response.get_ref().status() == wanted) {
                     return;
                 }
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(LONG, asking)
+        timeout(LONG, polling)
             .await
             .unwrap_or_else(|_| panic!("waited too long until replica {host} is {wanted:?}"));
     }
 
-    /// A raw channel to one replica, which knows of no other.
+    /// Returns a plain channel to one replica, without failover.
     pub(crate) fn channel(&self, host: usize) -> Channel {
         Endpoint::from_shared(format!("http://{}", self.seed(host)))
             .unwrap()
             .connect_lazy()
     }
 
-    /// Ends the load and checks that nothing was lost, doubled or stale, that no call failed, and that all replicas
-    /// agree.
-    pub(crate) async fn verdict(&self, load: Load) -> Recorded {
+    /// Stops the workload, and checks that nothing was lost, duplicated or stale, that no call failed, and
+    /// that all replicas agree.
+    pub(crate) async fn check_load(&self, load: Load) -> Recorded {
         let recorded = load.finish(LONG).await.unwrap();
         let violations = recorded.violations();
         let (writes, reads) = (recorded.record.acknowledged(), recorded.record.reads.len());

@@ -1,4 +1,5 @@
-//! `quorate run` with virtual IP addresses. Hosts 0 and 1 are the candidates, and the test is a client on their network.
+//! `quorate run` with virtual IP addresses. Hosts 0 and 1 are the candidates, and the test is a client on
+//! their network.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -19,6 +20,12 @@ pub(crate) const TESTS: &[Test] = &[
     ),
     ("virtual_ips_expire_without_a_supervisor_and_a_watchdog", expire),
     ("virtual_ips_are_checked_and_cleaned_up_at_the_start", start_up),
+    ("virtual_ips_follow_the_carrier", follow_the_carrier),
+    (
+        "virtual_ips_leave_the_rest_of_the_network_alone",
+        leave_the_rest_alone,
+    ),
+    ("virtual_ips_are_restored_with_the_routes_of_the_hook", restore),
 ];
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate-under-test");
@@ -30,16 +37,22 @@ struct Candidate(Child);
 
 impl Candidate {
     fn start(group: &Running, host: usize) -> Self {
+        let [v4, v6] = VIPS;
+        let flags =
+            format!("--role vip --vip {v4}/24 --vip {v6}/64 --interface eth0 --probe [::]:{PROBE_PORT}");
+        Self::with(group, host, &flags, &[])
+    }
+
+    fn with(group: &Running, host: usize, flags: &str, more: &[&str]) -> Self {
         let arguments = format!(
-            "run --role vip --name host{host} --vip {}/24 --vip {}/64 --interface eth0 --probe [::]:{PROBE_PORT} --seeds {}",
-            VIPS[0],
-            VIPS[1],
+            "run --name host{host} --seeds {} {flags}",
             group.seeds().join(",")
         );
         Self(
             on_host(group, host)
                 .arg(QUORATE)
                 .args(arguments.split(' '))
+                .args(more)
                 .spawn()
                 .unwrap(),
         )
@@ -121,7 +134,7 @@ fn wait_until_served() {
     }
 }
 
-/// Gives everyone an IPv6 address, and starts the holder on host 0 and a standby on host 1.
+/// Gives the client and both hosts an IPv6 address, and starts the holder on host 0 and a standby on host 1.
 fn pair(group: &Running) -> [Candidate; 2] {
     client_ip("address add fd77::ff/64 dev br0 nodad");
     for host in 0..2 {
@@ -235,5 +248,84 @@ fn start_up() {
         ip(group, 1, &format!("address add {}/128 dev eth0 nodad", VIPS[1]));
         let _standby = Candidate::start(group, 1);
         wait_until("the standby removes the addresses", || vip_count(group, 1) == 0);
+    });
+}
+
+/// Adds `eth1`, which has a carrier while `wire` is up, and does not lead to the replicas.
+fn add_second_interface(group: &Running, host: usize) {
+    ip(group, host, "link add eth1 up type veth peer name wire");
+    ip(group, host, "link set wire up");
+}
+
+fn has(group: &Running, host: usize, address: &str) -> bool {
+    ip(group, host, "address show dev eth1").contains(&format!(" {address}/"))
+}
+
+fn follow_the_carrier() {
+    on_group(plan(), async |group| {
+        let flags = "--role vip --vip 192.0.2.10/24 --interface eth1 --preempt --preempt-delay 0s";
+        let _candidates = [(0, "110"), (1, "100")].map(|(host, priority)| {
+            add_second_interface(group, host);
+            Candidate::with(group, host, flags, &["--priority", priority])
+        });
+        let holders = || [0, 1].map(|host| has(group, host, "192.0.2.10"));
+        wait_until("host 0 has the address", || holders() == [true, false]);
+        ip(group, 0, "link set wire down");
+        wait_until("host 1 has the address", || holders() == [false, true]);
+        // A standby that was eligible would have preempted long before this ends.
+        let until = Instant::now() + Duration::from_secs(3);
+        while Instant::now() < until {
+            assert!(!has(group, 0, "192.0.2.10"));
+        }
+        ip(group, 0, "link set wire up");
+        wait_until("the address is back", || holders() == [true, false]);
+        ip(group, 1, "address add 192.0.2.2/24 dev eth1");
+        ip(group, 1, "address add 192.0.2.10/24 dev eth1");
+        wait_until("the standby removes the address", || holders() == [true, false]);
+    });
+}
+
+fn leave_the_rest_alone() {
+    on_group(plan(), async |group| {
+        add_second_interface(group, 0);
+        output(on_host(group, 0).args([
+            "sh",
+            "-c",
+            "echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries",
+        ]));
+        let first = Candidate::with(
+            group,
+            0,
+            "--role a --vip 192.0.2.10/24 --vip fd78::1/64 --interface eth1",
+            &[],
+        );
+        wait_until("the first role is held", || has(group, 0, "fd78::1"));
+        let _second = Candidate::with(group, 0, "--role b --vip fd78::2/64 --interface eth1", &[]);
+        wait_until("the second role is held", || has(group, 0, "fd78::2"));
+        assert!(!ip(group, 0, "address show dev eth1").contains("noprefixroute"));
+
+        // The host's own address comes after the role's, which makes it a secondary one.
+        ip(group, 0, "address add 192.0.2.1/24 dev eth1");
+        first.signal(Signal::TERM);
+        wait_until("the first role is gone", || {
+            !has(group, 0, "192.0.2.10") && !has(group, 0, "fd78::1")
+        });
+        assert!(has(group, 0, "192.0.2.1"));
+        assert!(ip(group, 0, "-6 route show fd78::/64").contains("eth1"));
+    });
+}
+
+fn restore() {
+    on_group(plan(), async |group| {
+        add_second_interface(group, 0);
+        let hook = [
+            "--on-active",
+            "ip route replace 203.0.113.0/24 dev eth1 src $QUORATE_VIP",
+        ];
+        let _holder = Candidate::with(group, 0, "--role vip --vip 192.0.2.10/24 --interface eth1", &hook);
+        let has_route = || ip(group, 0, "route show").contains("203.0.113.0/24");
+        wait_until("the hook has added the route", has_route);
+        ip(group, 0, "address del 192.0.2.10/24 dev eth1");
+        wait_until("the route is back", has_route);
     });
 }

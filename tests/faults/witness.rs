@@ -1,4 +1,5 @@
-//! Liveness links that lie, or fall silent, while the leader lives: nobody is deposed, and the cluster serves.
+//! Liveness links that give false evidence or fall silent while the leader is alive. The leader must not
+//! change, and the cluster must keep serving.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use quorate_testkit::netns::Place::Host;
 use quorate_testkit::netns::{LIVENESS_PORT, Ports, Rule};
 
 use crate::Test;
-use crate::calm::on_calm_group;
+use crate::calm::on_stable_group;
 use crate::support::{LONG, Running, on_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
@@ -27,34 +28,42 @@ pub(crate) const TESTS: &[Test] = &[
     ),
 ];
 
-/// Applies rules that break liveness links of the leader while it lives; nobody may be deposed.
+/// Applies rules that break a live leader's liveness links, and checks that the leader does not change.
 ///
-/// `unlinked` are the followers (0 and 1) that the rules rob of their link to the leader.
+/// `unlinked` lists the followers (0 or 1) that lose their link to the leader.
 fn living_leader(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule> + Sync) {
-    on_calm_group(async |group, stable| {
+    on_stable_group(async |group, stable| {
         let leader = group.ready(&group.all()).await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
-        let reign = group.reign(leader).await;
+        let leader_term = group.leader_term(leader).await;
         group.network().apply(&rules(leader, &rest)).unwrap();
         for follower in unlinked {
-            has_lost_its_link(group, rest[*follower], leader).await;
+            wait_until_unlinked(group, rest[*follower], leader).await;
         }
         load.progress(300, LONG).await.unwrap();
-        // Nothing happens, so there is nothing to wait for but time: many election timeouts of this profile.
+        // There is no event to wait for, so wait for many election timeouts of this profile.
         tokio::time::sleep(Duration::from_secs(2)).await;
         load.progress(100, LONG).await.unwrap();
         for host in group.all() {
-            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
+            stable.unchanged(
+                leader_term,
+                group.leader_term(host).await,
+                &format!("as host {host} sees it"),
+            );
         }
         group.network().heal().unwrap();
         for follower in &rest {
-            has_its_link(group, *follower, leader).await;
+            wait_until_linked(group, *follower, leader).await;
         }
-        group.verdict(load).await;
+        group.check_load(load).await;
         for host in group.all() {
-            stable.unchanged(reign, group.reign(host).await, &format!("as host {host} sees it"));
+            stable.unchanged(
+                leader_term,
+                group.leader_term(host).await,
+                &format!("as host {host} sees it"),
+            );
         }
     });
 }
@@ -66,14 +75,14 @@ fn is_linked(status: &v1::StatusResponse, node: u64) -> bool {
         .any(|peer| peer.node_id == node && peer.linked)
 }
 
-async fn has_lost_its_link(group: &Running, host: usize, to: usize) {
+async fn wait_until_unlinked(group: &Running, host: usize, to: usize) {
     let node = group.node(to).0;
     group
         .until(host, "a link is lost", |status| !is_linked(status, node))
         .await;
 }
 
-async fn has_its_link(group: &Running, host: usize, to: usize) {
+async fn wait_until_linked(group: &Running, host: usize, to: usize) {
     let node = group.node(to).0;
     group
         .until(host, "a link is up", |status| is_linked(status, node))
@@ -86,7 +95,7 @@ fn refuse(one: usize, other: usize) -> Rule {
 }
 
 fn one_false_witness() {
-    // In both directions, so that no liveness link proves the leader's life to this follower.
+    // Break both directions, so that no liveness link shows this follower that the leader is alive.
     living_leader(&[0], |leader, rest| {
         vec![refuse(rest[0], leader), refuse(leader, rest[0])]
     });
@@ -120,8 +129,8 @@ fn refused_links() {
     });
 }
 
-/// The control: evidence that is missing at one follower does not keep the group from replacing a dead leader, by its
-/// timeouts at the latest.
+/// The control case: if one follower lacks evidence, the cluster still replaces a dead leader, at the latest
+/// after an election timeout.
 fn dead_behind_a_silent_link() {
     on_group(plan(), async |group| {
         let leader = group.ready(&group.all()).await;
@@ -138,13 +147,13 @@ fn dead_behind_a_silent_link() {
         ];
         let rules = rules.map(|(one, other, ports)| Rule::lose(one, other, ports));
         group.network().apply(&rules).unwrap();
-        has_lost_its_link(group, rest[0], leader).await;
+        wait_until_unlinked(group, rest[0], leader).await;
         group.processes()[leader].kill().unwrap();
         group.replaced(leader, &rest).await;
         load.progress(200, LONG).await.unwrap();
         group.network().heal().unwrap();
         group.processes()[leader].start().unwrap();
         group.ready(&group.all()).await;
-        group.verdict(load).await;
+        group.check_load(load).await;
     });
 }

@@ -3,7 +3,7 @@
 use quorate_fuzz::TARGETS;
 use rand::{RngExt, SeedableRng};
 
-/// Random inputs for each target: enough to see that it still runs.
+/// The number of random inputs for each target, enough to show that it still runs.
 const RANDOM: usize = 20;
 
 #[test]
@@ -14,7 +14,7 @@ fn every_target_takes_random_bytes() {
         for _ in 0..RANDOM {
             let length = random.random_range(0..600);
             let mut bytes: Vec<u8> = (0..length).map(|_| random.random()).collect();
-            // Lengths of pieces, so that there are some.
+            // Zero some high bytes of length prefixes, so that the input splits into several pieces.
             for high in bytes.iter_mut().skip(1).step_by(40) {
                 *high = 0;
             }

@@ -1,4 +1,5 @@
-//! A user's program outside the workspace: embeds a replica with `quorate`, and calls it with `quorate-client`.
+//! A user's program outside the workspace: embeds a replica with `quorate`, and calls it with
+//! `quorate-client`.
 
 use std::error::Error;
 use std::net::TcpListener;

@@ -35,7 +35,7 @@ class Access:
 class GrpcClient:
     """Keeps one connection. Like etcd's own client, it waits for that connection and never repeats a call that was sent."""
 
-    def __init__(self, address, host, access):
+    def __init__(self, address, host, access, port=2379):
         options = [
             ("grpc.max_reconnect_backoff_ms", 1000),
             ("grpc.dns_min_time_between_resolutions_ms", 1000),
@@ -46,9 +46,9 @@ class GrpcClient:
                 *(file and file.read_bytes() for file in (access.ca, access.key, access.certificate))
             )
             options.append(("grpc.ssl_target_name_override", host))
-            self.channel = grpc.secure_channel(f"{address}:2379", credentials, options)
+            self.channel = grpc.secure_channel(f"{address}:{port}", credentials, options)
         else:
-            self.channel = grpc.insecure_channel(f"{address}:2379", options)
+            self.channel = grpc.insecure_channel(f"{address}:{port}", options)
         self._kv = services.KVStub(self.channel)
         self._password = access.password
         self._metadata = None
@@ -77,12 +77,12 @@ class GrpcClient:
 
 
 class Etcdctl:
-    """Lists the first three pods by name, as Milvus does, so it depends on the cluster's DNS."""
+    """Runs one process for each call, under the `wrapper` command if there is one."""
 
-    def __init__(self, namespace, access):
+    def __init__(self, addresses, access, wrapper=()):
         scheme = "https" if access.ca else "http"
-        endpoints = ",".join(f"{scheme}://quorate-{n}.quorate-peers.{namespace}.svc:2379" for n in range(3))
-        self.command = [ETCD_BIN / "etcdctl", f"--endpoints={endpoints}"]
+        endpoints = ",".join(f"{scheme}://{address}" for address in addresses)
+        self.command = [*wrapper, ETCD_BIN / "etcdctl", f"--endpoints={endpoints}"]
         self.command += [f"--dial-timeout={CALL_TIMEOUT_S}s", f"--command-timeout={CALL_TIMEOUT_S}s"]
         self.command += [f"--cacert={access.ca}", f"--cert={access.certificate}", f"--key={access.key}"] if access.ca else []
         self.command += [f"--user=root:{access.password}"] if access.password else []

@@ -3,12 +3,21 @@
 import json
 import time
 
-# The longest timeouts, because many replicas and Kubernetes itself share the node's CPUs.
-PROFILE = "region"
+from namespace import CommandFailed
+
 # The default, which the `dev` settings lower. Clients that dial the pods' names need it during an update.
 MIN_READY_S = 30
 # Longer than empty replicas wait for a silent pod before they form a cluster.
 FORMATION_S = 40
+
+
+def fails(action, error=CommandFailed):
+    """Returns the message of the error that the action must raise."""
+    try:
+        action()
+    except error as failure:
+        return str(failure)
+    raise AssertionError("an action that must fail succeeded")
 
 
 def quorate(namespace, *arguments, pod="quorate-0", check=True):
@@ -17,6 +26,10 @@ def quorate(namespace, *arguments, pod="quorate-0", check=True):
 
 def leader(namespace):
     return quorate(namespace, "status")["leader"]["name"]
+
+
+def cluster_id(namespace):
+    return quorate(namespace, "status")["cluster_id"]
 
 
 def members(namespace, pod="quorate-0"):

@@ -1,37 +1,28 @@
 """Scenarios for the Helm chart. Each gets an empty namespace, and leaving a `Workload` checks its writes."""
 
 import os
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
-from clients import ETCD_BIN, Access, CallFailed
+from clients import Access, CallFailed
 from cluster import (
     MIN_READY_S,
     best_survivor,
+    fails,
     leader,
     lose_quorum,
     members,
     quorate,
     voters,
 )
-from namespace import CommandFailed
-from release import Release
+from release import BACKUPS, CHART, Release
 from workload import MARKER, Workload
 
 # How long the reconciler gets to evict a pod that it must not evict.
 WATCH_S = 15
-RESTORE_PROVIDED = ("restore.id=a", "restore.file=provided.snap", "restore.existingClaim=provided")
-
-
-def fails(action, error=CommandFailed):
-    """Returns the message of the error that the action must raise."""
-    try:
-        action()
-    except error as failure:
-        return str(failure)
-    raise AssertionError("an action that must fail succeeded")
+COMMIT_OF_0_2_0 = "2cf1745"
+NEW_IMAGE = ("image.repository=quorate", "image.tag=")
 
 
 def install(namespace):
@@ -152,60 +143,70 @@ def lost_quorum(namespace):
         namespace.wait_ready(3)
 
 
-def backup(namespace):
-    """Backups are pruned, and one is restored. The restore is not repeated for a pod that later loses its volume."""
+def rollbacks(namespace):
+    """Wrong settings change nothing, a failed scale-down is rolled back, and a rollback that breaks the backups says so."""
     release = Release(namespace)
-    release.install("backup.enabled=true", "backup.keep=2", "backup.schedule=0 0 29 2 *")
+    release.install(*BACKUPS)
+    old = namespace.uids()
+    with Workload(namespace) as load, load.no_failed_call():
+        assert "did you mean QUORATE_DRAIN_MS" in fails(lambda: release.upgrade("settings.drian_ms=1"))
+        assert "invalid value" in fails(lambda: release.upgrade("settings.lease.orphan_grace=soon"))
+        release.scale(5)
+        assert "updates to statefulset spec" in fails(lambda: release.upgrade("replicas=3", "storage.size=2Gi"))
+        assert members(namespace) == voters(3)
+        release.rollback()
+        assert members(namespace) == voters(5)
+        release.scale(3)
+        # The guide's way to change the size of new volumes.
+        namespace.kubectl("delete", "statefulset", "quorate", "--cascade=orphan")
+        release.upgrade("storage.size=2Gi")
+    assert namespace.uids() == old, "a pod was replaced"
+
+    namespace.kubectl("create", "secret", "generic", "root", "--from-literal=password=secret")
+    auth = ("auth.rootSecretName=root", "auth.requireLogin=false")
+    release.upgrade(*auth)
+    assert "every backup will fail" in fails(release.rollback)
+    fails(release.test)
+    release.rollback()
+    release.back_up("again")
+
+
+def chart_0_2_0(namespace):
+    """An installation of 0.2.0 that has been restored takes the new chart, and then the new image."""
+    release = install_0_2_0(namespace)
+    release.upgrade("restore.id=a", f"restore.file={release.back_up('first')}")
+    release.upgrade("restore.id=", f"minReadySeconds={MIN_READY_S}")
+    release.chart = CHART
+    with Workload(namespace) as load, load.no_failed_call():
+        old = namespace.pods
+        release.upgrade()
+        assert namespace.pods == old, "the new chart alone restarted a pod"
+        release.upgrade(*NEW_IMAGE)
+        namespace.wait_ready(3, replaced=old.values())
+        release.test()
+        release.back_up("second")
+    for claim in namespace.get("pvc")["items"]:
+        assert claim["metadata"]["annotations"]["argocd.argoproj.io/sync-options"] == "Prune=false,Delete=false"
+
+
+def chart_0_2_0_restored(namespace):
+    """The new chart does not repeat a restore of 0.2.0 whose values are still set."""
+    release = install_0_2_0(namespace)
+    release.upgrade("restore.id=a", f"restore.file={release.back_up('first')}", f"minReadySeconds={MIN_READY_S}")
+    release.chart = CHART
     with Workload(namespace) as load:
-        files = [release.back_up("first"), release.back_up("second")]
-        with load.new_cluster():
-            files.append(release.back_up("third"))
-            with namespace.shell("quorate-backup", "/backup") as shell:
-                assert shell("ls /backup").decode().split() == files[1:]
-            last = load.etcdctl.put("after-backup")
-            release.upgrade("restore.id=a", f"restore.file={files[-1]}")
-        namespace.wait_ready(3)
-        load.check()
-        assert not load.read("quorate-0", "after-backup"), "the backup was not restored"
-        assert load.etcdctl.put("after-restore") > last + 1_000_000, "the revision was not bumped"
+        with load.no_failed_call():
+            release.upgrade(*NEW_IMAGE)
         namespace.lose_volumes("quorate-0")
         namespace.wait_ready(3)
 
 
-def failed_restore(namespace):
-    """The restore of a damaged file fails, changes no data, and is rolled back."""
-    release = Release(namespace)
-    release.install()
-    provide_backup(namespace, b"not a backup")
-    with Workload(namespace) as load, load.no_failed_call():
-        assert "failed in quorate-0" in fails(lambda: release.upgrade(*RESTORE_PROVIDED))
-        release.rollback()
-        namespace.wait_ready(3)
-
-
-def provide_backup(namespace, content):
-    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    namespace.create("PersistentVolumeClaim", "provided", spec)
-    with namespace.shell("provided", "/backup") as shell:
-        shell("cat > /backup/provided.snap", content)
-
-
-def etcd_snapshot(namespace):
-    """A new installation starts from a snapshot of a real etcd."""
-    url, snapshot = "http://127.0.0.1:23790", namespace.directory / "etcd.snap"
-    options = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", "--listen-peer-urls=http://127.0.0.1:23800"]
-    etcd = namespace.start(ETCD_BIN / "etcd", f"--data-dir={namespace.directory}/etcd", *options, stderr=subprocess.DEVNULL)
-    etcdctl = [ETCD_BIN / "etcdctl", f"--endpoints={url}", "--command-timeout=60s"]
-    for key in ("imported/a", "imported/b", "imported/a"):
-        namespace.run(*etcdctl, "put", key, "value")
-    namespace.run(*etcdctl, "snapshot", "save", snapshot)
-    etcd.kill()
-
-    provide_backup(namespace, snapshot.read_bytes())
-    Release(namespace).install(*RESTORE_PROVIDED)
-    with Workload(namespace) as load:
-        for name in namespace.pods:
-            assert load.read(name, "imported/") == {"imported/a": (4, 2), "imported/b": (3, 1)}
+def install_0_2_0(namespace):
+    archive = namespace.run("git", "archive", COMMIT_OF_0_2_0, CHART)
+    namespace.run("tar", "-x", "-C", namespace.directory, stdin=archive)
+    release = Release(namespace, namespace.directory / CHART)
+    release.install("image.repository=quorate-released", "image.tag=0.2.0", *BACKUPS)
+    return release
 
 
 def tls_auth(namespace):
@@ -257,14 +258,14 @@ def create_tls_secret(namespace, name, *extensions):
 # The longest come first, so that parallel runs end together.
 SCENARIOS = [
     tls_auth,
+    chart_0_2_0,
+    chart_0_2_0_restored,
+    rollbacks,
     update,
     lost_quorum,
     three_of_five_lost,
     scale,
-    backup,
     install,
-    failed_restore,
     leader_killed,
     lost_volume,
-    etcd_snapshot,
 ]

@@ -5,7 +5,6 @@ import os
 
 from cluster import (
     MIN_READY_S,
-    PROFILE,
     best_survivor,
     lose_quorum,
     members,
@@ -20,9 +19,10 @@ COMMIT_OF_0_1_0 = "859a1b4"
 
 def apply(namespace, root=ROOT, replicas=3, **variables):
     """Applies an overlay over the `dev` overlay of the source tree at `root`."""
-    variables["QUORATE_PROFILE"] = PROFILE
     container = {"name": "quorate", "env": [{"name": name, "value": value} for name, value in variables.items()]}
-    spec = {"replicas": replicas, "minReadySeconds": MIN_READY_S, "template": {"spec": {"containers": [container]}}}
+    spec = {"replicas": replicas, "minReadySeconds": MIN_READY_S}
+    if variables:
+        spec["template"] = {"spec": {"containers": [container]}}
     patch = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "quorate"}, "spec": spec}
     base = os.path.relpath(root / "deploy/kubernetes/overlays/dev", namespace.directory)
     overlay = {"namespace": namespace.name, "resources": [base], "patches": [{"patch": json.dumps(patch)}]}

@@ -8,11 +8,20 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import drain_scenario
+import drill_scenario
 import helm_scenarios
 import kustomize_scenarios
+import restore_scenarios
 from namespace import Namespace
 
-SCENARIOS = kustomize_scenarios.SCENARIOS + helm_scenarios.SCENARIOS
+SCENARIOS = [
+    drill_scenario.drill,
+    drain_scenario.drain,
+    *restore_scenarios.SCENARIOS,
+    *kustomize_scenarios.SCENARIOS,
+    *helm_scenarios.SCENARIOS,
+]
 BY_NAME = {scenario.__name__.replace("_", "-"): scenario for scenario in SCENARIOS}
 
 

@@ -58,6 +58,19 @@ class Namespace:
         self.run("kubectl", "create", "namespace", name)
         threading.Thread(target=self._follow_pods, args=(self._watch_pods(),), daemon=True).start()
 
+    @contextmanager
+    def another(self, suffix):
+        """A second namespace for the same scenario, with its logs in a subdirectory."""
+        (self.directory / suffix).mkdir()
+        other = Namespace(f"{self.name}-{suffix}", self.directory / suffix)
+        try:
+            yield other
+        except Exception:
+            other.save_diagnostics()
+            raise
+        finally:
+            other.close()
+
     def log(self, text):
         with (self.directory / "log").open("a") as file:
             print(f"{time.strftime('%T')} {time.monotonic() - self._started:6.1f} {text}", file=file)
@@ -117,6 +130,10 @@ class Namespace:
     def host(self, pod):
         return f"{pod}.quorate-peers.{self.name}.svc"
 
+    def pod_addresses(self):
+        """The first three pods by name, which every release provides."""
+        return [f"{self.host(f'quorate-{n}')}:2379" for n in range(3)]
+
     def wait_for_dns(self):
         """Waits until the DNS cache has no outdated address of any pod."""
 
@@ -153,9 +170,32 @@ class Namespace:
         yield lambda command, stdin=b"": self.kubectl("exec", "-i", "shell", "--", "sh", "-c", command, stdin=stdin)
         self.kubectl("delete", "pod", "shell")
 
-    def kill(self, name):
-        """Kills the replica with SIGKILL. Its container restarts in the same pod."""
-        self.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal", "SIGKILL", self.pods[name].container)
+    def create_claim(self, name):
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        self.create("PersistentVolumeClaim", name, spec)
+
+    def uids(self):
+        return {name: pod.uid for name, pod in self.pods.items()}
+
+    def kill(self, name, signal="SIGKILL"):
+        """Sends the replica a signal. If it exits, its container restarts in the same pod."""
+        self.run("ctr", "-n", "k8s.io", "tasks", "kill", "--signal", signal, self.pods[name].container)
+
+    def evict(self, name):
+        """Evicts a pod as `kubectl drain` does: as soon as the disruption budget allows it."""
+        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}).encode()
+        path = f"/api/v1/namespaces/{self.name}/pods/{name}/eviction"
+
+        def evicted():
+            try:
+                self.kubectl("create", "--raw", path, "-f", "-", stdin=eviction)
+            except CommandFailed as failure:
+                if "disruption budget" not in str(failure):
+                    raise
+                return False
+            return True
+
+        self.wait(f"{name} is evicted", evicted, interval=0.5)
 
     def take_down(self, name):
         """Stops a pod and leaves it in `Terminating`, like one on a dead node, until `bring_back`."""

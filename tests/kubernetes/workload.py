@@ -38,9 +38,9 @@ class Sighting:
 
 
 class Workload:
-    """Writes through the Service and through the pods' names for as long as it is entered, and checks all at the end."""
+    """Writes for as long as it is entered, and checks all at the end. By default, etcdctl dials the pods' names."""
 
-    def __init__(self, namespace, access=None):
+    def __init__(self, namespace, access=None, etcdctl=None):
         self.namespace = namespace
         self.access = access or Access()
         self.writes = []
@@ -48,19 +48,26 @@ class Workload:
         # The start and end of each restore or recovery.
         self._losable = []
         self._stop = threading.Event()
-        self._threads = ThreadPoolExecutor(max_workers=8)
+        self._threads = ThreadPoolExecutor(max_workers=16)
         self._tasks = []
         service = f"quorate.{namespace.name}.svc"
         self._service = GrpcClient(f"{service}.cluster.local", service, self.access)
-        self.etcdctl = Etcdctl(namespace.name, self.access)
+        self.etcdctl = etcdctl or Etcdctl(namespace.pod_addresses(), self.access)
+        # Each client with its pause between writes.
+        self._writers = {"service": (self._service, 0.05), "etcdctl": (self.etcdctl, 1)}
+        self._session_clients = {"etcdctl": self.etcdctl}
+
+    def add_proxy(self, name, port):
+        """Adds a writer and a session behind a proxy on the node. Call it before entering."""
+        self._writers[name] = (GrpcClient("127.0.0.1", None, self.access, port), 0.05)
+        self._session_clients[name] = Etcdctl([f"127.0.0.1:{port}"], self.access)
 
     def __enter__(self):
         # DNS may still cache that the new pods' names do not exist.
         self.namespace.wait_for_dns()
         self._service.put(MARKER)
         self._tasks = [
-            self._threads.submit(self._write, "service", self._service, 0.05),
-            self._threads.submit(self._write, "names", self.etcdctl, 1),
+            *(self._threads.submit(self._write, name, *writer) for name, writer in self._writers.items()),
             *(self._threads.submit(self._probe, f"quorate-{n}") for n in range(5)),
         ]
         return self
@@ -79,26 +86,31 @@ class Workload:
         """Waits until each client has had a new write acknowledged."""
         now = time.monotonic()
 
-        def both():
-            return len({write.key.split("/")[1] for write in self.writes if write.start > now and write.revision}) == 2
+        def writers():
+            return {write.key.split("/")[1] for write in self.writes if write.start > now and write.revision}
 
-        self.namespace.wait("both clients write", both)
+        self.namespace.wait("all clients write", lambda: writers() == set(self._writers))
+
+    def start_session(self, etcdctl):
+        """Grants a lease. Returns the process that keeps it alive, which exits when it has lost the lease."""
+        lease = etcdctl.call("lease", "grant", str(SESSION_TTL_S))["ID"]
+        return self.namespace.start(
+            *etcdctl.command, "lease", "keep-alive", f"{lease:x}", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        )
 
     @contextmanager
     def no_failed_call(self):
         """No write that starts in this block may fail, and a session that is kept alive throughout must survive it."""
-        lease = self.etcdctl.call("lease", "grant", str(SESSION_TTL_S))["ID"]
-        keepalive = self.namespace.start(
-            *self.etcdctl.command, "lease", "keep-alive", f"{lease:x}", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        )
+        sessions = {name: self.start_session(client) for name, client in self._session_clients.items()}
         start = time.monotonic()
         yield
         # A client has one call in flight, so every call of the block has ended after this.
         self.wait_for_writes()
         failed = [write for write in self.writes if write.start > start and write.error]
         assert not failed, f"{len(failed)} calls failed, first {failed[0].key}: {failed[0].error}"
-        assert keepalive.poll() is None, "a client lost its session"
-        keepalive.kill()
+        for name, session in sessions.items():
+            assert session.poll() is None, f"the client {name} lost its session"
+            session.kill()
 
     @contextmanager
     def new_cluster(self):

@@ -66,6 +66,18 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "quorate-proxy",
+        &[
+            "quorate-host",
+            "quorate-types",
+            "quorate-tls",
+            "quorate-api",
+            "quorate-replica",
+            "quorate-server",
+            "quorate-etcd",
+        ],
+    ),
+    (
         "quorate-cli",
         &[
             "quorate-types",
@@ -76,6 +88,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-import",
             "quorate-local",
             "quorate-bench",
+            "quorate-proxy",
             "quorate-supervisor",
             "quorate-workers",
             "quorate",
@@ -87,11 +100,11 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("quorate-tests", &["*"]),
 ];
 
-/// What the pure crates must never see, not even through another crate.
+/// Crates that the pure crates must not depend on, even indirectly.
 const PURE_NEVER: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
-/// What the library crate must never see.
+/// Crates that the library must not depend on.
 const LIBRARY_NEVER: &[&str] = &["clap", "crossterm"];
-/// Crates that only one of ours may name.
+/// External crates that only the listed workspace crates may depend on directly.
 const ONLY: &[(&str, &[&str])] = &[
     ("sled", &["quorate-store"]),
     ("raft-log", &["quorate-store"]),
@@ -99,7 +112,7 @@ const ONLY: &[(&str, &[&str])] = &[
     ("bincode", &["quorate-format"]),
     ("clap", &["quorate-cli", "quorate-bench-etcd"]),
     ("rustls", &["quorate-tls"]),
-    ("ring", &["quorate-etcd"]),
+    ("ring", &["quorate-etcd", "quorate-tls"]),
     ("tokio-rustls", &["quorate-tls"]),
 ];
 
@@ -114,13 +127,13 @@ struct Workspace {
 /// The platform that this machine's compiler builds for.
 fn host() -> String {
     let output = Command::new("rustc").arg("-vV").output().expect("rustc runs");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let host = said.lines().find_map(|line| line.strip_prefix("host: "));
-    host.expect("rustc tells its host").to_owned()
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let host = stdout.lines().find_map(|line| line.strip_prefix("host: "));
+    host.expect("rustc prints its host").to_owned()
 }
 
 fn workspace() -> Workspace {
-    // Only what this platform needs: a new machine has fetched nothing else, and nothing is fetched here.
+    // Limit the query to this platform: it runs offline, and a new machine has fetched nothing else.
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version", "1", "--locked", "--offline"])
         .args(["--filter-platform", &host()])
@@ -229,7 +242,7 @@ fn machine_and_planner_are_pure_and_the_library_has_no_command_line() {
 }
 
 #[test]
-fn some_crates_have_one_home() {
+fn restricted_dependencies_are_used_only_by_the_listed_crates() {
     let workspace = workspace();
     for (dependency, homes) in ONLY {
         for (name, dependencies) in &workspace.ours {

@@ -21,8 +21,8 @@ pub(crate) struct ImportGraph {
 }
 
 impl ImportGraph {
-    /// Reads the crate whose `lib.rs` is in `source_dir`, or the module whose `mod.rs` is. The module must be directly
-    /// below `src`. It is treated like a crate root, and imports from outside it are ignored.
+    /// Reads the crate whose `lib.rs` is in `source_dir`, or the module whose `mod.rs` is. The module must be
+    /// directly below `src`. It is treated like a crate root, and imports from outside it are ignored.
     pub(crate) fn read(source_dir: &Path) -> Self {
         let mut scan = Scan::default();
         let mut root = source_dir.join("lib.rs");

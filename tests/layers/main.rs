@@ -1,4 +1,5 @@
-//! Checks the layering: which crate may depend on which, and which module may import which, and which files a crate may read.
+//! Checks the layering: which crate may depend on which, and which module may import which, and which files a
+//! crate may read.
 
 mod crates;
 mod imports;

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use crate::imports::ImportGraph;
 
-/// Source directories under `crates/`, each with its top-level modules from the lowest to the highest. A module
-/// may import only those listed before it.
+/// Source directories under `crates/`, each with its top-level modules from the lowest to the highest. A
+/// module may import only those listed before it.
 #[rustfmt::skip]
 const MODULE_ORDER: &[(&str, &[&str])] = &[
     ("client/src", &[
@@ -26,6 +26,14 @@ const MODULE_ORDER: &[(&str, &[&str])] = &[
         "maintenance", "placement", "resource_groups", "drain", "misplaced", "balance",
         "explain",
     ]),
+    ("proxy/src", &[
+        "limits", "metrics", "budget", "grpc",
+        // The replicas.
+        "connection", "selector", "replicas", "request_ids", "caller", "upstream", "call", "tokens", "duplex",
+        // The services.
+        "leases", "fence", "client", "responder", "watches", "watch", "keep_alive", "contest", "observe", "gateway",
+        "routes", "server",
+    ]),
     ("replica/src", &["base", "state", "consensus", "requests", "services", "backup", "recover", "replica"]),
     ("replica/src/base", &[
         "profile", "config", "fault", "tasks", "leadership", "unavailable", "decided", "metrics",
@@ -33,7 +41,7 @@ const MODULE_ORDER: &[(&str, &[&str])] = &[
     ("replica/src/state", &["quota", "applied", "digests", "watch"]),
     ("replica/src/consensus", &[
         "term", "raft", "transport", "liveness", "failover", "membership", "divergence", "leader_tracker",
-        "handle", "inbound", "start",
+        "handle", "copies", "inbound", "start",
     ]),
     ("replica/src/requests", &[
         "admission", "batcher", "messages", "routing", "proposer", "read_index", "forward",

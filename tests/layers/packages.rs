@@ -1,10 +1,12 @@
-//! A crate may read only files below its own directory at build time, because `cargo package` includes no others. A symbolic link
-//! brings in a file from elsewhere. The `install` stage of tests/full builds the real packages.
+//! A crate may read only files below its own directory at build time, because `cargo package` includes no
+//! others. A symbolic link brings in a file from elsewhere. The `install` stage of tests/full builds the real
+//! packages.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-/// The string literals in `source` that name a file outside the crate. `file` is relative to the crate's directory.
+/// The string literals in `source` that name a file outside the crate. `file` is relative to the crate's
+/// directory.
 fn outside_paths(file: &Path, source: &str) -> Vec<String> {
     let directory = file.parent().expect("a file has a directory");
     let mut starts: Vec<usize> = ["include!(", "include_str!(", "include_bytes!(", "#[path"]

@@ -1,7 +1,7 @@
-//! The books of the rules that the clients' notes and the replicas' states are compared by.
+//! The invariant checkers that compare the clients' observations with the replicas' states.
 //!
-//! Clients and workers tell the books what they ask, are told and hold. [`Books::see`] is shown each state that is newer than all
-//! before, whichever replica has it, and compares.
+//! Clients and workers record their requests, responses and assignments here. [`Invariants::check_state`]
+//! checks them against each state that is newer than all earlier ones, from whichever replica has it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,30 +17,35 @@ use quorate_testkit::invariant::rows::ReportedRows;
 use quorate_testkit::invariant::watched::Watched;
 use quorate_types::{Epoch, Revision};
 
+use super::grants::Grants;
 use super::sessions::Sessions;
 
-/// Free works that nobody has taken for this long by log time, milliseconds, are forgotten. What failed rests up to a second.
+/// An assignment that stays unassigned for longer than this in log time has been overlooked. A failed one
+/// backs off for up to a second.
 const FREE_MS_MAX: u64 = 2_000;
 
-/// See the module.
+/// The checkers of one run.
 #[derive(Debug, Default)]
-pub(crate) struct Books {
+pub(crate) struct Invariants {
     pub(crate) timestamps: Rising,
     pub(crate) ids: Given,
     pub(crate) holders: Holders<Work>,
-    /// By collection.
+    /// The reported rows of each collection.
     pub(crate) rows: BTreeMap<u64, ReportedRows>,
     pub(crate) watched: Watched<Change>,
     pub(crate) sessions: Sessions,
+    pub(crate) grants: Grants,
+    /// A check counts the elections, so clients request no leadership transfer.
+    pub(crate) counts_elections: bool,
     logs: Logs,
     newest: u64,
 }
 
-/// What a change is recognised by: the kind of what changed, and whether it was there before and after.
+/// Identifies a change by the kind of resource, and whether it existed before and after.
 pub(crate) type Change = (String, bool, bool);
 
-/// A change as a watcher was told.
-pub(crate) fn told(event: &v1::Event) -> (u64, Change) {
+/// Returns the revision and the change of a watch event.
+pub(crate) fn change_of(event: &v1::Event) -> (u64, Change) {
     let kind = format!("{:?}", event.kind());
     (
         event.revision,
@@ -48,7 +53,7 @@ pub(crate) fn told(event: &v1::Event) -> (u64, Change) {
     )
 }
 
-/// A work that only one may hold; `None` for others.
+/// Converts an assignment that only one worker may hold. Returns `None` for other kinds.
 pub(crate) fn exclusive(work: &v1::Work) -> Option<Work> {
     let collection = CollectionId(work.collection_id);
     match work.kind() {
@@ -62,9 +67,9 @@ pub(crate) fn exclusive(work: &v1::Work) -> Option<Work> {
     }
 }
 
-impl Books {
-    /// Compares a log as its disk holds it with all others; says what must not be.
-    pub(crate) fn see_log(&mut self, disk: &MemoryDisk) -> Vec<String> {
+impl Invariants {
+    /// Checks the log on `disk` against all other logs, and returns the violations.
+    pub(crate) fn check_log(&mut self, disk: &MemoryDisk) -> Vec<String> {
         let (Some(node), log) = disk.durable_log() else {
             return Vec::new();
         };
@@ -85,31 +90,32 @@ impl Books {
         })
     }
 
-    /// Compares with a state, unless a newer one was seen; says what must not be.
-    pub(crate) fn see(&mut self, image: &Image) -> Vec<String> {
+    /// Checks a state, unless a newer one was already seen, and returns the violations.
+    pub(crate) fn check_state(&mut self, image: &Image) -> Vec<String> {
         let index = image.position().map_or(0, |position| position.0);
         if index <= self.newest {
             return Vec::new();
         }
         self.newest = index;
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         match image.history(Revision(self.watched.known() + 1)) {
             Ok(history) => {
                 for set in history {
                     let kinds = set.changes.iter().filter_map(|change| {
                         let kind = format!("{:?}", change.kind()?);
-                        // A row can have more than its object: what leaves that as it was is no event.
+                        // A row can hold more than its resource. A change that leaves the resource equal
+                        // produces no event.
                         let (before, after) = (change.resource_before(), change.resource_after());
                         (before != after).then(|| (kind, before.is_some(), after.is_some()))
                     });
                     self.watched.happened(set.revision.0, kinds.collect());
                 }
             }
-            Err(compacted) => wrong.push(format!("history was cut: {compacted:?}")),
+            Err(compacted) => violations.push(format!("history was cut: {compacted:?}")),
         }
-        wrong.extend(self.watched.judge());
-        wrong.extend(self.holders.judge(|work, fence| standing(image, *work, fence)));
-        wrong
+        violations.extend(self.watched.judge());
+        violations.extend(self.holders.judge(|work, fence| standing(image, *work, fence)));
+        violations
     }
 }
 
@@ -128,7 +134,7 @@ fn standing(image: &Image, work: Work, (session, epoch): Fence) -> Standing {
     }
 }
 
-/// Checks a state by itself.
+/// Checks a state's internal consistency.
 pub(crate) fn audit(image: &Image) -> Vec<String> {
     let damage = image
         .audit()
@@ -137,12 +143,12 @@ pub(crate) fn audit(image: &Image) -> Vec<String> {
     damage.into_iter().collect()
 }
 
-/// Checks that nothing waits for a worker, long after the faults.
-pub(crate) fn placed(image: &Image) -> Vec<String> {
+/// Checks that no assignment is still waiting for a worker. Call it only long after the faults have ended.
+pub(crate) fn check_all_assigned(image: &Image) -> Vec<String> {
     let late = image.log_time().0.saturating_sub(FREE_MS_MAX);
     let free = WorkKind::ALL.iter().flat_map(|kind| image.free_works(*kind));
-    let forgotten = free.filter(|(free_at, _)| free_at.0 < late);
-    forgotten
+    let overlooked = free.filter(|(free_at, _)| free_at.0 < late);
+    overlooked
         .map(|(_, work)| format!("long after the faults nobody holds {work}"))
         .collect()
 }

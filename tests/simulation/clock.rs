@@ -1,25 +1,26 @@
-//! The process's clocks, made a function of the simulation.
+//! Replaces the process's clocks with simulated time.
 //!
-//! Everything of ours tells time by tokio's clock or by an injected one, but a library below does not: HTTP/2 forgets a
-//! stream that was reset one second ago by the system's clock, and answers of HTTP carry the date. On a busy machine
-//! that alone made two runs of one seed differ. So this program defines the function that the standard library asks,
-//! and answers with simulated time while a simulation runs. Promises: in this process `Instant::now` and
-//! `SystemTime::now` move only with [`set`], once it was called. Left out on purpose: systems other than Linux, where
-//! the clocks stay real and traces may differ on a busy machine; and whoever asks the kernel directly.
+//! Quorate's own code uses tokio's clock or an injected one, but some libraries use the system's: HTTP/2
+//! drops a reset stream after one second, and HTTP responses carry the date. On a busy machine, that is
+//! enough to make two runs of one seed differ. This program therefore defines the `clock_gettime` that the
+//! standard library calls. Once [`set`] has been called, `Instant::now` and `SystemTime::now` advance only
+//! through it.
+//!
+//! Direct system calls are not intercepted. Outside Linux the clocks stay real, and traces may differ.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Nanoseconds since the Unix epoch; 0 while no simulation runs.
+/// Nanoseconds since the Unix epoch, or 0 before the first simulation.
 static NOW_NS: AtomicU64 = AtomicU64::new(0);
 
-/// From now on it is this long after the Unix epoch, on every clock of this process.
+/// Sets every clock of this process to this time after the Unix epoch.
 pub(crate) fn set(since_epoch: Duration) {
     let now = u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX);
     NOW_NS.store(now, Ordering::Relaxed);
 }
 
-/// Stands in for the C library's function of this name, for everything that is linked into this program.
+/// Overrides the C library's function for everything that is linked into this program.
 ///
 /// # Safety
 /// As the original: `time` must be valid for a write, or null.

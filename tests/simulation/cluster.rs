@@ -1,78 +1,51 @@
-//! One run: replicas, clients, faults, and the verdict.
+//! One simulation run: starts the replicas and clients, injects faults, and reports the results.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use quorate::{
-    ChangeReason, Clock, Coordinator, Fault, LeaderChange, Listed, MemberName, MemoryDisk, MemoryStore, chain,
-};
+use quorate::{ChangeReason, Coordinator, Fault, LeaderChange, MemoryDisk, MemoryStore, chain};
 use quorate_host::entropy;
 use quorate_types::Term;
 use quorate_types::sabotage::BUG;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::books::{audit, placed};
+use super::books::{audit, check_all_assigned};
 use super::clock;
 use super::faults::{Ended, Faults, Victim, Victims};
-use super::load::{self, CLIENTS, Desk, MACHINES, READERS};
-use super::network::{LIVENESS_PORT, Rules, SimNetwork};
-use super::oracle::{Account, Oracle};
+use super::load::{self, CLIENTS, ClientContext, MACHINES, READERS};
+use super::network::{Rules, SimNetwork, listed};
+use super::oracle::{Oracle, Results};
 use super::phases;
-use super::report::{self, Done};
+use super::report::{self, Stats};
 use super::shape::Shape;
+use super::wall_clock::{EPOCH, SimClock};
 
 const NAMES: [&str; 5] = ["r0", "r1", "r2", "r3", "r4"];
-/// The simulation's time of day at its start: 2026-01-01, so that no real clock is looked at.
-const EPOCH: Duration = Duration::from_secs(1_767_225_600);
-/// How often a replica's state is looked at.
-const LOOK: Duration = Duration::from_millis(10);
-/// How often a replica's state is checked from scratch.
+/// The interval between checks of a replica's state.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The interval between full audits of a replica's state.
 const AUDIT_EVERY: Duration = Duration::from_secs(5);
 /// Fewer acknowledged writes than this mean that the run tested nothing.
 const ACKNOWLEDGED_MIN: u64 = 200;
-/// Fewer faults than this, likewise.
-const FAULTS_MIN: u64 = 5;
+/// Fewer faults than this also mean that the run tested too little.
+const FAULTS_MIN: u64 = 6;
 
-/// How a run ended.
+/// The result of a run.
 pub(crate) struct Report {
     pub(crate) trace: String,
-    pub(crate) done: Done,
-    /// Empty when all is well.
+    pub(crate) stats: Stats,
+    /// Empty if the run passed.
     pub(crate) violations: Vec<String>,
-}
-
-/// The simulation's time of day, and how far this machine's is ahead.
-struct SimClock(Arc<AtomicI64>);
-
-impl Clock for SimClock {
-    fn unix_ms(&self) -> u64 {
-        let since_epoch = turmoil::since_epoch().unwrap_or(EPOCH);
-        let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
-        unix_ms.saturating_add_signed(self.0.load(Ordering::Relaxed))
-    }
-
-    fn monotonic_ns(&self) -> u64 {
-        u64::try_from(now().as_nanos()).unwrap_or(u64::MAX)
-    }
 }
 
 fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-fn listed(host: &str) -> Listed {
-    Listed {
-        name: MemberName::new(host).expect("a good name"),
-        client_address: format!("{host}:2379"),
-        peer_address: format!("{host}:2380"),
-        liveness_address: format!("{host}:{LIVENESS_PORT}"),
-    }
-}
-
-/// What one replica is started with, again and again.
+/// Everything needed to start or restart one replica.
 #[derive(Clone)]
 struct Host {
     name: &'static str,
@@ -90,7 +63,7 @@ impl Host {
         let store = MemoryStore::open(&self.disk, self.shape.disk)?;
         let started = Coordinator::builder()
             .name(self.name)
-            .replicas(NAMES[..self.shape.replicas].iter().map(|host| listed(host)))
+            .replicas(NAMES[..self.shape.replicas].iter().map(|host| listed(host, host)))
             .store(Arc::new(store))
             .network(Arc::new(SimNetwork {
                 host: self.name.to_owned(),
@@ -121,7 +94,7 @@ impl Host {
             fault = coordinator.fault() => {
                 let what = format!("{} stopped by a fault: {}", self.name, chain(&*fault));
                 let ended = match &*fault {
-                    // Whichever part of the replica met it first.
+                    // Any part of the replica may be the first to hit the disk error.
                     _ if self.disk.fails_writes() => Ended::DiskFailed,
                     Fault::Removed { .. } if self.shape.changes_members => Ended::Removed,
                     _ => {
@@ -140,12 +113,13 @@ impl Host {
         Ok(())
     }
 
-    /// Nothing happens in this run that a leader has to go for, unless it is asked to.
-    fn blame(&self, coordinator: &Coordinator) {
+    /// Reports a violation if the last election was unnecessary. In this run, only a transfer may replace a
+    /// leader.
+    fn check_election_was_needed(&self, coordinator: &Coordinator) {
         let change = coordinator.replica().status().last_change;
         let is_needless = |change: &LeaderChange| match change.reason {
             ChangeReason::Crash | ChangeReason::Timeout => true,
-            // A new group elects once.
+            // A new cluster needs one election.
             ChangeReason::Formation => change.term > Term(1),
             ChangeReason::Transfer => false,
         };
@@ -157,13 +131,13 @@ impl Host {
         }
     }
 
-    /// The process has ended by itself: whoever runs it sees to the rest.
+    /// Records that the replica has exited by itself, and waits for the fault injector to handle that.
     async fn end(&self, ended: Ended) -> turmoil::Result {
         *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
         std::future::pending().await
     }
 
-    /// Tells the judge what the replica shows, for ever.
+    /// Reports the replica's leadership and state to the oracle, forever.
     async fn watch(&self, coordinator: &Coordinator) {
         let replica = coordinator.replica();
         let leadership = replica.leadership();
@@ -193,9 +167,9 @@ impl Host {
                 {
                     self.oracle.note(now(), ELECTED_ON_SUSPICION);
                 }
-                // Whoever leads knows for certain why.
+                // Only the leader knows for certain why it was elected.
                 if self.shape.spares_leaders && seen.serving {
-                    self.blame(coordinator);
+                    self.check_election_was_needed(coordinator);
                 }
                 known = Some(seen);
             }
@@ -203,19 +177,21 @@ impl Host {
                 && let Some(index) = state.image.position()
             {
                 self.oracle.applied(self.name, index.0, state.image.digest());
-                let mut wrong = self.oracle.books(|books| books.see(&state.image));
+                let mut violations = self
+                    .oracle
+                    .invariants(|invariants| invariants.check_state(&state.image));
                 if now() >= audited + AUDIT_EVERY || (audited < load_until && now() >= load_until) {
                     audited = now();
-                    wrong.extend(audit(&state.image));
+                    violations.extend(audit(&state.image));
                     if audited >= load_until {
-                        wrong.extend(placed(&state.image));
+                        violations.extend(check_all_assigned(&state.image));
                     }
                 }
-                for wrong in wrong {
-                    self.oracle.violation(format!("{}: {wrong}", self.name));
+                for violations in violations {
+                    self.oracle.violation(format!("{}: {violations}", self.name));
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -259,10 +235,10 @@ pub(crate) fn run(seed: u64) -> Report {
     if replicas < shape.replicas {
         oracle.violation(format!("only {replicas} replicas run at the end"));
     }
-    verdict(oracle.finish(), &faults.injected, shape)
+    build_report(oracle.finish(), &faults.injected, shape)
 }
 
-/// A panic anywhere ends the run: what led to it must not be lost.
+/// Prints the trace on a panic, which ends the run.
 fn print_on_panic(oracle: &Oracle) {
     let oracle = oracle.clone();
     std::panic::set_hook(Box::new(move |panic| {
@@ -298,7 +274,7 @@ fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
         sim.host(*name, move || host.clone().run());
     }
     let seeds: Vec<String> = hosts.iter().map(|host| format!("{}:2379", host.name)).collect();
-    let desk = |name: &str| Desk {
+    let context = |name: &str| ClientContext {
         seeds: seeds.clone(),
         network: Arc::new(SimNetwork {
             host: name.to_owned(),
@@ -307,16 +283,16 @@ fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
         oracle: oracle.clone(),
     };
     let mut clients = vec!["owner".to_owned(), "keys".to_owned()];
-    sim.client("keys", load::keys(desk("keys"), shape.compacts));
-    sim.client("owner", load::owner(desk("owner"), shape.changes_members));
+    sim.client("keys", load::keys(context("keys"), shape.compacts));
+    sim.client("owner", load::owner(context("owner"), shape.changes_members));
     for number in 0..MACHINES {
         let name = format!("machine{number}");
-        sim.client(name.as_str(), load::machine(number, desk(&name)));
+        sim.client(name.as_str(), load::machine(number, context(&name)));
         clients.push(name);
     }
     for number in 0..CLIENTS + READERS {
         let name = format!("client{number}");
-        sim.client(name.as_str(), load::client(number, desk(&name)));
+        sim.client(name.as_str(), load::client(number, context(&name)));
         clients.push(name);
     }
     Victims {
@@ -328,6 +304,7 @@ fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
         network_is_safe: shape.network_is_safe,
         spares_leaders: shape.spares_leaders,
         is_bulky: shape.is_bulky,
+        has_slow_period: shape.has_slow_period,
     }
 }
 
@@ -340,11 +317,13 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut Faults, oracle: &Oracle) -> Re
         clock::set(sim.since_epoch());
         let is_finished = sim.step().map_err(|error| error.to_string())?;
         for disk in faults.disks() {
-            let wrong = oracle.books(|books| books.see_log(disk));
-            wrong.into_iter().for_each(|wrong| oracle.violation(wrong));
+            let violations = oracle.invariants(|invariants| invariants.check_log(disk));
+            violations
+                .into_iter()
+                .for_each(|violations| oracle.violation(violations));
         }
         if sim.elapsed() >= next_mark {
-            // One draw too many or too few anywhere before shows here, also when nothing else does.
+            // Logging a random draw exposes any earlier difference in the number of draws between two runs.
             let draw = entropy::random_u64();
             oracle.note(
                 sim.elapsed(),
@@ -358,8 +337,8 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut Faults, oracle: &Oracle) -> Re
         if is_finished && sim.elapsed() >= phases::ends() {
             break;
         }
-        // Whoever looks for a bug that was put in has found it.
-        if is_sabotaged && oracle.has_found() {
+        // A run with a planted bug can stop at the first violation.
+        if is_sabotaged && oracle.has_violations() {
             return Ok(());
         }
     }
@@ -373,8 +352,8 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut Faults, oracle: &Oracle) -> Re
     Ok(())
 }
 
-fn verdict(account: Account, faults: &BTreeMap<&'static str, u64>, shape: Shape) -> Report {
-    let Account {
+fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, shape: Shape) -> Report {
+    let Results {
         trace,
         acknowledged,
         unknown,
@@ -382,13 +361,13 @@ fn verdict(account: Account, faults: &BTreeMap<&'static str, u64>, shape: Shape)
         calls,
         terms,
         mut violations,
-    } = account;
+    } = results;
     if acknowledged < ACKNOWLEDGED_MIN {
         violations.push(format!(
             "only {acknowledged} writes were acknowledged: the run tested too little"
         ));
     }
-    let mut done = Done::default();
+    let mut stats = Stats::default();
     let runs = match shape.replicas {
         3 => report::RUNS_OF_3,
         _ => report::RUNS_OF_5,
@@ -406,12 +385,12 @@ fn verdict(account: Account, faults: &BTreeMap<&'static str, u64>, shape: Shape)
         (report::CALLS, calls),
         (report::UNKNOWN, unknown),
     ] {
-        done.count(what, times);
+        stats.count(what, times);
     }
     faults
         .iter()
-        .for_each(|(what, times)| done.count_fault(what, *times));
-    let faults = done.faults_in_all();
+        .for_each(|(what, times)| stats.count_fault(what, *times));
+    let faults = stats.total_faults();
     if faults < FAULTS_MIN {
         violations.push(format!(
             "only {faults} faults were injected: the run tested too little"
@@ -419,7 +398,7 @@ fn verdict(account: Account, faults: &BTreeMap<&'static str, u64>, shape: Shape)
     }
     Report {
         trace,
-        done,
+        stats,
         violations,
     }
 }

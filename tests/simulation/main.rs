@@ -1,34 +1,44 @@
-//! Whole clusters in one process, on a simulated network, clock and disk, each run a function of its seed.
+//! Deterministic simulation of whole clusters in one process, with a simulated network, clock and disk.
 //!
-//! Each seed runs 30 simulated seconds of three or five replicas under load: clients of the catalog; the owner of a collection, who
-//! writes, flushes, compacts, indexes and loads; machines with data, query and index nodes; takers of ids and timestamps; watchers; an
-//! operator; and programs that take the cluster for an etcd. Meanwhile processes are killed or stand still, machines lose power in the
-//! middle of a write, volumes are lost, replicas stop in order, are removed and come back, the network splits in both directions and in
-//! one, loses or holds messages, is slow or congested, disks stall and fail, clocks jump, and liveness links are cut or lied to. Then everything
-//! heals. Checked are:
+//! Each seed runs three or five replicas for 30 simulated seconds. The load consists of catalog clients, a
+//! collection's owner, data, query and index nodes, id and timestamp allocations, watchers, an operator,
+//! candidates for a role, and etcd clients. These faults are injected, and later healed:
 //!
-//! - what clients were told: no acknowledged write is lost, none is done twice, no read is stale ([`oracle`]);
-//! - what etcd's clients were told of keys, transactions, watches and leases (`quorate_testkit::etcd_load`);
-//! - the rules that have books of their own ([`books`], `quorate_testkit::invariant`): the logs on the disks, ids and timestamps, exclusive
-//!   works and their fences, rows, watches; and the end of sessions ([`sessions`]);
-//! - the replicas: one leads in a term, and is not deposed while only liveness links are broken; the same index has the same digest
-//!   everywhere and for ever; each state fits together;
-//! - that all is well long after the faults: every call is answered, everything is held, loaded, indexed, and everybody votes.
+//! - Processes are killed, frozen, stopped gracefully, or removed and added again.
+//! - Hosts lose power in the middle of a write, and volumes are lost.
+//! - The network is partitioned in one or both directions, loses or delays messages, or is congested.
+//! - Disks are slow, stall or fail, and clocks jump.
+//! - Liveness links fall silent or give false evidence.
+//! - Copies of the disks run on other hosts, and address hints point at them. These stay until the end.
 //!
-//! Each run is a process of its own (randomness of libraries outlives a run). One seed in twenty runs twice, and both must leave the same
-//! trace, byte for byte. Whether all this finds anything is tested by [`sabotage`].
+//! The checks are:
 //!
-//! `QUORATE_SIM_SEED=7 cargo test -p quorate-tests --test simulation` shows one seed in full. `QUORATE_SIM_SEEDS=1..200` runs others than
-//! the usual ones, `QUORATE_SIM_SECONDS=60` longer ([`phases`]), and `QUORATE_SIM_REPORT=page.md` writes down what they did.
-//! `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
-//! Left out on purpose: disks that change what they hold, which the store's tests have, and a process that wakes up after it stood
-//! still: here its own clock goes on meanwhile.
+//! - No acknowledged write is lost or duplicated, and no read is stale ([`oracle`]).
+//! - etcd clients see correct keys, transactions, watches and leases (`quorate_testkit::etcd_load`).
+//! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold ([`books`],
+//!   `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
+//! - Each term has one leader, which is not deposed while only liveness links are broken.
+//! - An index always has the same digest on every replica, and each state is consistent.
+//! - A cluster whose disks are all slow keeps serving and does not keep electing.
+//! - Long after the faults, every call succeeds, everything is assigned, loaded and indexed, and all replicas
+//!   vote.
+//!
+//! Each run has its own process, because libraries keep random state between runs. One seed in twenty runs
+//! twice, and both traces must be identical. [`sabotage`] tests that the checks find planted bugs.
+//!
+//! `QUORATE_SIM_SEED=7 cargo test -p quorate-tests --test simulation` shows one seed in full.
+//! `QUORATE_SIM_SEEDS=1..200` selects other seeds, `QUORATE_SIM_SECONDS=60` makes runs longer ([`phases`]),
+//! and `QUORATE_SIM_REPORT=page.md` writes a report. `QUORATE_SIM_LOG` takes a filter for the replicas' logs.
+//!
+//! Disk corruption is not simulated; the store's tests cover it. Nor is a real pause of a process: a frozen
+//! replica's own clock keeps running.
 #![allow(missing_docs)]
 
 mod books;
 mod clock;
 mod cluster;
 mod faults;
+mod grants;
 mod load;
 mod network;
 mod oracle;
@@ -37,6 +47,7 @@ mod report;
 mod sabotage;
 mod sessions;
 mod shape;
+mod wall_clock;
 
 use std::ops::Range;
 use std::process::{Command, ExitCode, Output, Stdio};
@@ -44,32 +55,32 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use quorate_types::sabotage::{BUG, Bug};
-use report::Done;
+use report::Stats;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// The product's.
+/// The same allocator as in the product.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Shows one seed.
+/// The variable that selects a single seed and prints its trace.
 const SEED: &str = "QUORATE_SIM_SEED";
 /// The seeds to run, `first..end`.
 const SEEDS: &str = "QUORATE_SIM_SEEDS";
-/// A few for the gate, with three replicas and with five; `tests/full simulation` runs twenty.
+/// A few seeds for the gate, covering three and five replicas. `tests/full simulation` runs twenty.
 const SEEDS_DEFAULT: Range<u64> = 1..5;
-/// Where to write a page about what all seeds did.
+/// The variable with the path for a report on all seeds.
 const REPORT: &str = "QUORATE_SIM_REPORT";
 /// A filter for logs, which go to standard output with the trace.
 const LOG: &str = "QUORATE_SIM_LOG";
-/// Seeds that run at the same time.
+/// The number of seeds that run concurrently.
 const THREADS: usize = 2;
-/// What `cargo test` can be asked for by name.
+/// The tests that `cargo test` can select by name.
 const TESTS: [(&str, fn() -> bool); 2] = [("simulation", simulation), ("sabotage", sabotage::run)];
 
 fn main() -> ExitCode {
-    if !phases::are_right() {
+    if !phases::is_setting_valid() {
         eprintln!(
             "{} is no length for a run; give 30 to 3600 seconds",
             phases::SECONDS
@@ -100,12 +111,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the seeds; whether all is well.
+/// Runs the checkers' self-tests and then the seeds. Returns whether all passed.
 fn simulation() -> bool {
-    let mut missed = oracle::missed();
-    missed.extend((!report::is_right()).then_some("what a run did"));
+    let mut missed = oracle::self_test_failures();
+    missed.extend((!report::passes_self_test()).then_some("what a run did"));
     if !missed.is_empty() {
-        eprintln!("the judge is wrong about: {}", missed.join("; "));
+        eprintln!("the checkers' self-tests failed for: {}", missed.join("; "));
         return false;
     }
     let Some(seeds) = seeds() else {
@@ -136,7 +147,7 @@ impl FormatTime for SimTime {
     }
 }
 
-/// Runs one seed here; prints its trace and what it did.
+/// Runs one seed in this process, and prints its trace and statistics.
 fn run_one(seed: u64) -> ExitCode {
     if let Ok(filter) = std::env::var(LOG) {
         let filter = EnvFilter::builder().parse_lossy(filter);
@@ -147,8 +158,8 @@ fn run_one(seed: u64) -> ExitCode {
             .init();
     }
     let report = cluster::run(seed);
-    print!("{}{}", report.trace, report.done.line());
-    eprintln!("seed {seed}: {}", summary(&report.done));
+    print!("{}{}", report.trace, report.stats.line());
+    eprintln!("seed {seed}: {}", summary(&report.stats));
     for violation in report.violations.iter().take(5) {
         eprintln!("seed {seed}: {violation}");
     }
@@ -159,38 +170,39 @@ fn run_one(seed: u64) -> ExitCode {
     }
 }
 
-fn summary(done: &Done) -> String {
+fn summary(stats: &Stats) -> String {
     format!(
         "{} faults, {} terms ({} after a suspicion), {} writes acknowledged, {} calls without an answer, {} reads and {} of etcd's calls checked",
-        done.faults_in_all(),
-        done.of(report::TERMS),
-        done.of(report::SUSPICIONS),
-        done.of(report::WRITES),
-        done.of(report::UNKNOWN),
-        done.of(report::READS),
-        done.of(report::CALLS),
+        stats.total_faults(),
+        stats.of(report::TERMS),
+        stats.of(report::SUSPICIONS),
+        stats.of(report::WRITES),
+        stats.of(report::UNKNOWN),
+        stats.of(report::READS),
+        stats.of(report::CALLS),
     )
 }
 
-/// These of so many seeds run twice: one with three replicas and one with five.
+/// A seed runs twice if its remainder modulo the first number is listed: one with three replicas and one with
+/// five.
 const TWICE: (u64, [u64; 2]) = (40, [1, 20]);
 
-/// Runs every seed, in processes of their own.
+/// Runs each seed in its own process.
 fn run_all(seeds: Range<u64>) -> bool {
     let began = Instant::now();
     let count = seeds.end.saturating_sub(seeds.start);
     let queue = Mutex::new(seeds.clone());
     let failed = Mutex::new(Vec::new());
-    let all = Mutex::new(Done::default());
+    let all = Mutex::new(Stats::default());
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {
                 loop {
-                    // Of its own, so that the lock is free while the seed runs.
+                    // A separate statement, so that the lock is released before the seed runs.
                     let next = queue.lock().expect("no panic holds it").next();
                     let Some(seed) = next else { return };
-                    let (is_good, done) = run_seed(seed);
-                    all.lock().expect("no panic holds it").add(&done);
+                    let (is_good, stats) = run_seed(seed);
+                    all.lock().expect("no panic holds it").add(&stats);
                     if !is_good {
                         failed.lock().expect("no panic holds it").push(seed);
                     }
@@ -208,50 +220,50 @@ fn run_all(seeds: Range<u64>) -> bool {
     for seed in &failed {
         eprintln!(
             "to see it again: {}{SEED}={seed} cargo test -p {} --test simulation",
-            phases::as_asked(),
+            phases::env_prefix(),
             env!("CARGO_PKG_NAME")
         );
     }
     let Some(path) = std::env::var_os(REPORT) else {
         return failed.is_empty();
     };
-    let done = all.into_inner().expect("no panic holds it");
+    let stats = all.into_inner().expect("no panic holds it");
     let command = format!(
         "{}{SEEDS}={}..{} cargo test --release -p {} --test simulation simulation",
-        phases::as_asked(),
+        phases::env_prefix(),
         seeds.start,
         seeds.end,
         env!("CARGO_PKG_NAME")
     );
-    let written = std::fs::write(&path, done.page(&seeds, &failed, began.elapsed(), &command));
+    let written = std::fs::write(&path, stats.page(&seeds, &failed, began.elapsed(), &command));
     if let Err(error) = &written {
         eprintln!("{}: {error}", path.display());
     }
     failed.is_empty() && written.is_ok()
 }
 
-/// Whether all is well, and what the run did.
-fn run_seed(seed: u64) -> (bool, Done) {
+/// Returns whether the seed passed, and its statistics.
+fn run_seed(seed: u64) -> (bool, Stats) {
     let one = spawn(seed, None);
     eprint!("{}", String::from_utf8_lossy(&one.stderr));
-    let said = String::from_utf8_lossy(&one.stdout);
-    let mut done = Done::read(&said);
+    let stdout = String::from_utf8_lossy(&one.stdout);
+    let mut stats = Stats::read(&stdout);
     let (of, which) = TWICE;
     if !one.status.success() || !which.contains(&(seed % of)) {
-        return (one.status.success(), done);
+        return (one.status.success(), stats);
     }
     let two = spawn(seed, None);
     if one.stdout == two.stdout {
-        done.count(report::TWICE, 1);
-        return (true, done);
+        stats.count(report::TWICE, 1);
+        return (true, stats);
     }
-    let (one, two) = (said, String::from_utf8_lossy(&two.stdout));
+    let (one, two) = (stdout, String::from_utf8_lossy(&two.stdout));
     let differ = one.lines().zip(two.lines()).find(|(one, two)| one != two);
     eprintln!(
         "seed {seed}: two runs differ, first at {differ:?}; {SEEDS}={seed}..{} compares them again",
         seed + 1
     );
-    (false, done)
+    (false, stats)
 }
 
 fn spawn(seed: u64, bug: Option<Bug>) -> Output {

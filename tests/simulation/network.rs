@@ -1,10 +1,11 @@
-//! The simulated network behind the product's seam, made truer where the product looks closely.
+//! The simulated network, with more realistic connection failures than the simulator's own.
 //!
-//! The simulator's own TCP answers a dial into a partition with "refused", which the liveness links would take for proof
-//! of a death. Here a dial into a partition waits, as it does on a real network; a dial to a machine that lives without
-//! the process is refused; and liveness links can be cut or lied to apart from everything else. Left out on purpose:
-//! retransmission. A segment that a partition swallowed is gone, and its connection stands still until somebody gives
-//! it up, as behind a firewall that forgot it.
+//! The simulator refuses a dial into a partition, which a liveness link would take as proof of a crash. Here
+//! such a dial hangs, as on a real network, and a dial to a live host whose process is dead is refused.
+//! Liveness links can also be broken separately from other traffic.
+//!
+//! There is no retransmission. A segment lost in a partition is gone, and its connection hangs until one side
+//! gives up, as behind a firewall that has dropped its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,41 +15,54 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use quorate::{Listed, MemberName};
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// Where every replica's liveness listener is.
-pub(crate) const LIVENESS_PORT: u16 = 2382;
+/// The port of every replica's liveness listener.
+const LIVENESS_PORT: u16 = 2382;
 const PEER_PORT: u16 = 2380;
-/// What one connection can have in the queue of a congested link.
+/// The maximum number of bytes that one connection can queue on a congested link.
 const QUEUED_BYTES_MAX: usize = 16 * 1024;
-/// How often a connection under a rule looks whether the rule still holds.
-const LOOK: Duration = Duration::from_millis(10);
-/// How long a refusal is on its way.
-const REFUSAL_WAY: Duration = Duration::from_millis(1);
+/// How often a blocked connection checks whether its rule still applies.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The latency of a refused connection.
+const REFUSAL_LATENCY: Duration = Duration::from_millis(1);
 
-/// What happens to liveness links between two hosts, in one direction of dialling.
+/// The replica `name` on `host`.
+pub(crate) fn listed(name: &str, host: &str) -> Listed {
+    Listed {
+        name: MemberName::new(name).expect("a good name"),
+        client_address: format!("{host}:2379"),
+        peer_address: format!("{host}:{PEER_PORT}"),
+        liveness_address: format!("{host}:{LIVENESS_PORT}"),
+    }
+}
+
+/// A fault on the liveness links that one host dials to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Nothing passes and nothing is said, as behind a firewall that drops.
+    /// Packets are dropped silently.
     Silent,
-    /// Established links are reset and new ones refused, as behind a firewall that lies.
+    /// Established links are reset and new ones are refused, although the process is alive.
     Refused,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// (who dials, who is dialled) to the rule for liveness links.
+    /// The liveness link rules, by dialling host and dialled host.
     links: BTreeMap<(IpAddr, IpAddr), Rule>,
-    /// Pairs, in either order, between which dials go nowhere.
+    /// The partitioned pairs of hosts, stored in both orders. Dials between them hang.
     cut: BTreeSet<(IpAddr, IpAddr)>,
-    /// How often anything was cut: a dial during which this moved proves nothing.
+    /// The number of cuts so far. A dial that fails while this changes is retried.
     cuts: u64,
-    /// Machines that live without the process.
+    /// Live hosts whose process is not running.
     without_process: BTreeSet<IpAddr>,
     congested: Option<Congested>,
+    /// Replaces the source address of new liveness links, as a NAT gateway does.
+    source: Option<IpAddr>,
 }
 
 /// A link that carries all calls from one host to its peers.
@@ -60,7 +74,7 @@ struct Congested {
     busy_until: Duration,
 }
 
-/// What holds on the network now; shared by all hosts and by the faults.
+/// The current network faults, shared by all hosts and the fault injector.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules(Arc<Mutex<State>>);
 
@@ -71,6 +85,10 @@ impl Rules {
 
     pub(crate) fn set_link(&self, from: IpAddr, to: IpAddr, rule: Rule) {
         self.lock().links.insert((from, to), rule);
+    }
+
+    pub(crate) fn set_source(&self, source: IpAddr) {
+        self.lock().source = Some(source);
     }
 
     pub(crate) fn clear_links(&self) {
@@ -106,13 +124,13 @@ impl Rules {
         state.cut.extend([(one, other), (other, one)]);
     }
 
-    pub(crate) fn mend(&self, one: IpAddr, other: IpAddr) {
+    pub(crate) fn heal(&self, one: IpAddr, other: IpAddr) {
         let mut state = self.lock();
         state.cut.remove(&(one, other));
         state.cut.remove(&(other, one));
     }
 
-    /// Says whether the process on the machine at `host` runs.
+    /// Records whether the process on `host` is running.
     pub(crate) fn process(&self, host: IpAddr, runs: bool) {
         let mut state = self.lock();
         if runs {
@@ -147,16 +165,16 @@ impl SimNetwork {
                 (is_cut, state.cuts, state.without_process.contains(&to.ip()))
             };
             if is_cut || rule == Some(Rule::Silent) {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             if has_no_process || rule == Some(Rule::Refused) {
-                sleep(REFUSAL_WAY).await;
+                sleep(REFUSAL_LATENCY).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             match TcpStream::connect(to).await {
                 Ok(stream) => return Ok((from, stream)),
-                // The simulator says so of a dial that a partition swallowed.
+                // The simulator also reports an error for a dial that was lost in a partition.
                 Err(_) if self.rules.lock().cuts != cuts => {}
                 Err(error) => return Err(error),
             }
@@ -184,12 +202,12 @@ impl Network for SimNetwork {
             let to = self.resolve(address).await?[0];
             let (from, inner) = self.connect(to).await?;
             let rules = self.rules.clone();
-            Ok(Stream::new(Ruled {
+            Ok(Stream::new(FaultyStream {
                 inner,
                 from,
                 to,
                 rules,
-                look: None,
+                poll_timer: None,
                 queued: None,
                 broken: false,
             }))
@@ -199,16 +217,24 @@ impl Network for SimNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let (_, port) = split(address)?;
-            Ok(Listener::new(Bound(TcpListener::bind(("0.0.0.0", port)).await?)))
+            let listener = TcpListener::bind(("0.0.0.0", port)).await?;
+            Ok(Listener::new(Bound(listener, self.rules.clone())))
         })
     }
 }
 
-struct Bound(TcpListener);
+struct Bound(TcpListener, Rules);
 
 impl Listen for Bound {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
-        Box::pin(async move { Ok(Stream::new(self.0.accept().await?.0)) })
+        Box::pin(async move {
+            let (stream, mut source) = self.0.accept().await?;
+            if self.0.local_addr()?.port() != LIVENESS_PORT {
+                return Ok(Stream::new(stream));
+            }
+            source.set_ip(self.1.lock().source.unwrap_or(source.ip()));
+            Ok(Stream::new(stream).coming_from(source))
+        })
     }
 
     fn local_address(&self) -> io::Result<String> {
@@ -217,20 +243,20 @@ impl Listen for Bound {
 }
 
 /// A dialled connection that obeys the rules for liveness links and for congestion.
-struct Ruled {
+struct FaultyStream {
     inner: TcpStream,
     from: IpAddr,
     to: SocketAddr,
     rules: Rules,
-    look: Option<Pin<Box<Sleep>>>,
+    poll_timer: Option<Pin<Box<Sleep>>>,
     /// The length of the write that waits in the queue of a congested link, and when it leaves.
     queued: Option<(usize, Pin<Box<Sleep>>)>,
-    /// Bytes were lost under a rule, so the connection cannot go on after it.
+    /// Whether a rule has dropped bytes, so that the connection must be reset when the rule ends.
     broken: bool,
 }
 
-impl Ruled {
-    /// Pending or failed while a rule holds; `None` when the bytes may pass.
+impl FaultyStream {
+    /// Returns pending or an error while a rule applies, and `None` if bytes may pass.
     fn held(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Error>> {
         if self.to.port() != LIVENESS_PORT {
             return None;
@@ -239,8 +265,8 @@ impl Ruled {
         if rule == Some(Rule::Refused) || (self.broken && rule.is_none()) {
             return Some(Poll::Ready(io::ErrorKind::ConnectionReset.into()));
         }
-        // A rule may begin and end while somebody waits here: look again by and by.
-        self.look_again(cx);
+        // A rule may begin or end while a task waits here, so poll again periodically.
+        self.schedule_poll(cx);
         rule?;
         self.broken = true;
         Some(Poll::Pending)
@@ -262,15 +288,17 @@ impl Ruled {
         Poll::Ready(length)
     }
 
-    fn look_again(&mut self, cx: &mut Context<'_>) {
-        let look = self.look.get_or_insert_with(|| Box::pin(sleep(LOOK)));
-        while look.as_mut().poll(cx).is_ready() {
-            look.set(sleep(LOOK));
+    fn schedule_poll(&mut self, cx: &mut Context<'_>) {
+        let poll_timer = self
+            .poll_timer
+            .get_or_insert_with(|| Box::pin(sleep(POLL_INTERVAL)));
+        while poll_timer.as_mut().poll(cx).is_ready() {
+            poll_timer.set(sleep(POLL_INTERVAL));
         }
     }
 }
 
-impl AsyncRead for Ruled {
+impl AsyncRead for FaultyStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -284,11 +312,11 @@ impl AsyncRead for Ruled {
     }
 }
 
-impl AsyncWrite for Ruled {
+impl AsyncWrite for FaultyStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.held(cx) {
             Some(Poll::Ready(error)) => Poll::Ready(Err(error)),
-            // Taken and lost.
+            // Accept the bytes and drop them.
             Some(Poll::Pending) => Poll::Ready(Ok(bytes.len())),
             None => {
                 let length = ready!(self.poll_capacity(cx, bytes.len()));

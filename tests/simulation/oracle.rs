@@ -1,12 +1,12 @@
-//! What the clients know and may expect, and what the replicas showed: the judge of a run, and its trace.
+//! The oracle, which checks what clients and replicas observe, and records the run's trace.
 //!
-//! Two things are judged here. *Names* are created once, by one client, some are dropped again, and a dropped one must not
-//! come back (a write that is executed twice would bring it back). *Counters* belong to one client each, which raises
-//! them one by one. A read that begins after an acknowledgement must show it;
-//! a read may show what was asked for and not acknowledged yet, never what nobody asked for. Of the replicas it checks
-//! that one leads in a term and that the same index always has the same digest, on every replica and after every crash.
-//! What has a rule of its own stands in [`Books`]. Left out on purpose: an order between different clients' writes beyond what
-//! acknowledgements say.
+//! A *name* is created once, by one client, and may be dropped. A dropped name must not return, as it would
+//! if its creation were executed twice. A *counter* belongs to one client, which increments it. A read must
+//! reflect every write that was acknowledged before the read began. It may reflect a write in flight, but
+//! never one that no client sent. No other order between different clients' writes is checked.
+//!
+//! Each term must have at most one leader, and an index must have the same digest on every replica, also
+//! after crashes. [`Invariants`] holds the other checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -15,60 +15,60 @@ use std::time::Duration;
 
 use quorate_testkit::invariant::Verdict;
 
-use super::books::Books;
-use super::sessions;
+use super::books::Invariants;
+use super::{grants, sessions};
 
-/// What is known of a name.
+/// What is known about a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Name {
-    /// Asked for and not answered, or of unknown fate: both answers are right.
-    Open,
+    /// A write is in flight or has an unknown outcome, so a read may or may not find the name.
+    Unknown,
     /// Its creation was acknowledged.
-    There,
-    /// Its end was acknowledged.
+    Present,
+    /// Its drop was acknowledged.
     Gone,
 }
 
 #[derive(Debug, Default)]
 struct State {
     trace: String,
-    /// Each name's state, and since which settled answer it has been so.
+    /// Each name's state, and the sequence number at which it entered that state.
     names: BTreeMap<String, (Name, u64)>,
-    /// Counts what is asked and answered about names.
-    moment: u64,
-    /// By key: the highest acknowledged value, and the highest asked for.
+    /// A sequence number that counts the requests and responses for names.
+    sequence: u64,
+    /// Each counter's highest acknowledged value and highest requested value.
     counters: BTreeMap<String, (u64, u64)>,
-    books: Books,
+    invariants: Invariants,
     acknowledged: u64,
     reads: u64,
-    /// Through etcd's API.
+    /// The number of checked etcd calls.
     calls: u64,
     unknown: u64,
     violations: Vec<String>,
-    /// Who served as the leader, by term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, String>,
-    /// Whoever served last.
+    /// The replica that most recently served as the leader.
     leader: Option<String>,
-    /// By applied index.
+    /// The state digest at each applied index.
     digests: BTreeMap<u64, u128>,
-    /// The last index that each replica showed.
+    /// The last applied index of each replica.
     applied: BTreeMap<String, u64>,
 }
 
-/// See the module; cheap to clone, all on one thread.
+/// A cheap handle to the oracle's state. All clones are used on one thread.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Oracle(Arc<Mutex<State>>);
 
 /// What must be visible to a read that begins now.
 #[derive(Debug, Default)]
 pub(crate) struct Floor {
-    moment: u64,
+    sequence: u64,
     counters: BTreeMap<String, u64>,
 }
 
-/// What a run did.
+/// The trace, counts and violations of a run.
 #[derive(Debug)]
-pub(crate) struct Account {
+pub(crate) struct Results {
     pub(crate) trace: String,
     pub(crate) acknowledged: u64,
     pub(crate) unknown: u64,
@@ -80,8 +80,8 @@ pub(crate) struct Account {
 
 impl State {
     fn name(&mut self, name: &str, is: Name) {
-        self.moment += 1;
-        self.names.insert(name.to_owned(), (is, self.moment));
+        self.sequence += 1;
+        self.names.insert(name.to_owned(), (is, self.sequence));
     }
 }
 
@@ -102,48 +102,53 @@ impl Oracle {
         state.violations.push(what);
     }
 
-    /// Looks into the books, or writes into them.
-    pub(crate) fn books<T>(&self, look: impl FnOnce(&mut Books) -> T) -> T {
-        look(&mut self.lock().books)
+    /// Gives access to the invariant checkers.
+    pub(crate) fn invariants<T>(&self, access: impl FnOnce(&mut Invariants) -> T) -> T {
+        access(&mut self.lock().invariants)
     }
 
-    pub(crate) fn check(&self, verdict: Verdict) {
-        if let Err(wrong) = verdict {
-            self.violation(wrong);
+    pub(crate) fn check(&self, result: Verdict) {
+        if let Err(violation) = result {
+            self.violation(violation);
         }
     }
 
-    /// Whether anything was found that must not be.
-    pub(crate) fn has_found(&self) -> bool {
+    /// Returns whether any violation has been recorded.
+    pub(crate) fn has_violations(&self) -> bool {
         !self.lock().violations.is_empty()
     }
 
-    /// A write had no answer of the kind that was asked for.
+    /// The number of writes that were acknowledged so far.
+    pub(crate) fn acknowledged(&self) -> u64 {
+        self.lock().acknowledged
+    }
+
+    /// Counts a call that failed or has an unknown outcome.
     pub(crate) fn unknown(&self) {
         self.lock().unknown += 1;
     }
 
-    /// So many answers of etcd's API were judged, elsewhere.
-    pub(crate) fn judged(&self, calls: u64) {
+    /// Counts etcd calls that were checked elsewhere.
+    pub(crate) fn add_checked_calls(&self, calls: u64) {
         self.lock().calls += calls;
     }
 
-    pub(crate) fn ask_create(&self, name: &str) {
-        self.lock().name(name, Name::Open);
+    pub(crate) fn begin_create(&self, name: &str) {
+        self.lock().name(name, Name::Unknown);
     }
 
     pub(crate) fn created(&self, name: &str) {
         let mut state = self.lock();
         state.acknowledged += 1;
-        state.name(name, Name::There);
+        state.name(name, Name::Present);
     }
 
-    /// From here on a read may miss it.
-    pub(crate) fn ask_drop(&self, name: &str) {
-        self.lock().name(name, Name::Open);
+    /// Records that a drop is about to be sent. From now on, a read may miss the name.
+    pub(crate) fn begin_drop(&self, name: &str) {
+        self.lock().name(name, Name::Unknown);
     }
 
-    /// The end of a name that was there, if it was there: `existed` is what the answer says.
+    /// Records an acknowledged drop. `existed` comes from the response, and must be true.
     pub(crate) fn dropped(&self, name: &str, existed: bool) {
         {
             let mut state = self.lock();
@@ -157,8 +162,8 @@ impl Oracle {
         }
     }
 
-    /// The key's next value.
-    pub(crate) fn ask_count(&self, key: &str) -> u64 {
+    /// Returns the counter's next value, and records that it is about to be written.
+    pub(crate) fn begin_increment(&self, key: &str) -> u64 {
         let mut state = self.lock();
         let counter = state.counters.entry(key.to_owned()).or_default();
         counter.1 += 1;
@@ -172,12 +177,12 @@ impl Oracle {
     }
 
     pub(crate) fn allocated(&self, ids: std::ops::Range<u64>) {
-        let verdict = {
+        let result = {
             let mut state = self.lock();
             state.acknowledged += 1;
-            state.books.ids.give(ids)
+            state.invariants.ids.give(ids)
         };
-        self.check(verdict);
+        self.check(result);
     }
 
     pub(crate) fn floor(&self) -> Floor {
@@ -187,19 +192,19 @@ impl Oracle {
             .iter()
             .map(|(key, (acknowledged, _))| (key.clone(), *acknowledged));
         Floor {
-            moment: state.moment,
+            sequence: state.sequence,
             counters: counters.collect(),
         }
     }
 
-    /// One of the names that were ever asked for.
+    /// Picks one of the names that any client has tried to create.
     pub(crate) fn some_name(&self, choice: u64) -> Option<String> {
         let state = self.lock();
         let choice = usize::try_from(choice % u64::try_from(state.names.len()).ok()?.max(1)).ok()?;
         state.names.keys().nth(choice).cloned()
     }
 
-    /// Checks a read that began at `floor` and showed `name` as there or not.
+    /// Checks a read that began at `floor` and reported whether `name` exists.
     pub(crate) fn saw_name(&self, floor: &Floor, name: &str, exists: bool) {
         let known = {
             let mut state = self.lock();
@@ -207,12 +212,12 @@ impl Oracle {
             state.names.get(name).copied()
         };
         match known {
-            Some((Name::There, since)) if since <= floor.moment && !exists => {
+            Some((Name::Present, since)) if since <= floor.sequence && !exists => {
                 self.violation(format!(
                     "stale or lost: {name} was acknowledged before the read and is not there"
                 ));
             }
-            Some((Name::Gone, since)) if since <= floor.moment && exists => {
+            Some((Name::Gone, since)) if since <= floor.sequence && exists => {
                 self.violation(format!(
                     "stale or doubled: {name} was dropped before the read and is there"
                 ));
@@ -222,28 +227,28 @@ impl Oracle {
         }
     }
 
-    /// Checks a read that began at `floor` and showed all counters.
-    pub(crate) fn saw_counters(&self, floor: &Floor, shown: &BTreeMap<String, String>) {
-        let mut wrong = Vec::new();
+    /// Checks a read of all counters that began at `floor`.
+    pub(crate) fn saw_counters(&self, floor: &Floor, values: &BTreeMap<String, String>) {
+        let mut violations = Vec::new();
         {
             let mut state = self.lock();
             state.reads += 1;
-            for (key, (_, asked)) in &state.counters {
-                let value = shown.get(key).and_then(|value| value.parse().ok()).unwrap_or(0);
+            for (key, (_, requested)) in &state.counters {
+                let value = values.get(key).and_then(|value| value.parse().ok()).unwrap_or(0);
                 let at_least = floor.counters.get(key).copied().unwrap_or(0);
-                if value < at_least || value > *asked {
-                    wrong.push(format!(
-                        "stale or lost: {key} reads {value}, outside {at_least}..={asked}"
+                if value < at_least || value > *requested {
+                    violations.push(format!(
+                        "stale or lost: {key} reads {value}, outside {at_least}..={requested}"
                     ));
                 }
             }
         }
-        for what in wrong {
+        for what in violations {
             self.violation(what);
         }
     }
 
-    /// Checks a listing of everything that began at `floor`.
+    /// Checks a listing of all names that began at `floor`.
     pub(crate) fn saw_all(&self, floor: &Floor, names: &[String]) {
         let set: BTreeSet<&String> = names.iter().collect();
         if set.len() != names.len() {
@@ -258,7 +263,7 @@ impl Oracle {
         }
     }
 
-    /// `host` serves as the leader of `term`.
+    /// Records that `host` serves as the leader of `term`.
     pub(crate) fn serves(&self, host: &str, term: u64) {
         let other = {
             let mut state = self.lock();
@@ -271,12 +276,12 @@ impl Oracle {
         }
     }
 
-    /// Whoever served last.
+    /// Returns the replica that most recently served as the leader.
     pub(crate) fn leader(&self) -> Option<String> {
         self.lock().leader.clone()
     }
 
-    /// `host` has applied `index`, and its state has this digest.
+    /// Records that `host` has applied `index`, and that its state has this digest.
     pub(crate) fn applied(&self, host: &str, index: u64, digest: u128) {
         let differs = {
             let mut state = self.lock();
@@ -290,21 +295,21 @@ impl Oracle {
         }
     }
 
-    /// The last index that each replica showed.
+    /// Returns the last applied index of each replica.
     pub(crate) fn positions(&self) -> BTreeMap<String, u64> {
         self.lock().applied.clone()
     }
 
-    /// The trace so far; nothing when it is just being written.
+    /// Takes the trace so far. Returns an empty string if the state is locked.
     pub(crate) fn trace(&self) -> String {
         self.0
             .try_lock()
             .map_or_else(|_| String::new(), |mut state| std::mem::take(&mut state.trace))
     }
 
-    pub(crate) fn finish(&self) -> Account {
+    pub(crate) fn finish(&self) -> Results {
         let mut state = self.lock();
-        Account {
+        Results {
             trace: std::mem::take(&mut state.trace),
             acknowledged: state.acknowledged,
             unknown: state.unknown,
@@ -316,17 +321,18 @@ impl Oracle {
     }
 }
 
-/// A judge that finds nothing proves nothing: each fault that it should find is planted once. Returns what it missed.
-pub(crate) fn missed() -> Vec<&'static str> {
+/// Tests the checkers themselves, on correct histories and on one example of each violation. Returns the
+/// cases that they get wrong.
+pub(crate) fn self_test_failures() -> Vec<&'static str> {
     type Plant = fn(&Oracle);
     let plants: [(&str, bool, Plant); 13] = [
         ("a correct history", false, |oracle| {
-            oracle.ask_create("a");
+            oracle.begin_create("a");
             oracle.created("a");
             oracle.saw_name(&oracle.floor(), "a", true);
-            oracle.ask_create("b");
+            oracle.begin_create("b");
             oracle.saw_name(&oracle.floor(), "b", false);
-            oracle.ask_drop("a");
+            oracle.begin_drop("a");
             oracle.saw_name(&oracle.floor(), "a", false);
             oracle.dropped("a", true);
             oracle.saw_all(&oracle.floor(), &["b".to_owned()]);
@@ -339,22 +345,22 @@ pub(crate) fn missed() -> Vec<&'static str> {
             oracle.applied("r1", 5, 7);
         }),
         ("a name dropped during a read", false, |oracle| {
-            oracle.ask_create("a");
+            oracle.begin_create("a");
             oracle.created("a");
             let floor = oracle.floor();
-            oracle.ask_drop("a");
+            oracle.begin_drop("a");
             oracle.dropped("a", true);
             oracle.saw_name(&floor, "a", false);
         }),
         ("a stale read", true, |oracle| {
-            oracle.ask_create("a");
+            oracle.begin_create("a");
             oracle.created("a");
             oracle.saw_name(&oracle.floor(), "a", false);
         }),
         ("a stale read of a drop", true, |oracle| {
-            oracle.ask_create("a");
+            oracle.begin_create("a");
             oracle.created("a");
-            oracle.ask_drop("a");
+            oracle.begin_drop("a");
             oracle.dropped("a", true);
             oracle.saw_name(&oracle.floor(), "a", true);
         }),
@@ -362,7 +368,7 @@ pub(crate) fn missed() -> Vec<&'static str> {
             oracle.saw_name(&oracle.floor(), "a", true)
         }),
         ("a lost name", true, |oracle| {
-            oracle.ask_create("a");
+            oracle.begin_create("a");
             oracle.created("a");
             oracle.saw_all(&oracle.floor(), &[]);
         }),
@@ -370,7 +376,7 @@ pub(crate) fn missed() -> Vec<&'static str> {
             oracle.dropped("a", false)
         }),
         ("a name twice", true, |oracle| {
-            oracle.ask_create("a");
+            oracle.begin_create("a");
             oracle.saw_all(&oracle.floor(), &["a".to_owned(), "a".to_owned()]);
         }),
         ("an id twice", true, |oracle| {
@@ -386,23 +392,28 @@ pub(crate) fn missed() -> Vec<&'static str> {
             oracle.applied("r1", 5, 8);
         }),
         ("a stale counter", true, |oracle| {
-            let value = oracle.ask_count("c");
+            let value = oracle.begin_increment("c");
             oracle.counted("c", value);
             oracle.saw_counters(&oracle.floor(), &BTreeMap::new());
         }),
         ("a counter from the future", true, |oracle| {
-            oracle.ask_count("c");
+            oracle.begin_increment("c");
             oracle.saw_counters(
                 &oracle.floor(),
                 &BTreeMap::from([("c".to_owned(), "2".to_owned())]),
             );
         }),
     ];
-    let sessions = (!sessions::is_right()).then_some("the end of a session");
-    let wrong = plants.into_iter().filter(|(_, is_wrong, plant)| {
+    let sessions = (!sessions::passes_self_test()).then_some("the end of a session");
+    let grants = (!grants::passes_self_test()).then_some("the holders of a role");
+    let failures = plants.into_iter().filter(|(_, is_wrong, plant)| {
         let oracle = Oracle::default();
         plant(&oracle);
         oracle.finish().violations.is_empty() == *is_wrong
     });
-    wrong.map(|(name, ..)| name).chain(sessions).collect()
+    failures
+        .map(|(name, ..)| name)
+        .chain(sessions)
+        .chain(grants)
+        .collect()
 }

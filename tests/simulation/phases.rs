@@ -1,50 +1,50 @@
-//! The phases of a run: faults, then calm, then the end, the same for everybody in it.
+//! The phases of a run: faults, then a calm period, then the end.
 //!
-//! 30 simulated seconds unless [`SECONDS`] asks for more: the faults last longer then, the calm after them does not.
+//! A run lasts 30 simulated seconds unless [`SECONDS`] sets more. Extra time extends only the fault phase.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
-/// How long each run takes, of simulated time.
+/// The variable that sets the length of a run, in simulated seconds.
 pub(crate) const SECONDS: &str = "QUORATE_SIM_SECONDS";
 const SECONDS_DEFAULT: u64 = 30;
-/// The shortest run in which everything happens, and the longest: traces are held in memory.
+/// A shorter run has no time for every phase, and a longer one needs too much memory for its trace.
 const SECONDS_LIMITS: std::ops::RangeInclusive<u64> = 30..=3_600;
 
-static LASTS_S: LazyLock<u64> = LazyLock::new(|| asked().unwrap_or(SECONDS_DEFAULT));
+static DURATION_S: LazyLock<u64> = LazyLock::new(|| configured_seconds().unwrap_or(SECONDS_DEFAULT));
 
-/// What was asked for, if it can be done.
-fn asked() -> Option<u64> {
+/// Returns the configured length, if it is set and valid.
+fn configured_seconds() -> Option<u64> {
     let seconds = std::env::var(SECONDS).ok()?.parse().ok()?;
     SECONDS_LIMITS.contains(&seconds).then_some(seconds)
 }
 
-/// Whether what was asked for, if anything was, can be done.
-pub(crate) fn are_right() -> bool {
-    std::env::var_os(SECONDS).is_none_or(|text| text.is_empty()) || asked().is_some()
+/// Returns whether the length is unset or valid.
+pub(crate) fn is_setting_valid() -> bool {
+    std::env::var_os(SECONDS).is_none_or(|text| text.is_empty()) || configured_seconds().is_some()
 }
 
-/// What to put before a command, so that its runs last as long as these.
-pub(crate) fn as_asked() -> String {
-    asked().map_or_else(String::new, |seconds| format!("{SECONDS}={seconds} "))
+/// Returns the variable assignment that makes a command use the same length.
+pub(crate) fn env_prefix() -> String {
+    configured_seconds().map_or_else(String::new, |seconds| format!("{SECONDS}={seconds} "))
 }
 
-/// The run takes this long.
+/// The length of the run.
 pub(crate) fn ends() -> Duration {
-    Duration::from_secs(*LASTS_S)
+    Duration::from_secs(*DURATION_S)
 }
 
-/// Who has not finished by then hangs.
+/// A run that has not finished by this time is hanging.
 pub(crate) fn hangs() -> Duration {
     ends() + Duration::from_secs(10)
 }
 
 /// Faults end here; the rest of the run shows that everything heals.
 pub(crate) fn calm_from() -> Duration {
-    Duration::from_secs(*LASTS_S - 8)
+    Duration::from_secs(*DURATION_S - 8)
 }
 
-/// Beyond this time a client begins nothing new.
+/// Clients start no new call after this time.
 pub(crate) fn load_until() -> Duration {
-    Duration::from_secs(*LASTS_S - 1)
+    Duration::from_secs(*DURATION_S - 1)
 }

@@ -1,16 +1,17 @@
-//! What runs did, added up, and the page that says so.
+//! Statistics of simulation runs, and the report that sums them up.
 //!
-//! Promises: a run says what it did in one line at the end of its trace, so that two runs of one seed are compared in that, too.
+//! A run prints its statistics as the last line of its trace, so they are also compared when a seed runs
+//! twice.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Begins the line in which a run says what it did.
-const DID: &str = "did: ";
-/// Begins the names of faults.
-const FAULT: &str = "fault: ";
+/// The prefix of a run's statistics line.
+const STATS_PREFIX: &str = "did: ";
+/// The prefix of the names of fault counters.
+const FAULT_PREFIX: &str = "fault: ";
 
 pub(crate) const RUNS_OF_3: &str = "runs of three replicas";
 pub(crate) const RUNS_OF_5: &str = "runs of five replicas";
@@ -23,22 +24,22 @@ pub(crate) const CALLS: &str = "calls through etcd's API judged";
 pub(crate) const UNKNOWN: &str = "calls without an answer";
 pub(crate) const TWICE: &str = "seeds that ran twice and left the same trace";
 
-/// The order of the page.
+/// The order of the report's rows.
 const ROWS: [&str; 10] = [
     RUNS_OF_3, RUNS_OF_5, SECONDS, TERMS, SUSPICIONS, WRITES, READS, CALLS, UNKNOWN, TWICE,
 ];
 
-/// How much of what was done, by one run or by many.
+/// Named counters of one or more runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Done(BTreeMap<String, u64>);
+pub(crate) struct Stats(BTreeMap<String, u64>);
 
-impl Done {
+impl Stats {
     pub(crate) fn count(&mut self, what: &str, times: u64) {
         *self.0.entry(what.to_owned()).or_default() += times;
     }
 
     pub(crate) fn count_fault(&mut self, what: &str, times: u64) {
-        self.count(&format!("{FAULT}{what}"), times);
+        self.count(&format!("{FAULT_PREFIX}{what}"), times);
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -51,26 +52,29 @@ impl Done {
 
     fn faults(&self) -> impl Iterator<Item = (&str, u64)> {
         let all = self.0.iter();
-        all.filter_map(|(what, times)| Some((what.strip_prefix(FAULT)?, *times)))
+        all.filter_map(|(what, times)| Some((what.strip_prefix(FAULT_PREFIX)?, *times)))
     }
 
-    pub(crate) fn faults_in_all(&self) -> u64 {
+    pub(crate) fn total_faults(&self) -> u64 {
         self.faults().map(|(_, times)| times).sum()
     }
 
-    /// The line.
+    /// Formats the statistics line.
     pub(crate) fn line(&self) -> String {
         let parts: Vec<String> = self
             .0
             .iter()
             .map(|(what, times)| format!("{what} = {times}"))
             .collect();
-        format!("{DID}{}\n", parts.join("; "))
+        format!("{STATS_PREFIX}{}\n", parts.join("; "))
     }
 
-    /// What the last line of a run's output says; nothing if the run broke off.
+    /// Parses the last line of a run's output. The result is empty if the run was cut short.
     pub(crate) fn read(output: &str) -> Self {
-        let line = output.lines().last().and_then(|line| line.strip_prefix(DID));
+        let line = output
+            .lines()
+            .last()
+            .and_then(|line| line.strip_prefix(STATS_PREFIX));
         let parts = line.into_iter().flat_map(|line| line.split("; "));
         let parts = parts.filter_map(|part| part.rsplit_once(" = "));
         Self(
@@ -80,19 +84,19 @@ impl Done {
         )
     }
 
-    /// The page.
+    /// Formats the report as Markdown.
     pub(crate) fn page(&self, seeds: &Range<u64>, failed: &[u64], took: Duration, command: &str) -> String {
-        let verdict = match failed {
+        let summary = match failed {
             [] => "No seed found anything.".to_owned(),
             failed => format!("**These seeds found something: {failed:?}.**"),
         };
         let hours = self.of(SECONDS) as f64 / 3_600.0;
-        let mut page = format!("# {hours:.1} simulated hours\n\n{verdict}\n\n| | |\n|---|---:|\n");
+        let mut page = format!("# {hours:.1} simulated hours\n\n{summary}\n\n| | |\n|---|---:|\n");
         let seeds = ("seeds", seeds.end.saturating_sub(seeds.start));
-        let faults = ("faults", self.faults_in_all());
+        let faults = ("faults", self.total_faults());
         let rows = ROWS.iter().map(|row| (*row, self.of(row)));
         for (what, times) in [seeds].into_iter().chain(rows).chain([faults]) {
-            // A string takes everything.
+            // Writing to a string cannot fail.
             _ = writeln!(page, "| {what} | {times} |");
         }
         page += "\n| fault | times |\n|---|---:|\n";
@@ -108,11 +112,11 @@ impl Done {
     }
 }
 
-/// Whether what is written is read again.
-pub(crate) fn is_right() -> bool {
-    let mut done = Done::default();
-    done.count(WRITES, 7);
-    done.count_fault("a disk = gone", 2);
-    let output = format!("a trace\n{}", done.line());
-    Done::read(&output) == done && Done::read("a trace").0.is_empty() && done.faults_in_all() == 2
+/// Returns whether statistics survive formatting and parsing.
+pub(crate) fn passes_self_test() -> bool {
+    let mut stats = Stats::default();
+    stats.count(WRITES, 7);
+    stats.count_fault("a disk = gone", 2);
+    let output = format!("a trace\n{}", stats.line());
+    Stats::read(&output) == stats && Stats::read("a trace").0.is_empty() && stats.total_faults() == 2
 }

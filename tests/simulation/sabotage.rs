@@ -1,7 +1,8 @@
 //! Planted bugs, and how many seeds the simulation needs to find each.
 //!
-//! A bug counts as found only when a run fails in the way that this bug must cause, within a bounded number of seeds.
-//! `QUORATE_SABOTAGE` names one bug to look for alone. Needs `--features quorate-testkit/sabotage`; `tests/full planted-bugs` runs it.
+//! A bug counts as found only when a run fails with one of that bug's symptoms, within a bounded number of
+//! seeds. `QUORATE_SABOTAGE` selects a single bug. This needs `--features quorate-testkit/sabotage`, and
+//! `tests/full planted-bugs` runs it.
 
 use std::fmt::Write as _;
 use std::sync::Mutex;
@@ -11,24 +12,25 @@ use quorate_types::sabotage::{BUG, Bug, IS_BUILT_IN};
 
 use super::{SEED, THREADS, spawn};
 
-/// A bug that so many seeds do not find is not found.
+/// A bug counts as missed after this many seeds.
 const SEEDS_MAX: u64 = 40;
-/// Characters of what a run said that are kept.
-const SAID_MAX: usize = 120;
+/// The maximum number of characters kept from a violation message.
+const MESSAGE_CHARS_MAX: usize = 120;
 
-/// How a bug was found.
+/// The result of searching for one bug.
 struct Found {
     bug: Bug,
     by: &'static str,
     seeds: u64,
     took: Duration,
-    /// `None`: it was not.
-    said: Option<String>,
+    /// The violation that revealed the bug, or `None` if it was not found.
+    message: Option<String>,
 }
 
-/// The tests that find what random faults do not: bugs without an effect on honest replicas, damage that the simulated disk cannot do,
-/// and stale reads that need an exact order of messages (`deposed`, a whole cluster). Beside each, a test with `would_be_noticed` in its
-/// name plants the bug and shows that it is found.
+/// Returns the directed test for a bug that random faults cannot find: one that has no effect on honest
+/// replicas, needs damage that the simulated disk cannot do, or needs an exact order of messages (`deposed`,
+/// which runs a whole cluster). Next to each such test, one with `would_be_noticed` in its name plants the
+/// bug and shows that it is found.
 fn directed_test(bug: Bug) -> Option<&'static str> {
     match bug {
         Bug::NoWitnesses => Some("consensus::failover::witness::tests::who_may_act_and_who_runs"),
@@ -40,8 +42,8 @@ fn directed_test(bug: Bug) -> Option<&'static str> {
     }
 }
 
-/// What a run says that found this bug, and not something else: one of these.
-fn signs(bug: Bug) -> &'static [&'static str] {
+/// Returns message fragments, one of which a run must print to have found this bug and not another.
+fn symptoms(bug: Bug) -> &'static [&'static str] {
     match bug {
         Bug::NoReadBarrier => &["stale", "was known before it was called"],
         Bug::AckBeforeFsync => &[
@@ -51,8 +53,10 @@ fn signs(bug: Bug) -> &'static [&'static str] {
             "for committed, and",
             // openraft's own check: a follower no longer has entries that it acknowledged.
             "follower log reversion",
+            "is an older copy",
         ],
-        // The last is openraft's, in debug builds: it woke up with an older vote than its log's.
+        // The last is an openraft assertion in debug builds: a replica restarted with a vote older than its
+        // log.
         Bug::VoteNotPersisted => &[
             "has two leaders",
             "do not match",
@@ -65,6 +69,7 @@ fn signs(bug: Bug) -> &'static [&'static str] {
         Bug::SnapshotForgets => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],
         Bug::WindowNotCommitted => &["the cluster returned timestamp"],
+        Bug::CopyAccepted => &["takes part in the cluster"],
         Bug::NoWitnesses
         | Bug::BypassFromWire
         | Bug::VoteNotLookedAt
@@ -73,7 +78,7 @@ fn signs(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// Looks for every bug; whether all were found.
+/// Searches for every bug, and returns whether all were found.
 pub(crate) fn run() -> bool {
     if !IS_BUILT_IN {
         eprintln!("no bugs are built in; add --features quorate-testkit/sabotage to look for them");
@@ -92,7 +97,7 @@ pub(crate) fn run() -> bool {
                     let next = queue.lock().expect("no panic holds it").next();
                     let Some(bug) = next else { return };
                     let one = look_for(bug);
-                    eprintln!("{}: {} seeds, {:?}", bug.name(), one.seeds, one.said);
+                    eprintln!("{}: {} seeds, {:?}", bug.name(), one.seeds, one.message);
                     found.lock().expect("no panic holds it").push(one);
                 }
             });
@@ -101,7 +106,7 @@ pub(crate) fn run() -> bool {
     let found = found.into_inner().expect("no panic holds it");
     let missed: Vec<&str> = found
         .iter()
-        .filter(|one| one.said.is_none())
+        .filter(|one| one.message.is_none())
         .map(|one| one.bug.name())
         .collect();
     eprintln!("{}", table(&found));
@@ -122,19 +127,19 @@ fn look_for(bug: Bug) -> Found {
         by: "simulation",
         seeds: 0,
         took: Duration::ZERO,
-        said: None,
+        message: None,
     };
-    while found.said.is_none() && found.seeds < SEEDS_MAX {
+    while found.message.is_none() && found.seeds < SEEDS_MAX {
         found.seeds += 1;
         let run = spawn(found.seeds, Some(bug));
         if run.status.success() {
             continue;
         }
-        let said = String::from_utf8_lossy(&run.stderr);
-        match signs(bug).iter().any(|sign| said.contains(sign)) {
-            true => found.said = Some(essence(&said, signs(bug))),
+        let message = String::from_utf8_lossy(&run.stderr);
+        match symptoms(bug).iter().any(|symptom| message.contains(symptom)) {
+            true => found.message = Some(first_symptom(&message, symptoms(bug))),
             false => eprintln!(
-                "{}: seed {} found something else: {said}",
+                "{}: seed {} found something else: {message}",
                 bug.name(),
                 found.seeds
             ),
@@ -144,33 +149,33 @@ fn look_for(bug: Bug) -> Found {
     found
 }
 
-/// The first thing that a run said with one of these signs, shortened.
-fn essence(said: &str, signs: &[&str]) -> String {
-    let tells = |line: &&str| signs.iter().any(|sign| line.contains(sign));
-    let line = said.lines().find(tells).unwrap_or_default();
-    let line = line.split_once(": ").map_or(line, |(_, wrong)| wrong);
-    match line.char_indices().nth(SAID_MAX) {
+/// Returns the first line of the output that has one of the symptoms, shortened.
+fn first_symptom(message: &str, symptoms: &[&str]) -> String {
+    let has_symptom = |line: &&str| symptoms.iter().any(|symptom| line.contains(symptom));
+    let line = message.lines().find(has_symptom).unwrap_or_default();
+    let line = line.split_once(": ").map_or(line, |(_, violation)| violation);
+    match line.char_indices().nth(MESSAGE_CHARS_MAX) {
         Some((end, _)) => format!("{} ...", &line[..end]),
         None => line.to_owned(),
     }
 }
 
-/// The table for people, in the order of the list.
+/// Formats the results as a Markdown table, in the order of `Bug::ALL`.
 fn table(found: &[Found]) -> String {
     let mut table =
         "| bug | what is wrong | found by | seeds | seconds | what was said |\n|---|---|---|---|---|---|\n"
             .to_owned();
     for bug in Bug::ALL {
-        let (name, says) = (bug.name(), bug.says());
+        let (name, description) = (bug.name(), bug.says());
         if let Some(test) = directed_test(*bug) {
-            _ = writeln!(table, "| `{name}` | {says} | `{test}` | | | |");
+            _ = writeln!(table, "| `{name}` | {description} | `{test}` | | | |");
         }
         for one in found.iter().filter(|one| one.bug == *bug) {
-            let said = one.said.as_deref().unwrap_or("**nothing**").replace('|', "/");
+            let message = one.message.as_deref().unwrap_or("**nothing**").replace('|', "/");
             let (by, seeds, took) = (one.by, one.seeds, one.took.as_secs_f64());
             _ = writeln!(
                 table,
-                "| `{name}` | {says} | {by} | {seeds} | {took:.0} | {said} |"
+                "| `{name}` | {description} | {by} | {seeds} | {took:.0} | {message} |"
             );
         }
     }

@@ -1,7 +1,8 @@
-//! A group of replicas that can be hit by everything in [`Kind`]: each has a network, a disk and a clock of its own.
+//! A cluster that can suffer every fault in [`Kind`]. Each replica has its own network namespace, disk and
+//! clock.
 //!
-//! Promises: what was begun is ended by [`Cluster::heal`], after which every replica runs again. A replica that ended although nothing hit
-//! it is told of. Left out on purpose: when what happens.
+//! [`Cluster::heal`] ends all faults and restarts every replica. It reports a replica that exited without
+//! cause. The module `schedule` decides which faults happen when.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -17,49 +18,49 @@ use crate::LONG;
 use crate::device::Device;
 use crate::schedule::{Fault, Kind, Victim};
 
-/// Size of a replica's disk, which it fills when it is told to.
+/// The size of each replica's disk.
 const DISK_MIB: u64 = 192;
-/// What passes to and from a replica whose network is slow, at least: less than it has to say.
+/// The minimum bandwidth of a slow link, which is less than a replica needs.
 const NARROW_KBIT_PER_S: u32 = 200;
-/// Wall clocks jump this far at most, seconds.
+/// The largest jump of a wall clock.
 const JUMP_S_MAX: u32 = 600;
 
 /// The replicas' disks and clocks, which have to outlive their processes.
-pub(crate) struct Surroundings {
+pub(crate) struct Environment {
     disks: Vec<Device>,
-    /// Files that say by how much the replicas' wall clocks are off; none when there is no library for that.
+    /// The files that hold the offsets of the replicas' wall clocks. Empty if libfaketime is missing.
     clocks: Vec<PathBuf>,
-    /// Where these are.
+    /// The directory of those files.
     _directory: TempDir,
 }
 
-/// See the module.
+/// Injects faults into a running group.
 pub(crate) struct Cluster<'a> {
     group: &'a Group,
-    around: &'a mut Surroundings,
-    /// Replicas whose disk was hit.
-    hit: BTreeSet<usize>,
+    environment: &'a mut Environment,
+    /// The replicas whose disk has a fault.
+    disk_faults: BTreeSet<usize>,
 }
 
-/// Why links cannot be made narrow; `None` when they can.
+/// Returns why bandwidth cannot be limited on this machine, or `None` if it can.
 pub(crate) fn no_narrow_links() -> Option<String> {
     let network = Network::new(1);
     let narrow = network.and_then(|network| network.narrow(0, NARROW_KBIT_PER_S));
     narrow.err().map(|error| error.to_string())
 }
 
-/// The library that moves a program's clock, from Debian's `libfaketime`.
+/// Finds the library that shifts a program's clock, from Debian's `libfaketime`.
 pub(crate) fn clock_library() -> Option<PathBuf> {
     let directories = fs::read_dir("/usr/lib").ok()?.flatten();
-    let mut places = directories.map(|entry| entry.path().join("faketime/libfaketimeMT.so.1"));
-    places.find(|path| path.exists())
+    let mut candidates = directories.map(|entry| entry.path().join("faketime/libfaketimeMT.so.1"));
+    candidates.find(|path| path.exists())
 }
 
-impl Surroundings {
-    /// Makes them, and the plan of a group that lives in them.
+impl Environment {
+    /// Creates the disks and clocks, and the plan of a group that uses them.
     pub(crate) fn new(program: &Path, replicas: usize) -> Result<(Self, Plan), KitError> {
         let mut plan = Plan::new(program).replicas(replicas);
-        // Snapshots are taken, sent and installed all the time.
+        // Make the replicas take, send and install snapshots constantly.
         for argument in [
             "--profile",
             "lan",
@@ -70,10 +71,10 @@ impl Surroundings {
         ] {
             plan = plan.argument(argument);
         }
-        let directory = tempfile::tempdir().map_err(|error| broken(error.to_string()))?;
+        let directory = tempfile::tempdir().map_err(|error| setup_error(error.to_string()))?;
         let (mut disks, mut clocks) = (Vec::new(), Vec::new());
         for host in 0..replicas {
-            let disk = Device::new(DISK_MIB).map_err(broken)?;
+            let disk = Device::new(DISK_MIB).map_err(setup_error)?;
             plan = plan.data_dir(host, data_on(&disk));
             disks.push(disk);
             if let Some(library) = clock_library() {
@@ -83,21 +84,21 @@ impl Surroundings {
                 clocks.push(file);
             }
         }
-        let around = Self {
+        let environment = Self {
             disks,
             clocks,
             _directory: directory,
         };
-        Ok((around, plan))
+        Ok((environment, plan))
     }
 }
 
 impl<'a> Cluster<'a> {
-    pub(crate) fn new(group: &'a Group, around: &'a mut Surroundings) -> Self {
+    pub(crate) fn new(group: &'a Group, environment: &'a mut Environment) -> Self {
         Self {
             group,
-            around,
-            hit: BTreeSet::new(),
+            environment,
+            disk_faults: BTreeSet::new(),
         }
     }
 
@@ -109,7 +110,7 @@ impl<'a> Cluster<'a> {
         self.group.others(&[])
     }
 
-    /// The host that a fault is for. When nobody leads, any is as good.
+    /// Resolves a fault's victim to a host. If there is no leader, any host will do.
     async fn host_of(&self, victim: Victim) -> usize {
         let mut newest = (0, 0);
         for host in self.all() {
@@ -132,7 +133,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Begins a fault; those that come alone are over with this call. Gives the host.
+    /// Injects a fault and returns the affected host. A restart or a replacement completes within this call.
     pub(crate) async fn begin(&mut self, fault: &Fault) -> Result<usize, KitError> {
         let host = self.host_of(fault.victim).await;
         let network = self.group.network();
@@ -158,14 +159,14 @@ impl<'a> Cluster<'a> {
             }
             Kind::Slow => network.narrow(host, NARROW_KBIT_PER_S + fault.roll)?,
             Kind::Clock => {
-                if let Some(file) = self.around.clocks.get(host) {
+                if let Some(file) = self.environment.clocks.get(host) {
                     let sign = if fault.roll.is_multiple_of(2) { '+' } else { '-' };
                     set_clock(file, &format!("{sign}{}", 1 + fault.roll % JUMP_S_MAX))?;
                 }
             }
             Kind::FullDisk => {
-                self.hit.insert(host);
-                fill(&self.around.disks[host].path().join("filler"))?;
+                self.disk_faults.insert(host);
+                fill(&self.environment.disks[host].path().join("filler"))?;
             }
             Kind::DiskError => {
                 self.lose_disk(host, Device::shut_down, "Input/output error")
@@ -183,10 +184,10 @@ impl<'a> Cluster<'a> {
         Ok(host)
     }
 
-    /// Ends all faults. Gives what is wrong with replicas that ended by themselves.
+    /// Ends all faults. Returns a finding for each replica that exited by itself.
     pub(crate) fn heal(&mut self) -> Result<Vec<String>, KitError> {
         self.group.network().heal()?;
-        for file in &self.around.clocks {
+        for file in &self.environment.clocks {
             set_clock(file, "+0")?;
         }
         let mut findings = Vec::new();
@@ -195,12 +196,12 @@ impl<'a> Cluster<'a> {
             if process.state() == ProcessState::Running {
                 process.resume()?;
             }
-            if self.hit.remove(&host) {
+            if self.disk_faults.remove(&host) {
                 self.kill(host)?;
-                self.around.disks[host].power_on();
-                match fs::remove_file(self.around.disks[host].path().join("filler")) {
+                self.environment.disks[host].power_on();
+                match fs::remove_file(self.environment.disks[host].path().join("filler")) {
                     Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                        return Err(broken(format!("the filler: {error}")));
+                        return Err(setup_error(format!("the filler: {error}")));
                     }
                     Ok(()) | Err(_) => {}
                 }
@@ -219,7 +220,8 @@ impl<'a> Cluster<'a> {
         Ok(findings)
     }
 
-    /// Panics in the replicas' logs. sled panics when a failing disk takes its last flush, which the store catches.
+    /// Returns the panics in the replicas' logs. sled's are ignored: it panics when its last flush hits a
+    /// failed disk, and the store catches that.
     pub(crate) fn panics(&self) -> Vec<String> {
         let processes = self.group.processes().iter();
         let panics = processes.flat_map(|process| {
@@ -234,7 +236,7 @@ impl<'a> Cluster<'a> {
         panics.collect()
     }
 
-    /// Makes rules for all that goes between a host and the others, the clients among them.
+    /// Applies `rule` in both directions between a host and all others, including the clients.
     fn between(&self, host: usize, rule: impl Fn(Place, Place) -> Rule) -> Result<(), KitError> {
         let others = self.group.others(&[host]).into_iter().map(Host);
         for other in others.chain([Test]) {
@@ -252,20 +254,21 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// The disk fails under the running process, which has to end and say why.
+    /// Fails the disk under a running replica, which must exit and log the reason.
     async fn lose_disk(&mut self, host: usize, lose: fn(&Device), why: &str) -> Result<(), KitError> {
         let process = &self.group.processes()[host];
-        self.hit.insert(host);
-        // With a flush under way the file system would lie: it finishes that one without its effect.
+        self.disk_faults.insert(host);
+        // Pause the process first: the file system would report success for a flush in flight, without
+        // persisting it.
         process.pause()?;
-        lose(&self.around.disks[host]);
+        lose(&self.environment.disks[host]);
         process.resume()?;
         let code = process.exited(LONG).await?;
         let log = process.log();
-        let mut said = log.lines().rev().take_while(|line| *line != "--- start");
+        let mut lines = log.lines().rev().take_while(|line| *line != "--- start");
         let is_clear = |line: &str| line.starts_with("quorate: ") && line.contains(why);
-        // 1: it had not started yet.
-        match [Some(4), Some(1)].contains(&code) && said.any(is_clear) {
+        // Exit code 1 means that the replica was still starting.
+        match [Some(4), Some(1)].contains(&code) && lines.any(is_clear) {
             true => Ok(()),
             false => Err(KitError::Process {
                 name: process.name().to_owned(),
@@ -274,7 +277,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// In one moment for each: the processes stand still, what was not synced is gone, and only then they die.
+    /// Cuts the power atomically: first the processes are paused, then unsynced data is discarded, and only
+    /// then are they killed.
     fn cut_power(&mut self, hosts: &[usize]) -> Result<(), KitError> {
         for host in hosts {
             if self.group.processes()[*host].state() == ProcessState::Running {
@@ -282,16 +286,16 @@ impl<'a> Cluster<'a> {
             }
         }
         for host in hosts {
-            self.around.disks[*host].shut_down();
+            self.environment.disks[*host].shut_down();
         }
         for host in hosts {
             self.kill(*host)?;
-            self.around.disks[*host].power_on();
+            self.environment.disks[*host].power_on();
         }
         Ok(())
     }
 
-    /// Stops each in order and waits until all are back before the next.
+    /// Restarts each replica gracefully, waiting for the whole cluster before the next.
     async fn restart_in_turn(&self) -> Result<(), KitError> {
         for process in self.group.processes() {
             self.group.whole(LONG).await?;
@@ -308,12 +312,12 @@ impl<'a> Cluster<'a> {
         self.group.whole(LONG).await.map(drop)
     }
 
-    /// A replica comes back without anything, and takes its old place.
+    /// Restarts a replica with an empty disk, and waits until it has replaced its old membership.
     async fn replace(&self, host: usize) -> Result<(), KitError> {
         self.group.whole(LONG).await?;
         self.kill(host)?;
-        let data = data_on(&self.around.disks[host]);
-        fs::remove_dir_all(&data).map_err(|error| broken(format!("{}: {error}", data.display())))?;
+        let data = data_on(&self.environment.disks[host]);
+        fs::remove_dir_all(&data).map_err(|error| setup_error(format!("{}: {error}", data.display())))?;
         self.group.processes()[host].start()?;
         self.group.whole(LONG).await.map(drop)
     }
@@ -323,7 +327,8 @@ fn data_on(disk: &Device) -> PathBuf {
     disk.path().join("data")
 }
 
-/// What begins a program whose wall clock is off by what the file says, now and later. Time that only passes is left alone.
+/// Returns a wrapper command that offsets a program's wall clock by the current contents of `file`. The
+/// monotonic clock is not affected.
 fn with_clock(library: &Path, file: &Path) -> Vec<OsString> {
     let set = |name: &str, value: &Path| {
         let mut text = OsString::from(name);
@@ -341,28 +346,28 @@ fn with_clock(library: &Path, file: &Path) -> Vec<OsString> {
 }
 
 fn set_clock(file: &Path, offset: &str) -> Result<(), KitError> {
-    // In one step: the replica reads it at any time.
+    // Replace the file atomically, because the replica may read it at any time.
     let next = file.with_extension("next");
     let written = fs::write(&next, offset).and_then(|()| fs::rename(&next, file));
-    written.map_err(|error| broken(format!("{}: {error}", file.display())))
+    written.map_err(|error| setup_error(format!("{}: {error}", file.display())))
 }
 
-/// Writes until nothing fits any more.
+/// Writes to `path` until the disk is full.
 fn fill(path: &Path) -> Result<(), KitError> {
     use std::io::Write;
-    let mut file = fs::File::create(path).map_err(|error| broken(error.to_string()))?;
+    let mut file = fs::File::create(path).map_err(|error| setup_error(error.to_string()))?;
     let block = vec![0; 1 << 20];
     for size in [1 << 20, 4096, 1] {
         while file.write_all(&block[..size]).is_ok() {}
     }
-    // The last bytes may still be held back.
+    // The last bytes may still be buffered.
     let _ = file.sync_all();
     Ok(())
 }
 
-fn broken(said: String) -> KitError {
+fn setup_error(message: String) -> KitError {
     KitError::Command {
         command: "a disk or a clock of the soak".to_owned(),
-        said,
+        said: message,
     }
 }

@@ -1,20 +1,24 @@
-//! Chaos with real processes, for a minute or for hours.
+//! A soak test that injects faults into real processes, for a minute or for hours.
 //!
-//! Three or five replicas, each with a network, a disk and a clock of its own, are killed, stopped, cut off, filled up, robbed of
-//! their power and replaced, while clients write, read and watch through both APIs. Everything that they were told is judged; see
-//! [`run`]. `cargo test` runs it until every kind of fault has come once. To run it for longer, as root:
+//! Three or five replicas, each with its own network, disk and clock, are killed, paused, partitioned, run
+//! out of disk space, lose power and are replaced. Meanwhile clients write, read and watch through both APIs,
+//! and every response is checked; see [`run`]. `cargo test` runs it until every kind of fault has occurred
+//! once. To run it for longer, as root:
 //!
 //! ```text
 //! cargo soak --minutes 60 --seed 7 --replicas 3,5 --report soak.md
 //! ```
 //!
-//! The seed decides the faults and the calls; what comes of them is up to the machine. Where namespaces, a packet filter or mounts are
-//! missing, it is listed as ignored and the reason printed; `QUORATE_REQUIRE_PRIVILEGED=1` turns this into a failure.
+//! The seed determines the faults and the calls, but timing depends on the machine. Without namespaces, a
+//! packet filter or mounts, the test is ignored and the reason is printed. `QUORATE_REQUIRE_PRIVILEGED=1`
+//! makes it fail instead.
 #![allow(missing_docs)]
 
 mod cluster;
 #[path = "../../crates/store/tests/support/device.rs"]
 mod device;
+#[path = "../cluster/proxy/process.rs"]
+mod proxy;
 mod report;
 mod run;
 mod schedule;
@@ -26,14 +30,14 @@ use std::time::Duration;
 use clap::Parser;
 use libtest_mimic::{Failed, Trial};
 
-use run::Order;
+use run::Options;
 use schedule::Kind;
 
-/// Nothing takes this long; a run in which something does has found something.
+/// A timeout that only a bug can reach.
 const LONG: Duration = Duration::from_secs(120);
 /// The binary under test.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
-/// What `cargo soak` says before its own arguments.
+/// The first argument that the `cargo soak` alias passes.
 const SOAK: &str = "soak";
 
 /// Breaks clusters of real processes for as long as you like, and judges what their clients saw.
@@ -52,6 +56,9 @@ struct Arguments {
     /// Only these faults, with commas: kill, pause, slow and so on; any other word lists them
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     only: Vec<Kind>,
+    /// Put the etcd clients behind `quorate proxy`, keep a majority running, and allow no failed call
+    #[arg(long)]
+    proxy: bool,
     /// The binary `quorate` to break, instead of the one that was just built
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
@@ -61,7 +68,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    // Mounts of disks must not get into the namespaces of others, where they would live on.
+    // Use a private mount namespace, so that the disks' mounts do not leak into others and outlive the test.
     if let Some(code) = device::in_own_namespace() {
         return code;
     }
@@ -88,15 +95,20 @@ fn soak(arguments: &Arguments) -> ExitCode {
         .iter()
         .filter_map(|size| size.parse().ok())
         .collect();
-    let report = run::run(&Order {
+    if arguments.proxy && arguments.only.contains(&Kind::Blackout) {
+        eprintln!("--proxy keeps a majority running, so it cannot have the fault blackout");
+        return ExitCode::FAILURE;
+    }
+    let report = run::run(&Options {
         program: arguments.program.as_deref().unwrap_or(Path::new(PROGRAM)),
         seed: arguments.seed,
         replicas: &replicas,
-        lasts: Duration::from_secs(arguments.minutes * 60),
+        duration: Duration::from_secs(arguments.minutes * 60),
         kinds: match arguments.only.as_slice() {
             [] => &Kind::ALL,
             only => only,
         },
+        through_proxy: arguments.proxy,
     });
     let page = report.markdown();
     println!("{page}");
@@ -127,30 +139,33 @@ fn test() -> ExitCode {
         })
     };
     let is_ignored = unavailable.is_some() && !required;
-    let chaos = Trial::test(
-        "every_fault_once_and_nothing_is_lost",
-        move || match &unavailable {
+    let chaos = |name: &str, through_proxy: bool| {
+        let unavailable = unavailable.clone();
+        let trial = Trial::test(name, move || match &unavailable {
             Some(reason) => Err(Failed::from(format!(
                 "required, but it cannot run here: {reason}"
             ))),
-            None => every_fault_once(required),
-        },
-    );
+            None => every_fault_once(required, through_proxy),
+        });
+        trial.with_ignored_flag(is_ignored)
+    };
     let trials = vec![
         pure("a_seed_is_a_schedule", schedule::check),
         pure("a_run_that_did_nothing_fails", report::check),
-        chaos.with_ignored_flag(is_ignored),
+        chaos("every_fault_once_and_nothing_is_lost", false),
+        chaos("no_call_through_a_proxy_fails_while_a_majority_runs", true),
     ];
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-fn every_fault_once(is_required: bool) -> Result<(), Failed> {
-    let report = run::run(&Order {
+fn every_fault_once(is_required: bool, through_proxy: bool) -> Result<(), Failed> {
+    let report = run::run(&Options {
         program: Path::new(PROGRAM),
         seed: 1,
         replicas: &[3],
-        lasts: Duration::ZERO,
+        duration: Duration::ZERO,
         kinds: &Kind::ALL,
+        through_proxy,
     });
     println!("{}", report.markdown());
     if is_required && !report.missing.is_empty() {

@@ -1,6 +1,6 @@
-//! What a run did and found, for people: a line now and then, and a page of markdown at the end.
+//! The results of a soak run: progress lines, and a Markdown report at the end.
 //!
-//! Promises: a run that did less than its floor is a failed one, whatever it found. Pure.
+//! A run that did too little fails, even if it found nothing.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,48 +8,48 @@ use std::time::Duration;
 
 use crate::schedule::Kind;
 
-/// Answered calls through each API that a stretch of faults has at least.
+/// The minimum number of successful calls through each API in each stretch of faults.
 const CALLS_MIN: u64 = 200;
-/// One history of so many may be too tangled to be searched for an order.
-const UNDECIDED: u64 = 100;
-/// Findings that are told in full.
+/// One in this many histories may be too complex for the linearizability search.
+const UNDECIDED_ONE_IN: u64 = 100;
+/// The maximum number of findings that are listed.
 const FINDINGS_SHOWN: usize = 20;
 
-/// See the module.
+/// The counts and findings of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
-    /// How it was started.
+    /// The command that reproduces the run.
     pub(crate) command: String,
     pub(crate) lasted: Duration,
     pub(crate) stretches: u64,
-    /// Clusters, by their size.
+    /// The number of clusters of each size.
     pub(crate) clusters: BTreeMap<usize, u64>,
     pub(crate) faults: BTreeMap<Kind, u64>,
-    /// Kinds that this machine cannot bring about, and why.
+    /// The kinds of fault that this machine cannot inject, with the reasons.
     pub(crate) missing: Vec<String>,
     pub(crate) checked: Checked,
     pub(crate) findings: Vec<String>,
 }
 
-/// What was judged.
+/// Counts of what was checked.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Checked {
-    /// Through Quorate's own API.
+    /// Writes through the coordinator API.
     pub(crate) writes: u64,
     pub(crate) reads: u64,
     pub(crate) timestamps: u64,
-    /// Channels that a data node took.
-    pub(crate) takings: u64,
-    /// Through etcd's.
+    /// The number of times that a data node took a channel.
+    pub(crate) acquisitions: u64,
+    /// Calls through the etcd API.
     pub(crate) calls: u64,
     pub(crate) watches: u64,
     pub(crate) events: u64,
-    /// Leases that had a key bound to them.
+    /// Leases that had a key attached.
     pub(crate) leases: u64,
-    /// Calls of both that nobody can tell the outcome of.
+    /// Calls through either API whose outcome is unknown.
     pub(crate) unknown: u64,
-    /// Histories of single keys that were searched for an order.
+    /// Single-key histories that were checked for linearizability.
     pub(crate) searched: u64,
     pub(crate) undecided: u64,
 }
@@ -59,7 +59,7 @@ impl Checked {
         self.writes += other.writes;
         self.reads += other.reads;
         self.timestamps += other.timestamps;
-        self.takings += other.takings;
+        self.acquisitions += other.acquisitions;
         self.calls += other.calls;
         self.watches += other.watches;
         self.events += other.events;
@@ -79,11 +79,11 @@ impl Report {
         self.faults.values().sum()
     }
 
-    /// What a run lacks that did too little to say anything.
+    /// Describes each way in which the run did too little to be meaningful.
     fn shortcomings(&self) -> Vec<String> {
-        let mut lacks = Vec::new();
+        let mut shortcomings = Vec::new();
         if self.stretches == 0 {
-            lacks.push("no stretch of faults was brought to its end".to_owned());
+            shortcomings.push("no stretch of faults was brought to its end".to_owned());
         }
         for (what, done, floor) in [
             ("faults", self.faults(), self.stretches * 6),
@@ -94,34 +94,34 @@ impl Report {
                 self.checked.timestamps,
                 self.stretches * CALLS_MIN,
             ),
-            ("channels taken", self.checked.takings, self.stretches),
+            ("channels taken", self.checked.acquisitions, self.stretches),
             ("leases", self.checked.leases, self.stretches),
             ("calls of etcd's", self.checked.calls, self.stretches * CALLS_MIN),
             ("events", self.checked.events, self.stretches * CALLS_MIN),
         ] {
             if done < floor {
-                lacks.push(format!(
+                shortcomings.push(format!(
                     "{done} {what} in {} stretches; {floor} is the floor",
                     self.stretches
                 ));
             }
         }
-        let undecided_max = self.checked.searched / UNDECIDED;
+        let undecided_max = self.checked.searched / UNDECIDED_ONE_IN;
         if self.checked.undecided > undecided_max {
-            lacks.push(format!(
+            shortcomings.push(format!(
                 "{} of {} histories are undecided; {undecided_max} may be",
                 self.checked.undecided, self.checked.searched
             ));
         }
-        lacks
+        shortcomings
     }
 
-    /// Nothing was found, and enough was done.
+    /// Returns whether the run found nothing and did enough.
     pub(crate) fn is_good(&self) -> bool {
         self.findings.is_empty() && self.shortcomings().is_empty()
     }
 
-    /// How it goes.
+    /// Formats a progress line.
     pub(crate) fn line(&self) -> String {
         format!(
             "{:>6.0} s: {} stretches, {} faults, {} operations checked, {} undecided, {} findings",
@@ -134,19 +134,19 @@ impl Report {
         )
     }
 
-    /// The page.
+    /// Formats the final report.
     pub(crate) fn markdown(&self) -> String {
         let checked = &self.checked;
         let clusters = self.clusters.iter();
         let clusters: Vec<String> = clusters
             .map(|(size, count)| format!("{count} of {size} replicas"))
             .collect();
-        let verdict = match self.is_good() {
+        let summary = match self.is_good() {
             true => "Nothing was lost, doubled, invented or read stale, and the replicas agree.",
             false => "**It failed.**",
         };
         let mut page = format!(
-            "# {} minutes of chaos\n\n{verdict}\n\n",
+            "# {} minutes of chaos\n\n{summary}\n\n",
             self.lasted.as_secs() / 60
         );
         let rows = [
@@ -165,7 +165,7 @@ impl Report {
             ("- calls through etcd's API", checked.calls.to_string()),
             (
                 "channels taken by data nodes, never two at a time",
-                checked.takings.to_string(),
+                checked.acquisitions.to_string(),
             ),
             (
                 "streams of watches, and their events",
@@ -188,17 +188,17 @@ impl Report {
         ];
         page += "| | |\n|---|---:|\n";
         for (what, value) in rows {
-            // A string takes everything.
+            // Writing to a string cannot fail.
             let _ = writeln!(page, "| {what} | {value} |");
         }
         page += "\n| fault | times |\n|---|---:|\n";
         for (kind, times) in &self.faults {
-            let _ = writeln!(page, "| {} | {times} |", kind.words());
+            let _ = writeln!(page, "| {} | {times} |", kind.description());
         }
-        let lacks = self.shortcomings();
+        let shortcomings = self.shortcomings();
         let lists = [
             ("Findings", &self.findings),
-            ("Too little was done", &lacks),
+            ("Too little was done", &shortcomings),
             ("Not possible on this machine", &self.missing),
         ];
         for (title, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
@@ -219,7 +219,7 @@ impl Report {
     }
 }
 
-/// A run that did nothing must not pass.
+/// Tests that a run which did too little fails.
 pub(crate) fn check() {
     let good = Report {
         stretches: 2,
@@ -228,7 +228,7 @@ pub(crate) fn check() {
             writes: 400,
             reads: 400,
             timestamps: 400,
-            takings: 2,
+            acquisitions: 2,
             leases: 2,
             calls: 400,
             events: 400,

@@ -1,9 +1,11 @@
-//! A run: clusters one after the other, stretches of faults under load, and a verdict after each.
+//! A soak run: a series of clusters, each of which goes through several *stretches* of faults under load.
 //!
-//! Promises: everything that clients were told is judged; after each stretch the cluster has to heal and serve; every stretch has its
-//! own keys, so that a history never grows beyond what can be judged. Nothing is judged by how long it took, but that it comes to an end.
+//! After each stretch the cluster must recover and serve, and every response is checked. Each stretch uses
+//! its own keys, so that histories stay small enough to check. Latency is not checked, only that every wait
+//! ends.
 
 use std::path::Path;
+use std::slice;
 use std::time::{Duration, Instant};
 
 use quorate_client::Client;
@@ -21,39 +23,42 @@ use quorate_types::NodeId;
 use tokio::time::sleep;
 
 use crate::LONG;
-use crate::cluster::{Cluster, Surroundings, clock_library, no_narrow_links};
+use crate::cluster::{Cluster, Environment, clock_library, no_narrow_links};
+use crate::proxy::Proxy;
 use crate::report::{Checked, Report};
 use crate::schedule::{Kind, Schedule, Step};
 
-/// Stretches that a cluster lives through before a new one takes its place.
+/// The number of stretches after which a new cluster is started.
 const STRETCHES_PER_CLUSTER: u64 = 10;
-/// Answers that are wanted of each API once everything is healed.
-const AFTERWARDS: u64 = 100;
-/// Data nodes, and the channels that they hold.
+/// The number of responses that each API must give after the faults have healed.
+const RESPONSES_AFTER_HEALING: u64 = 100;
+/// The number of data nodes, and of the channels that they hold.
 const NODES: usize = 3;
 const SHARDS: u32 = 6;
-/// What the search for an order may take for one key.
+/// The step limit of the linearizability search for one key.
 const STEPS_MAX: usize = 2_000_000;
-/// Violations of one judge that are told; the rest are mostly their consequences.
-const VIOLATIONS_TOLD: usize = 5;
+/// The number of violations reported for each checker. The rest are mostly their consequences.
+const VIOLATIONS_SHOWN: usize = 5;
 
-/// What to do.
-pub(crate) struct Order<'a> {
+/// The options of a run.
+pub(crate) struct Options<'a> {
     pub(crate) program: &'a Path,
     pub(crate) seed: u64,
-    /// The sizes of the clusters, in turns.
+    /// The cluster sizes, which are used round-robin.
     pub(crate) replicas: &'a [usize],
-    /// No stretch begins after this time, when every kind of fault has come.
-    pub(crate) lasts: Duration,
-    /// What goes wrong; one at least.
+    /// No new stretch begins after this time, once every kind of fault has occurred.
+    pub(crate) duration: Duration,
+    /// The kinds of fault to inject. There must be at least one.
     pub(crate) kinds: &'a [Kind],
+    /// The etcd clients use a proxy, only one replica fails at a time, and no call may fail.
+    pub(crate) through_proxy: bool,
 }
 
-/// Carries it out until something is found or the time is over.
-pub(crate) fn run(order: &Order<'_>) -> Report {
+/// Runs until there is a finding or the time is up.
+pub(crate) fn run(options: &Options<'_>) -> Report {
     let began = Instant::now();
-    let mut kinds = order.kinds.to_vec();
-    let sizes: Vec<String> = order.replicas.iter().map(ToString::to_string).collect();
+    let mut kinds = options.kinds.to_vec();
+    let sizes: Vec<String> = options.replicas.iter().map(ToString::to_string).collect();
     let only = match kinds == Kind::ALL {
         true => String::new(),
         false => format!(
@@ -61,13 +66,14 @@ pub(crate) fn run(order: &Order<'_>) -> Report {
             kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(",")
         ),
     };
+    let proxy = if options.through_proxy { " --proxy" } else { "" };
     let mut report = Report {
-        seed: order.seed,
+        seed: options.seed,
         command: format!(
-            "cargo soak --seed {} --replicas {} --minutes {}{only}",
-            order.seed,
+            "cargo soak --seed {} --replicas {} --minutes {}{only}{proxy}",
+            options.seed,
             sizes.join(","),
-            order.lasts.as_secs() / 60
+            options.duration.as_secs() / 60
         ),
         ..Report::default()
     };
@@ -83,16 +89,22 @@ pub(crate) fn run(order: &Order<'_>) -> Report {
         kinds.retain(|kind| *kind != Kind::Slow);
         report.missing.push(format!("a slow network: {why}"));
     }
-    let mut schedule = Schedule::new(order.seed, &kinds);
+    let mut schedule = match options.through_proxy {
+        true => {
+            kinds.retain(|kind| *kind != Kind::Blackout);
+            Schedule::new(options.seed, &kinds).without_pairs()
+        }
+        false => Schedule::new(options.seed, &kinds),
+    };
     let is_over = |report: &Report| {
         let has_all = kinds.iter().all(|kind| report.faults.contains_key(kind));
-        !report.findings.is_empty() || (has_all && began.elapsed() >= order.lasts)
+        !report.findings.is_empty() || (has_all && began.elapsed() >= options.duration)
     };
-    for replicas in order.replicas.iter().cycle() {
+    for replicas in options.replicas.iter().cycle() {
         if is_over(&report) {
             break;
         }
-        let ended = on_cluster(order.program, *replicas, async |cluster| {
+        let ended = on_cluster(options.program, *replicas, async |cluster| {
             *report.clusters.entry(*replicas).or_default() += 1;
             cluster.group().start()?;
             cluster.group().whole(LONG).await?;
@@ -101,8 +113,8 @@ pub(crate) fn run(order: &Order<'_>) -> Report {
                     break;
                 }
                 let steps = schedule.stretch();
-                if let Err(error) = stretch(cluster, &steps, order.seed, &mut report).await {
-                    // Who ended by itself, or panicked, says more than what was waited for in vain.
+                if let Err(error) = stretch(cluster, &steps, options, &mut report).await {
+                    // A replica that exited or panicked explains more than the timeout does.
                     report.findings.extend(cluster.heal().unwrap_or_default());
                     report.findings.extend(cluster.panics());
                     return Err(error);
@@ -121,17 +133,17 @@ pub(crate) fn run(order: &Order<'_>) -> Report {
     report
 }
 
-/// Runs `test` on a new cluster, inside its network. Logs are kept when it gives or leaves findings.
+/// Runs `test` on a new cluster, inside its network. The logs are kept unless it returns `Ok(true)`.
 fn on_cluster(
     program: &Path,
     replicas: usize,
     test: impl AsyncFnOnce(&mut Cluster<'_>) -> Result<bool, KitError> + Send,
 ) -> Result<(), KitError> {
-    // In this order: processes end before their disks go.
-    let (mut around, plan) = Surroundings::new(program, replicas)?;
+    // Declared in this order, so that the processes end before their disks are removed.
+    let (mut environment, plan) = Environment::new(program, replicas)?;
     let mut group = Group::new(plan)?;
     let ended = {
-        let mut cluster = Cluster::new(&group, &mut around);
+        let mut cluster = Cluster::new(&group, &mut environment);
         group.network().inside(async || test(&mut cluster).await)
     };
     let ended = ended.and_then(|ended| ended);
@@ -142,11 +154,11 @@ fn on_cluster(
     ended.map(drop)
 }
 
-/// Load, faults, peace, verdict.
+/// Runs one stretch: starts the load, injects and heals the faults, and checks the results.
 async fn stretch(
     cluster: &mut Cluster<'_>,
     steps: &[Step],
-    seed: u64,
+    options: &Options<'_>,
     report: &mut Report,
 ) -> Result<(), KitError> {
     let seeds = cluster.group().seeds();
@@ -166,9 +178,16 @@ async fn stretch(
         watchers: 4,
         leases: 3,
         pause: Duration::from_millis(10),
-        seed: seed.wrapping_add(report.stretches),
+        seed: options.seed.wrapping_add(report.stretches),
     };
-    let etcd = EtcdLoad::start(&seeds, shape, LONG).await?;
+    let proxy = match options.through_proxy {
+        true => Some(Proxy::start(&seeds).await),
+        false => None,
+    };
+    let endpoints = proxy
+        .as_ref()
+        .map_or(&seeds[..], |proxy| slice::from_ref(&proxy.address));
+    let etcd = EtcdLoad::start(endpoints, shape, LONG).await?;
     let clients = [connect(&seeds)?, connect(&seeds)?];
     let takers = Takers::start(&clients, [1, 100]);
     let crew = Crew::start(&clients, &format!("crew{}", report.stretches), SHARDS, NODES).await?;
@@ -186,24 +205,36 @@ async fn stretch(
         }
         sleep(Duration::from_millis(step.hold_ms)).await;
         report.findings.extend(cluster.heal()?);
+        if options.through_proxy {
+            cluster.group().whole(LONG).await?;
+        }
         sleep(Duration::from_millis(step.rest_ms)).await;
     }
     cluster.group().whole(LONG).await?;
-    load.progress(AFTERWARDS, LONG).await?;
-    etcd.progress(AFTERWARDS, LONG).await?;
-    takers.progress(AFTERWARDS, LONG).await?;
+    load.progress(RESPONSES_AFTER_HEALING, LONG).await?;
+    etcd.progress(RESPONSES_AFTER_HEALING, LONG).await?;
+    takers.progress(RESPONSES_AFTER_HEALING, LONG).await?;
     crew.whole(LONG).await?;
 
     let seen = takers.seen();
     drop(takers);
     report.checked.timestamps += seen.answers;
     report.findings.extend(seen.violations);
-    let (takings, violations) = crew.finish().await?;
-    report.checked.takings += takings;
+    let (acquisitions, violations) = crew.finish().await?;
+    report.checked.acquisitions += acquisitions;
     report.findings.extend(violations);
     let records = cluster.group().directory().join(format!("record-{prefix}"));
-    judge_load(load, report, &records.with_extension("quorate")).await?;
-    judge_etcd(etcd, report, &records.with_extension("etcd")).await?;
+    check_load(load, report, &records.with_extension("quorate")).await?;
+    check_etcd(
+        etcd,
+        options.through_proxy,
+        report,
+        &records.with_extension("etcd"),
+    )
+    .await?;
+    if let Some(proxy) = proxy.filter(|_| !report.findings.is_empty()) {
+        eprintln!("the proxy's log:\n{}", proxy.log());
+    }
     report.findings.extend(cluster.panics());
     let [client, other] = clients;
     client.ready().await?;
@@ -219,15 +250,15 @@ fn connect(seeds: &[String]) -> Result<Client, KitError> {
     Ok(Client::builder(seeds.to_vec()).deadline(LONG).connect()?)
 }
 
-/// Keeps what clients saw beside the replicas' logs when it shows something that must not be.
-fn keep(record: &impl std::fmt::Debug, path: &Path) {
+/// Saves a record that shows a violation next to the replicas' logs.
+fn save_record(record: &impl std::fmt::Debug, path: &Path) {
     match std::fs::write(path, format!("{record:#?}\n")) {
         Ok(()) => eprintln!("what clients saw is kept in {}", path.display()),
         Err(error) => eprintln!("{}: {error}", path.display()),
     }
 }
 
-async fn judge_load(load: Load, report: &mut Report, path: &Path) -> Result<(), KitError> {
+async fn check_load(load: Load, report: &mut Report, path: &Path) -> Result<(), KitError> {
     let before = report.findings.len();
     let recorded = load.finish(LONG).await?;
     let record = &recorded.record;
@@ -242,19 +273,24 @@ async fn judge_load(load: Load, report: &mut Report, path: &Path) -> Result<(), 
         ..Checked::default()
     });
     let violations = recorded.violations();
-    report.findings.extend(told(&violations));
+    report.findings.extend(summarize(&violations));
     let keys = linear::operations_of(record);
     let verdicts = keys
         .iter()
         .map(|(key, operations)| ((*key).to_owned(), linear::check(operations, STEPS_MAX)));
-    note(verdicts, report);
+    record_linearizability(verdicts, report);
     if report.findings.len() > before {
-        keep(record, path);
+        save_record(record, path);
     }
     Ok(())
 }
 
-async fn judge_etcd(etcd: EtcdLoad, report: &mut Report, path: &Path) -> Result<(), KitError> {
+async fn check_etcd(
+    etcd: EtcdLoad,
+    must_not_fail: bool,
+    report: &mut Report,
+    path: &Path,
+) -> Result<(), KitError> {
     let before = report.findings.len();
     let recorded = etcd.finish(LONG).await?;
     let record = &recorded.record;
@@ -269,31 +305,40 @@ async fn judge_etcd(etcd: EtcdLoad, report: &mut Report, path: &Path) -> Result<
         leases: recorded.leases.held,
         ..Checked::default()
     });
-    report.findings.extend(told(&recorded.violations()));
-    report.findings.extend(told(&recorded.leases.lost));
-    note(recorded.verdicts(STEPS_MAX), report);
+    report.findings.extend(summarize(&recorded.violations()));
+    report.findings.extend(summarize(&recorded.leases.lost));
+    if must_not_fail {
+        let failed = record.calls.iter().filter_map(|call| match &call.told {
+            Told::Unknown(error) | Told::NotExecuted(error) => {
+                Some(format!("a call through the proxy failed: {error}"))
+            }
+            _ => None,
+        });
+        report.findings.extend(summarize(&Vec::from_iter(failed)));
+    }
+    record_linearizability(recorded.verdicts(STEPS_MAX), report);
     if report.findings.len() > before {
-        keep(&(record, &recorded.leases), path);
+        save_record(&(record, &recorded.leases), path);
     }
     Ok(())
 }
 
-fn told<V: ToString>(violations: &[V]) -> Vec<String> {
-    let mut told: Vec<String> = violations
+fn summarize<V: ToString>(violations: &[V]) -> Vec<String> {
+    let mut lines: Vec<String> = violations
         .iter()
-        .take(VIOLATIONS_TOLD)
+        .take(VIOLATIONS_SHOWN)
         .map(ToString::to_string)
         .collect();
-    if violations.len() > VIOLATIONS_TOLD {
-        told.push(format!(
+    if violations.len() > VIOLATIONS_SHOWN {
+        lines.push(format!(
             "and {} more violations of that kind",
-            violations.len() - VIOLATIONS_TOLD
+            violations.len() - VIOLATIONS_SHOWN
         ));
     }
-    told
+    lines
 }
 
-fn note(verdicts: impl IntoIterator<Item = (String, Verdict)>, report: &mut Report) {
+fn record_linearizability(verdicts: impl IntoIterator<Item = (String, Verdict)>, report: &mut Report) {
     for (key, verdict) in verdicts {
         report.checked.searched += 1;
         report.checked.undecided += u64::from(verdict == Verdict::Undecided);

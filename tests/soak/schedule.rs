@@ -1,8 +1,8 @@
-//! What goes wrong, and when: a function of a seed.
+//! The fault schedule, which depends only on a seed.
 //!
-//! Promises: kinds are dealt as cards are, so that each comes as often as the others; what changes members or stops everybody comes
-//! alone, the rest sometimes in pairs. Pure. Left out on purpose: who leads; a fault says whether it is for the leader, and the cluster
-//! looks who that is.
+//! Kinds are drawn from a shuffled deck, so that all occur equally often. Network, clock and single-process
+//! faults sometimes come in pairs, and all others alone. A fault targets either the leader or a follower, and
+//! the cluster resolves that to a host when it injects the fault.
 
 use std::str::FromStr;
 
@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-/// Steps of one stretch of faults.
+/// The number of steps in one stretch of faults.
 const STEPS: usize = 6;
 
-/// What can go wrong.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Kill,
@@ -52,7 +52,7 @@ impl Kind {
         Self::Replace,
     ];
 
-    /// What the command line calls it.
+    /// Returns the kind's name on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -73,7 +73,7 @@ impl Kind {
         }
     }
 
-    pub(crate) fn words(self) -> &'static str {
+    pub(crate) fn description(self) -> &'static str {
         match self {
             Self::Kill => "process killed (SIGKILL)",
             Self::Pause => "process hung (SIGSTOP)",
@@ -93,8 +93,8 @@ impl Kind {
         }
     }
 
-    /// Whether it may come with another one.
-    fn is_sociable(self) -> bool {
+    /// Returns whether this kind may be combined with another fault.
+    fn can_combine(self) -> bool {
         matches!(
             self,
             Self::Kill
@@ -118,11 +118,11 @@ impl FromStr for Kind {
     }
 }
 
-/// Whom it hits.
+/// The replica that a fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Victim {
     Leader,
-    /// One of the others.
+    /// The follower at this index, modulo their number.
     Follower(usize),
 }
 
@@ -130,7 +130,7 @@ pub(crate) enum Victim {
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
     pub(crate) victim: Victim,
-    /// Decides what is left to decide: a direction, a number.
+    /// A random number for the fault's parameters, such as a direction or a rate.
     pub(crate) roll: u32,
 }
 
@@ -138,41 +138,49 @@ pub(crate) struct Fault {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) faults: Vec<Fault>,
-    /// How long they last.
+    /// How long the faults last.
     pub(crate) hold_ms: u64,
-    /// How long there is peace afterwards.
+    /// The pause after they are healed.
     pub(crate) rest_ms: u64,
 }
 
-/// See the module.
+/// A generator of fault steps.
 pub(crate) struct Schedule {
     rng: StdRng,
     kinds: Vec<Kind>,
     deck: Vec<Kind>,
+    has_pairs: bool,
 }
 
 impl Schedule {
-    /// Of these kinds; there has to be one.
+    /// Creates a schedule of these kinds. There must be at least one.
     pub(crate) fn new(seed: u64, kinds: &[Kind]) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed),
             kinds: kinds.to_vec(),
             deck: Vec::new(),
+            has_pairs: true,
         }
     }
 
-    /// The next stretch.
+    pub(crate) fn without_pairs(mut self) -> Self {
+        self.has_pairs = false;
+        self
+    }
+
+    /// Generates the next stretch.
     pub(crate) fn stretch(&mut self) -> Vec<Step> {
         (0..STEPS).map(|_| self.step()).collect()
     }
 
     fn step(&mut self) -> Step {
         let mut faults = vec![self.fault(|_| true)];
-        if faults[0].kind.is_sociable()
+        if self.has_pairs
+            && faults[0].kind.can_combine()
             && self.rng.random_range(0..3) == 0
-            && self.deck.iter().any(|kind| kind.is_sociable())
+            && self.deck.iter().any(|kind| kind.can_combine())
         {
-            faults.push(self.fault(Kind::is_sociable));
+            faults.push(self.fault(Kind::can_combine));
         }
         Step {
             faults,
@@ -181,18 +189,18 @@ impl Schedule {
         }
     }
 
-    /// The next card of those that may be.
-    fn fault(&mut self, may_be: impl Fn(Kind) -> bool) -> Fault {
+    /// Draws the next fault whose kind satisfies `is_allowed`.
+    fn fault(&mut self, is_allowed: impl Fn(Kind) -> bool) -> Fault {
         if self.deck.is_empty() {
             self.deck.clone_from(&self.kinds);
             self.deck.shuffle(&mut self.rng);
         }
-        let place = self
+        let index = self
             .deck
             .iter()
-            .rposition(|kind| may_be(*kind))
+            .rposition(|kind| is_allowed(*kind))
             .unwrap_or_default();
-        let kind = self.deck.remove(place);
+        let kind = self.deck.remove(index);
         let victim = match self.rng.random_range(0..2) {
             0 => Victim::Leader,
             _ => Victim::Follower(self.rng.random_range(0..4)),
@@ -205,7 +213,7 @@ impl Schedule {
     }
 }
 
-/// What must hold of every schedule; the soak does not begin before it does.
+/// Tests that schedules are reproducible and fair, and combine only the allowed kinds.
 pub(crate) fn check() {
     let all = |seed| {
         let mut schedule = Schedule::new(seed, &Kind::ALL);
@@ -227,6 +235,6 @@ pub(crate) fn check() {
     let paired = all(7).into_iter().filter(|step| step.faults.len() > 1);
     let pairs: Vec<Step> = paired.collect();
     assert!(pairs.len() > 5, "some come together");
-    let sociable = |step: &Step| step.faults.iter().all(|fault| fault.kind.is_sociable());
-    assert!(pairs.iter().all(sociable), "{pairs:?}");
+    let is_combinable = |step: &Step| step.faults.iter().all(|fault| fault.kind.can_combine());
+    assert!(pairs.iter().all(is_combinable), "{pairs:?}");
 }

@@ -1,14 +1,14 @@
-//! Processor time of processes, from `/proc/PID/stat`.
+//! Reads the processor time of processes from `/proc/PID/stat`.
 //!
-//! Promises: user and system time of all threads, those that have ended included. Left out on purpose: children, and the
-//! kernel's own threads, which work for everybody.
+//! It includes the user and system time of all threads, even those that have exited. It excludes child
+//! processes, and kernel threads, which all processes share.
 
 use std::time::Duration;
 
-/// Ticks of `/proc/PID/stat` in a second; the kernel's interface fixes it.
+/// The unit of `/proc/PID/stat`, fixed by the kernel's interface.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// What these processes have used so far; one that is gone counts as nothing.
+/// The total processor time of these processes so far. A process that no longer exists counts as zero.
 pub(crate) fn used(pids: &[u32]) -> Duration {
     let ticks = pids.iter().filter_map(|pid| {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -17,7 +17,8 @@ pub(crate) fn used(pids: &[u32]) -> Duration {
     Duration::from_millis(ticks.sum::<u64>() * 1_000 / TICKS_PER_SECOND)
 }
 
-/// User and system ticks. The second field is the program's name, in brackets, and may have spaces and brackets in it.
+/// The sum of user and system ticks. The second field is the program's name in parentheses, and may itself
+/// contain spaces and parentheses.
 fn ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     // The state is the third field; user time is the fourteenth and system time the fifteenth.
@@ -27,8 +28,8 @@ fn ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// Microseconds for each of `count`; `None` of none.
-#[allow(clippy::cast_precision_loss)] // operations of a bench fit a double
+/// Microseconds per operation, or `None` if `count` is 0.
+#[allow(clippy::cast_precision_loss)] // a benchmark's counts fit in an f64
 pub(crate) fn micros_each(time: Duration, count: u64) -> Option<f64> {
     (count > 0).then(|| time.as_secs_f64() * 1e6 / count as f64)
 }
@@ -46,11 +47,11 @@ mod tests {
                 Some(300),
             ),
             (
-                "a name with all that can be in it",
+                "a name with spaces and parentheses",
                 "7 (a) b (c) R 1 7 7 0 -1 4194560 100 0 0 0 1 2 3 4 20 0 9",
                 Some(3),
             ),
-            ("cut", "7 (etcd) S 1 7 7 0 -1 4194560 100 0 0 0 250", None),
+            ("truncated", "7 (etcd) S 1 7 7 0 -1 4194560 100 0 0 0 250", None),
             ("empty", "", None),
         ];
         for (name, stat, want) in cases {
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_shared_out() {
+    fn time_is_divided_by_the_count() {
         let time = Duration::from_millis(30);
         for (count, want) in [(0, None), (1, Some(30_000.0)), (300, Some(100.0))] {
             assert_eq!(micros_each(time, count), want);
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn this_process_uses_some() {
+    fn processor_time_of_this_process_grows() {
         let own = [std::process::id()];
         let before = used(&own);
         while used(&own) == before {

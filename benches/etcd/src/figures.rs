@@ -1,7 +1,7 @@
-//! What stretches showed, and several of them together. Pure.
+//! Aggregates measurements into the figures of a result row.
 //!
-//! Promises: throughput is the median of the stretches; percentiles are by nearest rank over the calls of all of them; what
-//! ended outside of a stretch does not count in it.
+//! Throughput is the median over the measurements. Percentiles are by nearest rank over the calls of all
+//! measurements. A call that completed outside its measurement's window is ignored.
 
 use std::time::Duration;
 
@@ -9,24 +9,24 @@ use quorate_bench::parts::{milliseconds, nearest_rank};
 
 use crate::cpu::micros_each;
 
-/// One call, or one event.
+/// One completed call, or one received watch event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sample {
-    /// When it was answered.
+    /// When it completed.
     pub(crate) at_ns: u64,
-    /// How long that took.
+    /// Its latency.
     pub(crate) took_ns: u64,
 }
 
-/// What a client noted.
+/// The samples and failures that clients recorded.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Noted {
+pub(crate) struct Results {
     pub(crate) samples: Vec<Sample>,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
 }
 
-impl Noted {
+impl Results {
     pub(crate) fn add(&mut self, other: Self) {
         self.samples.extend(other.samples);
         self.failed += other.failed;
@@ -39,72 +39,72 @@ impl Noted {
     }
 }
 
-/// What was used between two moments.
+/// A measured interval, and the processor time used during it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Window {
     pub(crate) begin_ns: u64,
     pub(crate) end_ns: u64,
     /// Processor time of the three server processes.
     pub(crate) servers: Duration,
-    /// And of the load generator.
+    /// Processor time of the load generator.
     pub(crate) client: Duration,
 }
 
-/// One stretch of one system.
+/// One timed run of one workload against one system.
 #[derive(Debug, Clone)]
-pub(crate) struct Stretch {
+pub(crate) struct Measurement {
     pub(crate) window: Window,
-    pub(crate) noted: Noted,
+    pub(crate) results: Results,
 }
 
-/// Stretches of one system in one row.
+/// The aggregated measurements of one workload on one system.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Figures {
-    pub(crate) stretches: usize,
-    /// All calls.
+    pub(crate) measurements: usize,
+    /// The number of calls in all measurements.
     pub(crate) count: u64,
-    /// Calls in a second, of each stretch.
+    /// Calls per second in each measurement.
     pub(crate) rates: Vec<f64>,
-    /// Their median.
+    /// The median of `rates`.
     pub(crate) rate: Option<f64>,
     pub(crate) p50_ms: Option<f64>,
     pub(crate) p99_ms: Option<f64>,
     pub(crate) p999_ms: Option<f64>,
-    /// Processor time of the servers for each call, microseconds.
+    /// The servers' processor time per call, in microseconds.
     pub(crate) servers_us: Option<f64>,
-    /// And of the load generator.
+    /// The load generator's processor time per call, in microseconds.
     pub(crate) client_us: Option<f64>,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
 }
 
 impl Figures {
-    pub(crate) fn of(stretches: &[Stretch]) -> Self {
-        let (mut took, mut rates) = (Vec::new(), Vec::new());
+    pub(crate) fn of(measurements: &[Measurement]) -> Self {
+        let (mut latencies_ns, mut rates) = (Vec::new(), Vec::new());
         let (mut servers, mut client) = (Duration::ZERO, Duration::ZERO);
-        let mut all = Noted::default();
-        for Stretch { window, noted } in stretches {
+        let mut all = Results::default();
+        for Measurement { window, results } in measurements {
             let within = window.begin_ns..window.end_ns;
-            let before = took.len();
-            let samples = noted
+            let before = latencies_ns.len();
+            let samples = results
                 .samples
                 .iter()
                 .filter(|sample| within.contains(&sample.at_ns));
-            took.extend(samples.map(|sample| sample.took_ns));
+            latencies_ns.extend(samples.map(|sample| sample.took_ns));
             let seconds = Duration::from_nanos(window.end_ns.saturating_sub(window.begin_ns)).as_secs_f64();
             if seconds > 0.0 {
-                rates.push(number(took.len() - before) / seconds);
+                rates.push(to_f64(latencies_ns.len() - before) / seconds);
             }
             servers += window.servers;
             client += window.client;
-            all.failed += noted.failed;
-            all.first_failure = all.first_failure.or_else(|| noted.first_failure.clone());
+            all.failed += results.failed;
+            all.first_failure = all.first_failure.or_else(|| results.first_failure.clone());
         }
-        took.sort_unstable();
-        let count = took.len() as u64;
-        let at = |permille| nearest_rank(&took, permille).map(milliseconds);
+        latencies_ns.sort_unstable();
+        let count = latencies_ns.len() as u64;
+        let at = |permille| nearest_rank(&latencies_ns, permille).map(milliseconds);
         Self {
-            stretches: stretches.len(),
+            measurements: measurements.len(),
             count,
             rate: median(&rates),
             rates,
@@ -119,15 +119,15 @@ impl Figures {
     }
 }
 
-/// The middle one; of an even number the lower of the two.
+/// The median. For an even number of values, it is the lower of the two in the middle.
 pub(crate) fn median(values: &[f64]) -> Option<f64> {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);
     values.get(values.len().saturating_sub(1) / 2).copied()
 }
 
-#[allow(clippy::cast_precision_loss)] // calls of a bench fit a double
-fn number(count: usize) -> f64 {
+#[allow(clippy::cast_precision_loss)] // a benchmark's counts fit in an f64
+fn to_f64(count: usize) -> f64 {
     count as f64
 }
 
@@ -135,20 +135,20 @@ fn number(count: usize) -> f64 {
 mod tests {
     use super::*;
 
-    fn stretch(begin_s: u64, end_s: u64, samples: &[(u64, u64)], failed: u64) -> Stretch {
+    fn measurement(begin_s: u64, end_s: u64, samples: &[(u64, u64)], failed: u64) -> Measurement {
         let second = 1_000_000_000;
         let samples = samples.iter().map(|&(at_s, took_ms)| Sample {
             at_ns: at_s * second,
             took_ns: took_ms * 1_000_000,
         });
-        Stretch {
+        Measurement {
             window: Window {
                 begin_ns: begin_s * second,
                 end_ns: end_s * second,
                 servers: Duration::from_micros(600),
                 client: Duration::from_micros(60),
             },
-            noted: Noted {
+            results: Results {
                 samples: samples.collect(),
                 failed,
                 first_failure: (failed > 0).then(|| format!("{failed} failed")),
@@ -157,18 +157,18 @@ mod tests {
     }
 
     #[test]
-    fn stretches_are_put_together() {
+    fn measurements_are_aggregated() {
         let none = Figures::of(&[]);
         assert_eq!(none, Figures::default());
-        let stretches = [
-            // One too early, one too late, and the end does not belong to it.
-            stretch(10, 12, &[(9, 99), (10, 1), (11, 3), (12, 99), (13, 99)], 0),
-            stretch(20, 21, &[(20, 2), (20, 4), (20, 5), (20, 6)], 2),
-            stretch(30, 31, &[], 3),
+        let measurements = [
+            // Samples before the window, after it, and exactly at its end are ignored.
+            measurement(10, 12, &[(9, 99), (10, 1), (11, 3), (12, 99), (13, 99)], 0),
+            measurement(20, 21, &[(20, 2), (20, 4), (20, 5), (20, 6)], 2),
+            measurement(30, 31, &[], 3),
         ];
-        let got = Figures::of(&stretches);
+        let got = Figures::of(&measurements);
         let want = Figures {
-            stretches: 3,
+            measurements: 3,
             count: 6,
             rates: vec![1.0, 4.0, 0.0],
             rate: Some(1.0),
@@ -184,18 +184,18 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_noted_is_put_together() {
-        let mut all = Noted::default();
-        all.add(stretch(0, 1, &[(1, 1)], 0).noted);
+    fn client_results_are_merged() {
+        let mut all = Results::default();
+        all.add(measurement(0, 1, &[(1, 1)], 0).results);
         all.fail("first");
-        all.add(stretch(0, 1, &[(2, 1), (3, 1)], 4).noted);
+        all.add(measurement(0, 1, &[(2, 1), (3, 1)], 4).results);
         all.fail("last");
         assert_eq!((all.samples.len(), all.failed), (3, 6));
         assert_eq!(all.first_failure.as_deref(), Some("first"));
     }
 
     #[test]
-    fn medians() {
+    fn median_is_the_lower_middle_value() {
         let cases: [(&[f64], Option<f64>); 4] = [
             (&[], None),
             (&[7.0], Some(7.0)),

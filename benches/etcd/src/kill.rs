@@ -1,35 +1,41 @@
-//! The leader is killed under an open loop of puts, as programs see it that use the crate `etcd-client`.
+//! Kills the leader under an open loop of puts, and measures what a program that uses the `etcd-client` crate
+//! sees.
 //!
-//! Promises: 1,000 puts are due in a second, whether or not earlier ones were answered; nothing is tried again but by that
-//! crate. A round shows the gap (from the kill to the first answer to a put that was sent after it), the longest silence between
-//! two answers, the slowest put (which may have been under way when the leader died), and what failed. Left out on
-//! purpose: whether acknowledged puts are there, which `quorate bench failover` and the cluster tests look for.
+//! 1,000 puts are due per second, whether or not earlier ones have completed. Only that crate retries. Each
+//! round records:
+//!
+//! - the gap, from the kill to the first acknowledgement of a put sent after it;
+//! - the longest silence between two acknowledgements;
+//! - the slowest put, which may have been in flight when the leader died;
+//! - the failed puts.
+//!
+//! Acknowledged puts are not verified here. `quorate bench failover` and the cluster tests do that.
 
 #[cfg(feature = "etcd-client")]
 mod rounds;
 
 use quorate_bench::{BenchError, Percentiles};
 
-use crate::plan::Which;
+use crate::plan::SystemKind;
 use crate::system::System;
 
-/// Whether its client is built.
+/// Whether this build includes `etcd-client`.
 pub(crate) const IS_BUILT: bool = cfg!(feature = "etcd-client");
 
-/// Which members a client knows.
+/// The members whose addresses the client is given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum View {
+pub(crate) enum Endpoints {
     /// All three.
     All,
-    /// One that is not the leader, and so survives.
+    /// One follower, which survives the kill.
     Follower,
 }
 
-impl View {
+impl Endpoints {
     #[cfg_attr(not(feature = "etcd-client"), allow(dead_code, reason = "rounds alone"))]
     const BOTH: [Self; 2] = [Self::All, Self::Follower];
 
-    /// The word in tables and records.
+    /// The name used in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::All => "all three",
@@ -38,30 +44,30 @@ impl View {
     }
 }
 
-/// Rounds of one system and one kind of client.
+/// The results of all rounds for one system and one choice of endpoints.
 #[derive(Debug)]
 pub(crate) struct Kills {
-    pub(crate) which: Which,
-    pub(crate) view: View,
+    pub(crate) which: SystemKind,
+    pub(crate) known_endpoints: Endpoints,
     pub(crate) rounds: u32,
     pub(crate) gaps_ns: Vec<u64>,
     pub(crate) silences_ns: Vec<u64>,
     pub(crate) slowest_ns: Vec<u64>,
-    /// Rounds after which nobody answered any more.
+    /// Rounds in which the system did not recover from the kill in time.
     pub(crate) unrecovered: u32,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
     pub(crate) puts: u64,
-    /// Puts that left more than a millisecond late.
+    /// Puts that were sent more than a millisecond late.
     pub(crate) late: u64,
 }
 
 impl Kills {
     #[cfg_attr(not(feature = "etcd-client"), allow(dead_code, reason = "rounds and tests"))]
-    pub(crate) fn new(which: Which, view: View) -> Self {
+    pub(crate) fn new(which: SystemKind, known_endpoints: Endpoints) -> Self {
         Self {
             which,
-            view,
+            known_endpoints,
             rounds: 0,
             gaps_ns: Vec::new(),
             silences_ns: Vec::new(),
@@ -87,7 +93,7 @@ impl Kills {
     }
 }
 
-/// So many rounds of each system and each kind of client, in turns.
+/// Runs `rounds` rounds for each system and each choice of endpoints, alternating between them.
 pub(crate) async fn run(systems: &[System], rounds: u32) -> Result<Vec<Kills>, BenchError> {
     #[cfg(feature = "etcd-client")]
     return rounds::run(systems, rounds).await;

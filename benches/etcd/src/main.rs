@@ -1,9 +1,12 @@
-//! Speed of etcd's API: three replicas of Quorate beside a real etcd of three members, in one run.
+//! Benchmarks the etcd API on three Quorate replicas and on three real etcd members, in one run.
 //!
-//! Promises: one load generator, this process, speaks plain tonic to both; the two take turns, stretch by stretch; fsync is on at
-//! both; the processor time of all three server processes is counted, and that of the load generator, which shares the machine.
-//! `kill` strikes the leader under 1,000 puts per second of the crate `etcd-client`. Left out on purpose: verdicts, because
-//! a figure of a shared machine says too little to fail a build; and correctness, which other tests judge.
+//! This process generates the same load for both systems, and alternates between them after each measurement.
+//! Both run with fsync enabled. Processor time is reported for the three server processes, and for the load
+//! generator, which shares the machine. The `kill` operation kills the leader under 1,000 puts per second
+//! from the `etcd-client` crate.
+//!
+//! There are no pass or fail thresholds, because figures from a shared machine are too noisy to fail a build.
+//! Other tests check correctness.
 
 mod bulk;
 mod cpu;
@@ -23,13 +26,14 @@ use quorate_bench::parts::with_causes;
 
 use crate::options::Options;
 
-/// The load generator shares its cores with the servers, and glibc's took a fifth of its time.
+/// The load generator shares its cores with the servers, and would spend a fifth of its time in glibc's
+/// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    // One thread: what threads of the load generator say to one another would take time from the servers.
+    // Use one thread, because synchronization between threads would take processor time from the servers.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error),

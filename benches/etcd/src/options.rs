@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use quorate_bench::BenchError;
 
-use crate::plan::{Cell, LIST, ORDINARY, Op, Which, cells};
+use crate::plan::{LIST, ORDINARY, Op, SystemKind, Workload, workloads};
 
-/// Rounds that anybody waits for.
+/// More rounds than this would take too long to be intended.
 const ROUNDS_MAX: u32 = 10_000;
-/// More clients than this are not told apart from a broken number.
+/// A larger number of clients is assumed to be a mistake.
 const CLIENTS_MAX: usize = 100_000;
 
 /// Benchmarks the etcd API on three Quorate replicas and on three etcd members.
@@ -31,7 +31,7 @@ pub(crate) struct Options {
     pub(crate) ops: Vec<Op>,
     /// Instead of --ops, measure ordinary workloads with a general-purpose gRPC client: all of them, or rows such as put:1,get:4.
     #[arg(long, value_name = "OP:CLIENTS", value_delimiter = ',', num_args = 0.., conflicts_with_all = ["ops", "clients"])]
-    pub(crate) ordinary: Option<Vec<Cell>>,
+    pub(crate) ordinary: Option<Vec<Workload>>,
     /// Instead of --ops, measure full lists, a prefix delete and a compaction of these numbers of keys, beside a small writer.
     #[arg(long, value_name = "KEYS", value_delimiter = ',', conflicts_with_all = ["ops", "clients", "ordinary"])]
     pub(crate) bulk: Vec<usize>,
@@ -59,69 +59,69 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Refuses what cannot be done.
+    /// Validates the options.
     pub(crate) fn check(&self) -> Result<(), BenchError> {
-        let refuse = |what: String| Err(BenchError::Usage(what));
+        let reject = |what: String| Err(BenchError::Usage(what));
         if self.systems().is_empty() {
-            return refuse("nothing to measure; give --etcd, --quorate or both".to_owned());
+            return reject("nothing to measure; give --etcd, --quorate or both".to_owned());
         }
         for (flag, path) in [("--etcd", &self.etcd), ("--quorate", &self.quorate)] {
             if let Some(path) = path.as_ref().filter(|path| !path.is_file()) {
-                return refuse(format!("{flag} {} is not a file", path.display()));
+                return reject(format!("{flag} {} is not a file", path.display()));
             }
         }
         if !(1..=ROUNDS_MAX).contains(&self.rounds) {
-            return refuse(format!("--rounds is {}; use 1 to {ROUNDS_MAX}", self.rounds));
+            return reject(format!("--rounds is {}; use 1 to {ROUNDS_MAX}", self.rounds));
         }
         if !(0.1..=3_600.0).contains(&self.seconds) {
-            return refuse(format!("--seconds is {}; use 0.1 to 3600", self.seconds));
+            return reject(format!("--seconds is {}; use 0.1 to 3600", self.seconds));
         }
         if self.bulk.contains(&0) {
-            return refuse("--bulk has 0; give a number of keys".to_owned());
+            return reject("--bulk has 0; give a number of keys".to_owned());
         }
         let rows = self.ordinary.iter().flatten();
-        if rows.clone().any(|cell| cell.op == Op::Kill) {
-            return refuse("--ordinary has kill; use --ops for it".to_owned());
+        if rows.clone().any(|workload| workload.op == Op::Kill) {
+            return reject("--ordinary has kill; use --ops for it".to_owned());
         }
-        let ordinary: Vec<usize> = rows.map(|cell| cell.clients).collect();
+        let ordinary: Vec<usize> = rows.map(|workload| workload.clients).collect();
         for (flag, counts) in [
             ("--clients", &self.clients),
             ("--watchers", &self.watchers),
             ("--ordinary", &ordinary),
         ] {
             if let Some(count) = counts.iter().find(|count| !(1..=CLIENTS_MAX).contains(*count)) {
-                return refuse(format!("{flag} has {count}; use 1 to {CLIENTS_MAX}"));
+                return reject(format!("{flag} has {count}; use 1 to {CLIENTS_MAX}"));
             }
         }
         if self.ops.contains(&Op::Kill) && !crate::kill::IS_BUILT {
-            return refuse("kill needs a build with --features etcd-client".to_owned());
+            return reject("kill needs a build with --features etcd-client".to_owned());
         }
         Ok(())
     }
 
-    /// The rows of the table.
-    pub(crate) fn cells(&self) -> Vec<Cell> {
+    /// The workloads to measure, in the order of the table.
+    pub(crate) fn workloads(&self) -> Vec<Workload> {
         match &self.ordinary {
-            None => cells(&self.ops, &self.clients, &self.watchers),
+            None => workloads(&self.ops, &self.clients, &self.watchers),
             Some(rows) if rows.is_empty() => ORDINARY.into_iter().chain([LIST]).collect(),
             Some(rows) => rows.clone(),
         }
     }
 
     /// The binary of a system.
-    pub(crate) fn program(&self, which: Which) -> Result<&Path, BenchError> {
+    pub(crate) fn program(&self, which: SystemKind) -> Result<&Path, BenchError> {
         let program = match which {
-            Which::Etcd => self.etcd.as_deref(),
-            Which::Quorate => self.quorate.as_deref(),
+            SystemKind::Etcd => self.etcd.as_deref(),
+            SystemKind::Quorate => self.quorate.as_deref(),
         };
         program.ok_or_else(|| BenchError::Broken("a system without a program".to_owned()))
     }
 
-    /// Which systems there are, in the order of the tables.
-    pub(crate) fn systems(&self) -> Vec<Which> {
+    /// The systems to measure, in the order of the tables.
+    pub(crate) fn systems(&self) -> Vec<SystemKind> {
         let given = [
-            (Which::Etcd, self.etcd.is_some()),
-            (Which::Quorate, self.quorate.is_some()),
+            (SystemKind::Etcd, self.etcd.is_some()),
+            (SystemKind::Quorate, self.quorate.is_some()),
         ];
         given
             .into_iter()
@@ -135,8 +135,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_done_is_refused() {
-        // A file that is always there.
+    fn invalid_options_are_rejected() {
+        // A file that always exists.
         let this = std::env::current_exe().expect("a path").display().to_string();
         let cases: &[(&str, &[&str], Option<&str>)] = &[
             ("good", &["--quorate", &this], None),

@@ -1,11 +1,11 @@
-//! What is measured in which order. Pure.
+//! Decides what is measured, and in which order.
 //!
-//! Promises: the two systems take turns stretch by stretch, and who begins changes with each, so that neither profits from
-//! what the other left behind.
+//! The two systems alternate after each measurement, and take turns going first, so that neither benefits
+//! from the state in which the other leaves the machine.
 
 use std::str::FromStr;
 
-/// Calls that a stretch consists of.
+/// The operation that a workload performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
     /// A key is written.
@@ -14,7 +14,7 @@ pub(crate) enum Op {
     Txn,
     /// A key is read, linearizably.
     Get,
-    /// A key is read from what the replica has.
+    /// A key is read from the member's local state.
     GetSerializable,
     /// A version is compared, and the key read.
     ReadTxn,
@@ -26,7 +26,7 @@ pub(crate) enum Op {
     List,
     /// A lease is kept alive.
     KeepAlive,
-    /// A key is written at a pace, and each watcher is told.
+    /// A key is written at a fixed rate, and each watcher receives the events.
     Watch,
     /// The leader is killed while keys are written.
     Kill,
@@ -47,7 +47,7 @@ impl Op {
         Self::Kill,
     ];
 
-    /// The word on the command line and in records.
+    /// The name used on the command line and in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -68,22 +68,20 @@ impl Op {
 impl FromStr for Op {
     type Err = String;
 
-    fn from_str(word: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|op| op.name() == word);
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|op| op.name() == name);
         found.ok_or_else(|| format!("take some of {}", Self::ALL.map(Self::name).join(", ")))
     }
 }
 
-/// A system.
+/// One of the two systems that are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Which {
-    /// The real one.
+pub(crate) enum SystemKind {
     Etcd,
-    /// Ours.
     Quorate,
 }
 
-impl Which {
+impl SystemKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Etcd => "etcd",
@@ -92,20 +90,20 @@ impl Which {
     }
 }
 
-/// A row of the table: calls of one kind, from so many clients (or to so many watchers).
+/// An operation and its number of clients (or watchers).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Cell {
+pub(crate) struct Workload {
     pub(crate) op: Op,
     pub(crate) clients: usize,
 }
 
-impl Cell {
+impl Workload {
     const fn new(op: Op, clients: usize) -> Self {
         Self { op, clients }
     }
 }
 
-impl FromStr for Cell {
+impl FromStr for Workload {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -115,53 +113,53 @@ impl FromStr for Cell {
     }
 }
 
-/// The workloads of ordinary applications, whose ratios are summed up in one geometric mean.
-pub(crate) const ORDINARY: [Cell; 10] = [
-    Cell::new(Op::Put, 1),
-    Cell::new(Op::Put, 4),
-    Cell::new(Op::Put, 16),
-    Cell::new(Op::Put, 64),
-    Cell::new(Op::Put, 256),
-    Cell::new(Op::ReadTxn, 8),
-    Cell::new(Op::BatchTxn, 8),
-    Cell::new(Op::PutLarge, 8),
-    Cell::new(Op::Get, 4),
-    Cell::new(Op::Get, 256),
+/// The workloads of ordinary applications, whose ratios are summarized by one geometric mean.
+pub(crate) const ORDINARY: [Workload; 10] = [
+    Workload::new(Op::Put, 1),
+    Workload::new(Op::Put, 4),
+    Workload::new(Op::Put, 16),
+    Workload::new(Op::Put, 64),
+    Workload::new(Op::Put, 256),
+    Workload::new(Op::ReadTxn, 8),
+    Workload::new(Op::BatchTxn, 8),
+    Workload::new(Op::PutLarge, 8),
+    Workload::new(Op::Get, 4),
+    Workload::new(Op::Get, 256),
 ];
-/// Measured with them, and not part of the mean.
-pub(crate) const LIST: Cell = Cell::new(Op::List, 8);
+/// Measured with the ordinary workloads, but not part of their mean.
+pub(crate) const LIST: Workload = Workload::new(Op::List, 8);
 
-/// One stretch.
+/// One scheduled measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Turn {
-    pub(crate) cell: Cell,
-    pub(crate) which: Which,
+pub(crate) struct Run {
+    pub(crate) workload: Workload,
+    pub(crate) which: SystemKind,
 }
 
-/// The rows, in the order of the table. Kills are none; see [`crate::kill`].
-pub(crate) fn cells(ops: &[Op], clients: &[usize], watchers: &[usize]) -> Vec<Cell> {
-    let of = |&op: &Op| {
+/// The workloads, in the order of the table. `Op::Kill` has none, because [`crate::kill`] runs it.
+pub(crate) fn workloads(ops: &[Op], clients: &[usize], watchers: &[usize]) -> Vec<Workload> {
+    let workloads_of = |&op: &Op| {
         let counts = match op {
             Op::Kill => &[],
             Op::Watch => watchers,
             _ => clients,
         };
-        counts.iter().map(move |&clients| Cell { op, clients })
+        counts.iter().map(move |&clients| Workload { op, clients })
     };
-    ops.iter().flat_map(of).collect()
+    ops.iter().flat_map(workloads_of).collect()
 }
 
-/// All stretches: each round has every row once for each system.
-pub(crate) fn turns(cells: &[Cell], rounds: u32, systems: &[Which]) -> Vec<Turn> {
-    let mut turns = Vec::new();
+/// Orders all measurements. Each round runs every workload once on each system.
+pub(crate) fn schedule(workloads: &[Workload], rounds: u32, systems: &[SystemKind]) -> Vec<Run> {
+    let mut runs = Vec::new();
     for round in 0..rounds as usize {
-        for (place, &cell) in cells.iter().enumerate() {
+        for (index, &workload) in workloads.iter().enumerate() {
             let mut order = systems.to_vec();
-            order.rotate_left((round + place) % systems.len().max(1));
-            turns.extend(order.into_iter().map(|which| Turn { cell, which }));
+            order.rotate_left((round + index) % systems.len().max(1));
+            runs.extend(order.into_iter().map(|which| Run { workload, which }));
         }
     }
-    turns
+    runs
 }
 
 #[cfg(test)]
@@ -169,36 +167,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words() {
+    fn operation_names_round_trip() {
         for op in Op::ALL {
             assert_eq!(op.name().parse(), Ok(op));
         }
         assert!("steal".parse::<Op>().is_err());
         assert_eq!("list:8".parse(), Ok(LIST));
-        assert!("list".parse::<Cell>().is_err());
+        assert!("list".parse::<Workload>().is_err());
     }
 
     #[test]
-    fn rows() {
-        let cells = cells(&[Op::Put, Op::Kill, Op::Watch], &[1, 64], &[100]);
-        let got: Vec<(Op, usize)> = cells.iter().map(|cell| (cell.op, cell.clients)).collect();
+    fn workloads_use_clients_or_watchers_and_omit_kill() {
+        let workloads = workloads(&[Op::Put, Op::Kill, Op::Watch], &[1, 64], &[100]);
+        let got: Vec<(Op, usize)> = workloads
+            .iter()
+            .map(|workload| (workload.op, workload.clients))
+            .collect();
         assert_eq!(got, [(Op::Put, 1), (Op::Put, 64), (Op::Watch, 100)]);
     }
 
     #[test]
     fn systems_take_turns() {
         let (a, b) = (
-            Cell {
+            Workload {
                 op: Op::Put,
                 clients: 1,
             },
-            Cell {
+            Workload {
                 op: Op::Get,
                 clients: 1,
             },
         );
-        let (etcd, quorate) = (Which::Etcd, Which::Quorate);
-        type Case<'a> = (&'a str, u32, &'a [Which], &'a [(Cell, Which)]);
+        let (etcd, quorate) = (SystemKind::Etcd, SystemKind::Quorate);
+        type Case<'a> = (&'a str, u32, &'a [SystemKind], &'a [(Workload, SystemKind)]);
         let cases: &[Case] = &[
             ("no rounds", 0, &[etcd, quorate], &[]),
             (
@@ -224,8 +225,8 @@ mod tests {
             ),
         ];
         for (name, rounds, systems, want) in cases {
-            let turns = turns(&[a, b], *rounds, systems);
-            let got: Vec<(Cell, Which)> = turns.iter().map(|turn| (turn.cell, turn.which)).collect();
+            let runs = schedule(&[a, b], *rounds, systems);
+            let got: Vec<(Workload, SystemKind)> = runs.iter().map(|run| (run.workload, run.which)).collect();
             assert_eq!(&got, want, "{name}");
         }
     }

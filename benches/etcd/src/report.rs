@@ -1,4 +1,4 @@
-//! A run as a table for people and as lines of JSON. Pure.
+//! Formats the results as a table and as JSON lines.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::bulk;
 use crate::figures::Figures;
 use crate::kill::Kills;
-use crate::plan::{Cell, ORDINARY, Which};
+use crate::plan::{ORDINARY, SystemKind, Workload};
 use crate::system::MEMBERS;
 
 const HEAD: [&str; 11] = [
@@ -22,12 +22,12 @@ const KILLS_HEAD: [&str; 10] = [
 /// A row of the table.
 #[derive(Debug)]
 pub(crate) struct Row {
-    pub(crate) cell: Cell,
-    pub(crate) which: Which,
+    pub(crate) workload: Workload,
+    pub(crate) which: SystemKind,
     pub(crate) figures: Figures,
 }
 
-/// What the figures belong to.
+/// The environment and settings of the run.
 #[derive(Debug, Default)]
 pub(crate) struct Setting {
     pub(crate) seconds: f64,
@@ -38,12 +38,12 @@ pub(crate) struct Setting {
     pub(crate) file_system: Option<String>,
     pub(crate) commit: String,
     pub(crate) at_unix_ms: u64,
-    /// Percent of a core that each system uses when it is not asked anything.
-    pub(crate) idle: Vec<(Which, f64)>,
+    /// The percentage of a core that each system uses without requests.
+    pub(crate) idle: Vec<(SystemKind, f64)>,
     pub(crate) is_general_client: bool,
 }
 
-/// All that was seen.
+/// All results of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) setting: Setting,
@@ -90,7 +90,7 @@ impl Report {
         }
         let failures = self.rows.iter().filter_map(|row| {
             let why = row.figures.first_failure.as_ref()?;
-            let (op, clients) = (row.cell.op.name(), row.cell.clients);
+            let (op, clients) = (row.workload.op.name(), row.workload.clients);
             Some(format!(
                 "{} {op} {clients}: the first failure: {why}",
                 row.which.name()
@@ -98,7 +98,7 @@ impl Report {
         });
         let kills = self.kills.iter().filter_map(|kills| {
             let why = kills.first_failure.as_ref()?;
-            let (system, client) = (kills.which.name(), kills.view.name());
+            let (system, client) = (kills.which.name(), kills.known_endpoints.name());
             Some(format!("{system} kill, {client}: the first failure: {why}"))
         });
         for line in failures.chain(kills) {
@@ -110,15 +110,17 @@ impl Report {
 
     fn row(&self, row: &Row) -> Vec<String> {
         let figures = &row.figures;
-        let ratio = (row.which == Which::Quorate).then(|| self.ratio(row)).flatten();
-        let ms = |value: Option<f64>| cell(value, |value| format!("{value:.2}"));
-        let us = |value: Option<f64>| cell(value, |value| format!("{value:.0}"));
+        let ratio = (row.which == SystemKind::Quorate)
+            .then(|| self.ratio(row))
+            .flatten();
+        let ms = |value: Option<f64>| format_cell(value, |value| format!("{value:.2}"));
+        let us = |value: Option<f64>| format_cell(value, |value| format!("{value:.0}"));
         vec![
-            row.cell.op.name().to_owned(),
-            row.cell.clients.to_string(),
+            row.workload.op.name().to_owned(),
+            row.workload.clients.to_string(),
             row.which.name().to_owned(),
             us(figures.rate),
-            cell(ratio, |ratio| format!("{ratio:.2}x")),
+            format_cell(ratio, |ratio| format!("{ratio:.2}x")),
             ms(figures.p50_ms),
             ms(figures.p99_ms),
             ms(figures.p999_ms),
@@ -128,9 +130,9 @@ impl Report {
         ]
     }
 
-    /// Its throughput, times that of etcd.
+    /// The row's throughput divided by etcd's for the same workload.
     fn ratio(&self, row: &Row) -> Option<f64> {
-        let same = |other: &&Row| other.cell == row.cell && other.which == Which::Etcd;
+        let same = |other: &&Row| other.workload == row.workload && other.which == SystemKind::Etcd;
         let etcd = self.rows.iter().find(same)?.figures.rate?;
         (etcd > 0.0)
             .then(|| row.figures.rate.map(|rate| rate / etcd))
@@ -139,25 +141,25 @@ impl Report {
 
     /// The geometric mean and the lowest of the ratios of the ordinary workloads, if all were measured.
     fn ordinary(&self) -> Option<(f64, f64)> {
-        let ratio = |cell: &Cell| {
+        let ratio = |workload: &Workload| {
             let mut rows = self.rows.iter();
-            self.ratio(rows.find(|row| (row.cell, row.which) == (*cell, Which::Quorate))?)
+            self.ratio(rows.find(|row| (row.workload, row.which) == (*workload, SystemKind::Quorate))?)
         };
         let ratios: Vec<f64> = ORDINARY.iter().map(ratio).collect::<Option<_>>()?;
         let mean = ratios.iter().product::<f64>().powf(1.0 / ratios.len() as f64);
         Some((mean, ratios.into_iter().fold(f64::INFINITY, f64::min)))
     }
 
-    /// One line for each row, each with its newline.
+    /// One newline-terminated line of JSON for each row.
     pub(crate) fn json_lines(&self) -> String {
         let rows = self.rows.iter().map(|row| {
             let figures = &row.figures;
             json!({
-                "op": row.cell.op.name(),
-                "clients": row.cell.clients,
+                "op": row.workload.op.name(),
+                "clients": row.workload.clients,
                 "system": row.which.name(),
                 "general_client": self.setting.is_general_client,
-                "stretches": figures.stretches,
+                "stretches": figures.measurements,
                 "count": figures.count,
                 "per_s": figures.rate,
                 "rates": figures.rates,
@@ -173,7 +175,7 @@ impl Report {
         let kills = self.kills.iter().map(|kills| {
             json!({
                 "op": "kill",
-                "client": kills.view.name(),
+                "client": kills.known_endpoints.name(),
                 "system": kills.which.name(),
                 "rounds": kills.rounds,
                 "gap_ms": kills.gap_ms().map(percentiles),
@@ -195,11 +197,11 @@ impl Report {
 }
 
 fn kills_row(kills: &Kills) -> Vec<String> {
-    let ms = |value: Option<f64>| cell(value, |value| format!("{value:.1}"));
+    let ms = |value: Option<f64>| format_cell(value, |value| format!("{value:.1}"));
     let gap = kills.gap_ms();
     vec![
         kills.which.name().to_owned(),
-        kills.view.name().to_owned(),
+        kills.known_endpoints.name().to_owned(),
         kills.rounds.to_string(),
         ms(gap.as_ref().map(|gap| gap.p50)),
         ms(gap.as_ref().map(|gap| gap.max)),
@@ -215,13 +217,13 @@ fn percentiles(of: Percentiles) -> Value {
     json!({ "p50": of.p50, "p90": of.p90, "p99": of.p99, "max": of.max })
 }
 
-fn cell<T>(value: Option<T>, text: impl FnOnce(T) -> String) -> String {
+fn format_cell<T>(value: Option<T>, text: impl FnOnce(T) -> String) -> String {
     value.map_or_else(|| "-".to_owned(), text)
 }
 
 impl Setting {
     fn line(&self) -> String {
-        let known = |load: Option<f64>| cell(load, |load| format!("{load:.2}"));
+        let known = |load: Option<f64>| format_cell(load, |load| format!("{load:.2}"));
         let idle = self
             .idle
             .iter()
@@ -259,12 +261,12 @@ impl Setting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kill::View;
+    use crate::kill::Endpoints;
     use crate::plan::Op;
 
     fn report() -> Report {
         let row = |op, which, rate: f64| Row {
-            cell: Cell { op, clients: 64 },
+            workload: Workload { op, clients: 64 },
             which,
             figures: Figures {
                 rate: Some(rate),
@@ -276,7 +278,7 @@ mod tests {
                 ..Figures::default()
             },
         };
-        let mut alone = row(Op::Get, Which::Quorate, 9.0);
+        let mut alone = row(Op::Get, SystemKind::Quorate, 9.0);
         alone.figures = Figures {
             failed: 2,
             first_failure: Some("Unavailable: gone".to_owned()),
@@ -290,19 +292,19 @@ mod tests {
                 load_before: Some(0.5),
                 file_system: Some("ext4".to_owned()),
                 commit: "abc".to_owned(),
-                idle: vec![(Which::Quorate, 1.04)],
+                idle: vec![(SystemKind::Quorate, 1.04)],
                 ..Setting::default()
             },
             rows: vec![
-                row(Op::Put, Which::Etcd, 5_000.0),
-                row(Op::Put, Which::Quorate, 10_400.0),
+                row(Op::Put, SystemKind::Etcd, 5_000.0),
+                row(Op::Put, SystemKind::Quorate, 10_400.0),
                 alone,
             ],
             kills: vec![Kills {
                 rounds: 2,
                 gaps_ns: vec![20_000_000, 9_000_000],
                 puts: 900,
-                ..Kills::new(Which::Quorate, View::Follower)
+                ..Kills::new(SystemKind::Quorate, Endpoints::Follower)
             }],
             bulk: Vec::new(),
         }
@@ -311,21 +313,28 @@ mod tests {
     #[test]
     fn the_mean_needs_all_ten_ordinary_workloads() {
         let mut report = Report::default();
-        for (number, cell) in ORDINARY.into_iter().enumerate() {
+        for (number, workload) in ORDINARY.into_iter().enumerate() {
             assert_eq!(report.ordinary(), None);
-            for (which, rate) in [(Which::Etcd, 100.0), (Which::Quorate, [50.0, 800.0][number % 2])] {
+            for (which, rate) in [
+                (SystemKind::Etcd, 100.0),
+                (SystemKind::Quorate, [50.0, 800.0][number % 2]),
+            ] {
                 let figures = Figures {
                     rate: Some(rate),
                     ..Figures::default()
                 };
-                report.rows.push(Row { cell, which, figures });
+                report.rows.push(Row {
+                    workload,
+                    which,
+                    figures,
+                });
             }
         }
         assert!(report.table().contains("geometric mean 2.00x, lowest 0.50x"));
     }
 
     #[test]
-    fn a_table() {
+    fn table_has_the_expected_text() {
         let want = "\
 calls (watch: events) per second, their times in ms, processor time of the 3 servers and of the client for each
 op   clients  system   per s  ratio   p50    p99  p99.9  cpu us  own us  failed
@@ -345,7 +354,7 @@ quorate get 64: the first failure: Unavailable: gone
     }
 
     #[test]
-    fn lines() {
+    fn json_has_one_line_per_row() {
         let lines = report().json_lines();
         let lines: Vec<Value> = lines
             .lines()

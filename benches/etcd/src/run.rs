@@ -1,4 +1,4 @@
-//! A run: both systems are started once, and take turns until all is measured.
+//! Runs the benchmark: starts both systems once, and alternates between them until everything is measured.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -11,18 +11,18 @@ use tokio::time::sleep;
 
 use crate::bulk;
 use crate::cpu;
-use crate::figures::{Figures, Stretch};
+use crate::figures::{Figures, Measurement};
 use crate::kill;
-use crate::load::{Ground, VALUE_BYTES};
+use crate::load::{Fixture, VALUE_BYTES};
 use crate::options::Options;
-use crate::plan::{Cell, Op, Which, turns};
+use crate::plan::{Op, SystemKind, Workload, schedule};
 use crate::report::{Report, Row, Setting};
 use crate::system::System;
 
-/// How long both do nothing, to see what that costs.
+/// How long each system's idle processor use is measured.
 const IDLE: Duration = Duration::from_secs(3);
 
-/// Measures, and prints what was seen so far even when something fails on the way.
+/// Runs the benchmark and prints the results, including partial ones if it fails.
 pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
     options.check()?;
     let temporary;
@@ -67,27 +67,33 @@ async fn start_and_measure(
 }
 
 async fn measure(options: &Options, systems: &[System], report: &mut Report) -> Result<(), BenchError> {
-    let cells = options.cells();
-    if !cells.is_empty() {
+    let workloads = options.workloads();
+    if !workloads.is_empty() {
         for system in systems {
             let idle = idle(system).await;
             report.setting.idle.push((system.which, idle));
         }
-        let stretches = stretches(options, systems, &cells).await;
-        for cell in cells {
+        let measurements = run_measurements(options, systems, &workloads).await;
+        for workload in workloads {
             for system in systems {
-                let of = |(of, which, _): &&(Cell, Which, Stretch)| (*of, *which) == (cell, system.which);
-                let own = stretches
+                let is_match = |(measured, which, _): &&(Workload, SystemKind, Measurement)| {
+                    (*measured, *which) == (workload, system.which)
+                };
+                let own = measurements
                     .0
                     .iter()
-                    .filter(of)
-                    .map(|(_, _, stretch)| stretch.clone());
+                    .filter(is_match)
+                    .map(|(_, _, measurement)| measurement.clone());
                 let figures = Figures::of(&own.collect::<Vec<_>>());
                 let which = system.which;
-                report.rows.push(Row { cell, which, figures });
+                report.rows.push(Row {
+                    workload,
+                    which,
+                    figures,
+                });
             }
         }
-        stretches.1?;
+        measurements.1?;
     }
     if options.ops.contains(&Op::Kill) {
         report.kills = kill::run(systems, options.rounds).await?;
@@ -95,30 +101,30 @@ async fn measure(options: &Options, systems: &[System], report: &mut Report) -> 
     Ok(())
 }
 
-/// All stretches up to the first error.
-async fn stretches(
+/// Runs the measurements until the first error. Returns those that completed, and that error.
+async fn run_measurements(
     options: &Options,
     systems: &[System],
-    cells: &[Cell],
-) -> (Vec<(Cell, Which, Stretch)>, Result<(), BenchError>) {
+    workloads: &[Workload],
+) -> (Vec<(Workload, SystemKind, Measurement)>, Result<(), BenchError>) {
     let mut done = Vec::new();
     let outcome = async {
-        let mut grounds = Vec::new();
+        let mut fixtures = Vec::new();
         for system in systems {
-            grounds.push(Ground::prepare(system, cells, options.ordinary.is_some()).await?);
+            fixtures.push(Fixture::prepare(system, workloads, options.ordinary.is_some()).await?);
         }
-        let turns = turns(cells, options.rounds, &options.systems());
-        for (number, turn) in turns.iter().enumerate() {
-            let place = systems.iter().position(|system| system.which == turn.which);
-            let Some((system, ground)) = place.map(|place| (&systems[place], &grounds[place])) else {
+        let runs = schedule(workloads, options.rounds, &options.systems());
+        for (number, run) in runs.iter().enumerate() {
+            let index = systems.iter().position(|system| system.which == run.which);
+            let Some((system, fixture)) = index.map(|index| (&systems[index], &fixtures[index])) else {
                 continue;
             };
-            let (op, clients, name) = (turn.cell.op.name(), turn.cell.clients, turn.which.name());
-            eprintln!("{} of {}: {op} {clients} {name}", number + 1, turns.len());
+            let (op, clients, name) = (run.workload.op.name(), run.workload.clients, run.which.name());
+            eprintln!("{} of {}: {op} {clients} {name}", number + 1, runs.len());
             system.settle().await?;
-            let long = Duration::from_secs_f64(options.seconds);
-            let stretch = ground.stretch(system, turn.cell, long).await?;
-            done.push((turn.cell, turn.which, stretch));
+            let duration = Duration::from_secs_f64(options.seconds);
+            let measurement = fixture.measure(system, run.workload, duration).await?;
+            done.push((run.workload, run.which, measurement));
             system.compact_if_large().await?;
         }
         Ok(())
@@ -127,7 +133,7 @@ async fn stretches(
     (done, outcome)
 }
 
-/// What a system uses when nobody asks it anything, in percent of a core.
+/// The percentage of a core that a system uses without requests.
 async fn idle(system: &System) -> f64 {
     let pids = system.pids();
     let before = cpu::used(&pids);

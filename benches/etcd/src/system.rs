@@ -1,7 +1,6 @@
-//! The two systems: three processes each, and who leads them.
+//! Starts and controls the two systems, each a cluster of three processes.
 //!
-//! Promises: both are asked through etcd's API alone, with the same calls; a process that is struck keeps its data. Left out on
-//! purpose: load.
+//! Both are queried only through the etcd API, with the same calls. A killed member keeps its data.
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,27 +14,27 @@ use quorate_local::{Cluster, Plan, Process};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::plan::Which;
+use crate::plan::SystemKind;
 
-/// Members of each.
+/// The number of members in each system.
 pub(crate) const MEMBERS: usize = 3;
-/// Longest time to come to rest, after the start and after a kill.
-const PATIENCE: Duration = Duration::from_secs(60);
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-const STATUS_PATIENCE: Duration = Duration::from_secs(2);
-/// Between two looks at a system that is not at rest yet.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Entries that a follower may lack.
-const BEHIND_MAX: u64 = 100;
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a system may take to settle, after the start and after a kill.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval between status checks while a system settles.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How many entries a follower may lag in a settled system.
+const LAG_MAX: u64 = 100;
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Half of etcd's default quota.
 const COMPACT_ABOVE_BYTES: i64 = 1 << 30;
 /// Members finish a compaction in the background.
 const AFTER_COMPACTION: Duration = Duration::from_secs(5);
 
-/// A running system. Dropping it kills what runs.
+/// A running system. Dropping it kills its processes.
 pub(crate) struct System {
-    pub(crate) which: Which,
+    pub(crate) which: SystemKind,
     processes: Processes,
     addresses: Vec<String>,
 }
@@ -45,21 +44,25 @@ enum Processes {
     Quorate(Cluster),
 }
 
-/// A way to one server that dials at its first use.
+/// A channel to one server, which connects on first use.
 pub(crate) fn channel(address: &str) -> Result<Channel, BenchError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = endpoint.map_err(|error| BenchError::Etcd(format!("{address}: {error}")))?;
     Ok(endpoint
-        .connect_timeout(CONNECT_PATIENCE)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .connect_lazy())
 }
 
 impl System {
     /// Starts three members and waits until they serve.
-    pub(crate) async fn start(which: Which, program: &Path, directory: &Path) -> Result<Self, BenchError> {
+    pub(crate) async fn start(
+        which: SystemKind,
+        program: &Path,
+        directory: &Path,
+    ) -> Result<Self, BenchError> {
         let (processes, addresses) = match which {
-            Which::Etcd => {
+            SystemKind::Etcd => {
                 let members = Members::new(program, Timing::Default, MEMBERS, directory)?;
                 for member in members.all() {
                     member.start()?;
@@ -67,7 +70,7 @@ impl System {
                 let addresses = members.addresses().to_vec();
                 (Processes::Etcd(members), addresses)
             }
-            Which::Quorate => {
+            SystemKind::Quorate => {
                 let plan = Plan::new(program, directory.join(which.name())).replicas(MEMBERS);
                 let cluster = Cluster::start(plan).await?;
                 let addresses = cluster.seeds();
@@ -83,12 +86,12 @@ impl System {
         Ok(system)
     }
 
-    /// Where clients reach the members.
+    /// The members' client addresses.
     pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// The members that run.
+    /// The process ids of the running members.
     pub(crate) fn pids(&self) -> Vec<u32> {
         match &self.processes {
             Processes::Etcd(members) => members.all().iter().filter_map(|member| member.pid()).collect(),
@@ -96,7 +99,7 @@ impl System {
         }
     }
 
-    /// Kills a member without a word.
+    /// Sends SIGKILL to a member.
     #[cfg(feature = "etcd-client")]
     pub(crate) fn kill(&self, member: usize) -> Result<(), BenchError> {
         match &self.processes {
@@ -105,7 +108,7 @@ impl System {
         }
     }
 
-    /// Starts a member that was killed, once it has ended.
+    /// Waits for a killed member to exit, and starts it again.
     #[cfg(feature = "etcd-client")]
     pub(crate) async fn restart(&self, member: usize) -> Result<(), BenchError> {
         match &self.processes {
@@ -121,24 +124,24 @@ impl System {
         }
     }
 
-    /// Waits until all members follow one leader and have what it had; returns the place of the leader.
+    /// Waits until all members follow one leader and have caught up with it. Returns the leader's index.
     pub(crate) async fn settle(&self) -> Result<usize, BenchError> {
         let channels: Result<Vec<Channel>, BenchError> =
             self.addresses.iter().map(|address| channel(address)).collect();
-        let (channels, begun) = (channels?, Instant::now());
+        let (channels, started) = (channels?, Instant::now());
         loop {
-            let why = match look(&channels).await {
+            let why = match check_settled(&channels).await {
                 Ok(leader) => return Ok(leader),
                 Err(why) => why,
             };
-            if begun.elapsed() > PATIENCE {
+            if started.elapsed() > SETTLE_TIMEOUT {
                 return Err(BenchError::Unsettled {
                     system: self.which.name().to_owned(),
-                    after_s: PATIENCE.as_secs(),
+                    after_s: SETTLE_TIMEOUT.as_secs(),
                     why,
                 });
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -161,11 +164,11 @@ impl System {
         Ok(())
     }
 
-    /// Ends all members.
+    /// Stops all members.
     pub(crate) async fn stop(self) {
         match self.processes {
             Processes::Etcd(members) => members.stop().await,
-            Processes::Quorate(cluster) => cluster.stop(STOP_PATIENCE).await,
+            Processes::Quorate(cluster) => cluster.stop(STOP_TIMEOUT).await,
         }
     }
 }
@@ -176,25 +179,25 @@ fn replica(cluster: &Cluster, member: usize) -> Result<&Process, BenchError> {
     replica.ok_or_else(|| BenchError::Broken(format!("there is no replica {member}")))
 }
 
-async fn look(channels: &[Channel]) -> Result<usize, String> {
+async fn check_settled(channels: &[Channel]) -> Result<usize, String> {
     let mut statuses = Vec::new();
     for (member, channel) in channels.iter().enumerate() {
         let mut client = MaintenanceClient::new(channel.clone());
-        let status = timeout(STATUS_PATIENCE, client.status(StatusRequest {})).await;
+        let status = timeout(STATUS_TIMEOUT, client.status(StatusRequest {})).await;
         match status {
             Ok(Ok(status)) => statuses.push(status.into_inner()),
             Ok(Err(status)) => return Err(format!("member {member}: {}", status.message())),
             Err(_) => return Err(format!("member {member} gives no status")),
         }
     }
-    judge(&statuses)
+    settled_leader(&statuses)
 }
 
-/// The place of the leader that all of them follow, or what is missing.
-fn judge(statuses: &[StatusResponse]) -> Result<usize, String> {
+/// Returns the leader's index if all members follow it and have caught up, or else the reason why not.
+fn settled_leader(statuses: &[StatusResponse]) -> Result<usize, String> {
     let id_of = |status: &StatusResponse| status.header.as_ref().map_or(0, |header| header.member_id);
-    let leads = |status: &StatusResponse| status.leader != 0 && status.leader == id_of(status);
-    let leader = statuses.iter().position(leads).ok_or("no member leads")?;
+    let is_leader = |status: &StatusResponse| status.leader != 0 && status.leader == id_of(status);
+    let leader = statuses.iter().position(is_leader).ok_or("no member leads")?;
     let (id, term, applied) = {
         let status = &statuses[leader];
         (status.leader, status.raft_term, status.raft_applied_index)
@@ -205,9 +208,11 @@ fn judge(statuses: &[StatusResponse]) -> Result<usize, String> {
                 "member {member} does not follow the leader of term {term}"
             ));
         }
-        if status.raft_applied_index + BEHIND_MAX < applied {
-            let has = status.raft_applied_index;
-            return Err(format!("member {member} has applied {has} of {applied}"));
+        if status.raft_applied_index + LAG_MAX < applied {
+            let member_applied = status.raft_applied_index;
+            return Err(format!(
+                "member {member} has applied {member_applied} of {applied}"
+            ));
         }
     }
     Ok(leader)
@@ -220,17 +225,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn when_a_system_is_at_rest() {
+    fn system_is_settled_when_all_members_follow_one_leader() {
         // Member, leader, term, applied.
         type Case<'a> = (&'a str, &'a [(u64, u64, u64, u64)], Result<usize, &'a str>);
         let cases: &[Case] = &[
             (
-                "at rest",
+                "settled",
                 &[(1, 2, 5, 900), (2, 2, 5, 1000), (3, 2, 5, 950)],
                 Ok(1),
             ),
             (
-                "nobody leads",
+                "no leader",
                 &[(1, 0, 5, 9), (2, 0, 5, 9), (3, 0, 5, 9)],
                 Err("no member leads"),
             ),
@@ -263,7 +268,7 @@ mod tests {
                     ..Default::default()
                 };
             let statuses: Vec<StatusResponse> = statuses.iter().map(status).collect();
-            match (judge(&statuses), want) {
+            match (settled_leader(&statuses), want) {
                 (Ok(got), Ok(want)) => assert_eq!(got, *want, "{name}"),
                 (Err(got), Err(want)) => assert!(got.starts_with(want), "{name}: {got}"),
                 (got, _) => panic!("{name}: {got:?}"),

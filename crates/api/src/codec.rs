@@ -1,6 +1,5 @@
-//! How messages are put into bytes: as tonic-prost does it, but for the room that is set aside.
-//!
-//! Promises: a stream on which little is said takes little memory. Left out on purpose: the encoding, which is prost's.
+//! gRPC codecs with small initial buffers, so that an idle stream uses little memory. The encoding is
+//! prost's.
 
 use std::marker::PhantomData;
 
@@ -10,11 +9,11 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// Each call begins with so much room in either direction, and takes more when a message needs it. With tonic's own 8,192 bytes a
-/// worker's session took 73 KB of the leader's memory instead of 52.
-const FIRST_ROOM_BYTES: usize = 512;
-/// Messages that are ready at once are sent together up to so many bytes; tonic's own figure.
-const SENT_TOGETHER_BYTES: usize = 32 * 1024;
+/// The initial buffer size of a call in each direction. A buffer grows when a message needs more. With
+/// tonic's default of 8,192 bytes, a worker's session took 73 KB of the leader's memory instead of 52.
+const INITIAL_BUFFER_BYTES: usize = 512;
+/// Messages that are ready together are sent in one batch of up to this size, which is tonic's default.
+const BATCH_BYTES: usize = 32 * 1024;
 
 /// The codec of all calls of this crate.
 #[derive(Debug, Clone)]
@@ -26,8 +25,8 @@ impl<T, U> Default for LeanCodec<T, U> {
     }
 }
 
-fn room() -> BufferSettings {
-    BufferSettings::new(FIRST_ROOM_BYTES, SENT_TOGETHER_BYTES)
+fn small_buffers() -> BufferSettings {
+    BufferSettings::new(INITIAL_BUFFER_BYTES, BATCH_BYTES)
 }
 
 impl<T, U> Codec for LeanCodec<T, U>
@@ -41,16 +40,16 @@ where
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(room())
+        ProstEncoder::new(small_buffers())
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(room())
+        ProstDecoder::new(small_buffers())
     }
 }
 
-/// Sends messages that are already encoded, and decodes with a function. With it many methods share one copy of tonic's generic code,
-/// which otherwise is compiled for each pair of message types.
+/// Sends messages that are already encoded, and decodes with a function. With it many methods share one copy
+/// of tonic's generic code, which otherwise is compiled for each pair of message types.
 #[derive(Debug)]
 pub struct BytesCodec<U>(pub fn(Bytes) -> Result<U, DecodeError>);
 
@@ -79,7 +78,7 @@ impl<U> Encoder for BytesCodec<U> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        room()
+        small_buffers()
     }
 }
 
@@ -93,7 +92,7 @@ impl<U> Decoder for BytesCodec<U> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        room()
+        small_buffers()
     }
 }
 

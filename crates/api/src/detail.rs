@@ -1,7 +1,8 @@
-//! Error details on the wire: a `google.rpc.Status` with one `quorate.v1.ErrorDetail`, and the same facts as trailers.
+//! Error details on the wire: a `google.rpc.Status` with one `quorate.v1.ErrorDetail`, and the same facts as
+//! trailers.
 //!
-//! Promises: what [`status_with_detail`] writes, [`decode_detail`] reads back; bytes that are no detail are an error,
-//! never a panic. The trailers' names are listed in `error.proto`.
+//! [`decode_detail`] reads what [`status_with_detail`] writes. Malformed bytes cause an error, never a panic.
+//! The trailers' names are listed in `error.proto`.
 
 use std::fmt;
 
@@ -16,7 +17,7 @@ use crate::v1::{ErrorDetail, LeaderHint};
 
 const TYPE_URL: &str = "type.googleapis.com/quorate.v1.ErrorDetail";
 
-/// Bytes that should be an error detail and are not.
+/// The error for details that cannot be decoded.
 #[derive(Debug)]
 pub struct DetailError(prost::DecodeError);
 
@@ -41,10 +42,10 @@ pub fn status_with_detail(code: Code, message: impl Into<String>, kind: Kind) ->
     Status::with_details_and_metadata(code, message, details.into(), metadata)
 }
 
-/// The detail of a status; `None` when it has none of ours.
+/// The Quorate error detail of a status, or `None` if it has none.
 ///
 /// # Errors
-/// When the bytes are no `google.rpc.Status` with an `ErrorDetail`.
+/// If the bytes are not a `google.rpc.Status` with an `ErrorDetail`.
 pub fn decode_detail(status: &Status) -> Result<Option<Kind>, DetailError> {
     if status.details().is_empty() {
         return Ok(None);
@@ -52,7 +53,7 @@ pub fn decode_detail(status: &Status) -> Result<Option<Kind>, DetailError> {
     detail_of(&google::Status::decode(status.details()).map_err(DetailError)?)
 }
 
-/// A status as bytes, for answers that travel inside a stream: a `google.rpc.Status`.
+/// Encodes a status as a `google.rpc.Status`, for responses that are sent inside a stream.
 #[must_use]
 pub fn encode_status(status: &Status) -> Vec<u8> {
     if status.details().is_empty() {
@@ -69,7 +70,7 @@ pub fn encode_status(status: &Status) -> Vec<u8> {
 /// The status that [`encode_status`] wrote.
 ///
 /// # Errors
-/// When the bytes are no `google.rpc.Status`.
+/// If the bytes are not a `google.rpc.Status`.
 pub fn decode_status(bytes: &[u8]) -> Result<Status, DetailError> {
     let decoded = google::Status::decode(bytes).map_err(DetailError)?;
     let metadata = detail_of(&decoded)?
@@ -152,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn details_and_trailers_say_the_same() {
+    fn details_and_trailers_agree() {
         let cases: Vec<(Kind, &[(&str, &str)])> = vec![
             (
                 Kind::NotLeader(NotLeader { leader: Some(hint()) }),

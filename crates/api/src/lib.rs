@@ -1,8 +1,8 @@
-//! The public gRPC interfaces: code generated from `proto/quorate/v1` and from `proto/etcd`, the encoding of error details,
-//! how messages are put into bytes, and how long a caller waits.
+//! The public gRPC interfaces: code generated from `proto/quorate/v1` and `proto/etcd`, error details, codecs
+//! and the `grpc-timeout` header.
 //!
-//! Promises: what stands in the protos, nothing more. Left out on purpose: meaning. What a call does is decided in
-//! `quorate-machine`, how it is answered in `quorate-server` and `quorate-etcd`.
+//! This crate defines only the messages. `quorate-machine` decides what a call does, and `quorate-server` and
+//! `quorate-etcd` serve the calls.
 
 mod body;
 mod codec;

@@ -1,6 +1,4 @@
-//! How long a caller waits for its answer.
-//!
-//! Promises: a `grpc-timeout` that cannot be read counts as none. Left out on purpose: what a server makes of it.
+//! Parses the `grpc-timeout` header. A malformed header counts as no timeout.
 
 use std::time::Duration;
 
@@ -9,11 +7,11 @@ use tonic::metadata::MetadataMap;
 /// The call's `grpc-timeout`, if it has one.
 #[must_use]
 pub fn timeout_of(metadata: &MetadataMap) -> Option<Duration> {
-    metadata.get("grpc-timeout")?.to_str().ok().and_then(read)
+    metadata.get("grpc-timeout")?.to_str().ok().and_then(parse)
 }
 
 /// At most eight digits and a unit (gRPC over HTTP/2, "Timeout").
-fn read(header: &str) -> Option<Duration> {
+fn parse(header: &str) -> Option<Duration> {
     let (digits, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -35,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_are_read_as_grpc_writes_them() {
+    fn timeouts_are_parsed_as_grpc_specifies() {
         let (ms, us) = (Duration::from_millis, Duration::from_micros);
         let cases = [
             ("2S", Some(ms(2_000))),
@@ -59,6 +57,6 @@ mod tests {
             assert_eq!(timeout_of(&metadata), want, "{header:?}");
         }
         assert_eq!(timeout_of(&MetadataMap::new()), None);
-        assert_eq!(read("5é"), None);
+        assert_eq!(parse("5é"), None);
     }
 }

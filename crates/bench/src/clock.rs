@@ -1,16 +1,17 @@
-//! The bench's clock: the machine's monotonic one, which the replicas' phases use as well.
+//! The benchmark's clock. It is the machine's monotonic clock, which the replicas also use to time the phases
+//! of a failover.
 
 use std::time::Duration;
 
 use quorate_host::{Clock, SystemClock};
 
-/// Nanoseconds of `CLOCK_MONOTONIC`.
+/// The current time of `CLOCK_MONOTONIC`, in nanoseconds.
 #[must_use]
 pub fn now_ns() -> u64 {
     SystemClock.monotonic_ns()
 }
 
-/// A duration in nanoseconds; the largest number for one of centuries.
+/// Converts a duration to nanoseconds, saturating at `u64::MAX`.
 pub(crate) fn ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,49 +1,49 @@
-//! Why a bench ended before its time.
+//! Benchmark errors.
 
 use std::io;
 
-/// See the module.
+/// Why a benchmark could not run to its end.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BenchError {
-    /// What was asked for cannot be done; nothing was started.
+    /// The options are invalid. Nothing was started.
     #[error("{0}")]
     Usage(String),
-    /// The replicas could not be started, signalled, or did not get ready.
+    /// The replicas could not be started or signalled, or did not become ready.
     #[error(transparent)]
     Local(#[from] quorate_local::LocalError),
     /// A call that prepares or checks a round failed.
     #[error("{what}")]
     Call {
-        /// What was to be done.
+        /// The operation that failed.
         what: &'static str,
-        /// Why it was not.
+        /// The client's error.
         #[source]
         cause: quorate_client::Error,
     },
-    /// A system did not come to rest after a fault.
+    /// A system did not reach a stable state in time.
     #[error("{system} did not settle within {after_s} s: {why}")]
     Unsettled {
-        /// Which.
+        /// The name of the system.
         system: String,
-        /// How long was waited.
+        /// How long the benchmark waited, in seconds.
         after_s: u64,
-        /// What was missing.
+        /// The condition that was not met.
         why: String,
     },
     /// The etcd to compare with failed.
     #[error("etcd: {0}")]
     Etcd(String),
-    /// A file, a directory or a thread.
+    /// An operation on a file, directory, process or thread failed.
     #[error("cannot {what}")]
     Io {
-        /// What was to be done.
+        /// The operation that failed.
         what: String,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         cause: io::Error,
     },
-    /// The bench itself is broken.
+    /// An internal error in the benchmark.
     #[error("internal error in the benchmark: {0}; please report it")]
     Broken(String),
 }
@@ -61,7 +61,7 @@ impl BenchError {
     }
 }
 
-/// An error and its causes, in one line.
+/// Formats an error and its causes as one line.
 #[must_use]
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();

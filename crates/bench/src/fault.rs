@@ -1,4 +1,4 @@
-//! What is done to the leader, and what counts as the gap that a client sees.
+//! The faults that are injected at the leader, and how the client's gap is measured for each.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,33 +6,34 @@ use std::str::FromStr;
 /// What happens to the leader in each round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// SIGKILL: the process is gone without a word.
+    /// SIGKILL: the process dies immediately.
     Kill,
     /// SIGTERM: an orderly shutdown, as in a rolling restart.
     Term,
-    /// SIGSTOP: the process is there, its sockets too, and nothing answers.
+    /// SIGSTOP: the process and its sockets remain, but it does not respond.
     Stop,
-    /// Leadership is handed over on request; nobody stops.
+    /// Leadership is transferred on request. No process stops.
     Transfer,
-    /// Nothing is done: the silences that the machine makes by itself, to compare the others with.
+    /// No fault. Measures the gaps that the machine itself causes, as a baseline.
     None,
 }
 
 /// How the gap of a round is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GapRule {
-    /// From the fault to the first acknowledgement of a write that was sent after it. The old leader cannot answer
-    /// such a write.
+    /// From the fault to the first acknowledgement of a write that was sent after it. The old leader cannot
+    /// acknowledge such a write.
     FaultToAnswer,
-    /// The longest time between two consecutive acknowledgements: the old leader may still answer after the fault.
+    /// The longest time between two consecutive acknowledgements. Used when the old leader may still respond
+    /// after the fault.
     LongestSilence,
 }
 
 impl Fault {
-    /// All of them, in the order in which they are documented.
+    /// All faults, in the order in which they are documented.
     pub const ALL: [Self; 5] = [Self::Kill, Self::Term, Self::Stop, Self::Transfer, Self::None];
 
-    /// The word on the command line and in records.
+    /// The name used on the command line and in reports.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -62,7 +63,7 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A word that names no fault.
+/// The error for an unknown fault name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a fault; use kill, term, stop, transfer or none")]
 pub struct UnknownFault(String);
@@ -70,9 +71,9 @@ pub struct UnknownFault(String);
 impl FromStr for Fault {
     type Err = UnknownFault;
 
-    fn from_str(word: &str) -> Result<Self, UnknownFault> {
-        let found = Self::ALL.into_iter().find(|fault| fault.name() == word);
-        found.ok_or_else(|| UnknownFault(word.to_owned()))
+    fn from_str(name: &str) -> Result<Self, UnknownFault> {
+        let found = Self::ALL.into_iter().find(|fault| fault.name() == name);
+        found.ok_or_else(|| UnknownFault(name.to_owned()))
     }
 }
 
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words() {
+    fn fault_names_round_trip() {
         for fault in Fault::ALL {
             assert_eq!(fault.to_string().parse(), Ok(fault));
         }

@@ -1,48 +1,48 @@
-//! How long a client waited, from the records of a round.
+//! Computes a round's gap: how long the client went without an acknowledgement.
 //!
-//! Promises: pure; the order in which answers were noted does not matter.
+//! The functions are pure, and the order of the records does not matter.
 
 use crate::fault::GapRule;
 use crate::record::Write;
 
-/// A time without an answer.
+/// An interval without an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
-    /// When it began, `CLOCK_MONOTONIC`.
+    /// The start of the interval, by `CLOCK_MONOTONIC`.
     pub from_ns: u64,
-    /// How long it took.
+    /// The length of the interval.
     pub ns: u64,
 }
 
-/// The gap of a round. The fault was begun at `fault_ns` and done at `struck_ns`; what happens from `end_ns`
-/// on does not count. `None` when no write that was sent after the fault has been acknowledged.
+/// The gap of a round. Injecting the fault began at `fault_ns` and finished at `injected_ns`. Silences that
+/// begin at or after `end_ns` are ignored. Returns `None` if no write sent after the fault was acknowledged.
 #[must_use]
-pub fn gap(rule: GapRule, writes: &[Write], fault_ns: u64, struck_ns: u64, end_ns: u64) -> Option<Gap> {
-    let answered_ns = first_answer_ns(writes, struck_ns)?;
+pub fn gap(rule: GapRule, writes: &[Write], fault_ns: u64, injected_ns: u64, end_ns: u64) -> Option<Gap> {
+    let acked_at_ns = first_answer_ns(writes, injected_ns)?;
     match rule {
         GapRule::FaultToAnswer => Some(Gap {
             from_ns: fault_ns,
-            ns: answered_ns.saturating_sub(fault_ns),
+            ns: acked_at_ns.saturating_sub(fault_ns),
         }),
         GapRule::LongestSilence => longest_silence(writes, fault_ns, end_ns),
     }
 }
 
-/// When the first write that was sent after `fault_ns` was acknowledged.
+/// The time of the first acknowledgement of a write that was sent after `fault_ns`.
 #[must_use]
 pub fn first_answer_ns(writes: &[Write], fault_ns: u64) -> Option<u64> {
     let later = writes.iter().filter(|write| write.sent_ns > fault_ns);
     later.filter_map(Write::acked_ns).min()
 }
 
-/// When the first acknowledgement came at or after `from_ns`.
+/// The time of the first acknowledgement at or after `from_ns`.
 pub(crate) fn first_ack_from_ns(writes: &[Write], from_ns: u64) -> Option<u64> {
     let acks = writes.iter().filter_map(Write::acked_ns);
     acks.filter(|at_ns| *at_ns >= from_ns).min()
 }
 
-/// The longest time between two consecutive acknowledgements of which the later one came after `from_ns` and the
-/// earlier one before `end_ns`.
+/// The longest time between two consecutive acknowledgements, of which the later came after `from_ns` and the
+/// earlier before `end_ns`.
 #[must_use]
 pub fn longest_silence(writes: &[Write], from_ns: u64, end_ns: u64) -> Option<Gap> {
     let mut acks: Vec<u64> = writes.iter().filter_map(Write::acked_ns).collect();
@@ -61,8 +61,9 @@ mod tests {
     use super::*;
     use crate::record::End;
 
-    /// Writes by (sent, acked); acked 0 is a failure.
-    fn writes(moments: &[(u64, u64)]) -> Vec<Write> {
+    /// Builds writes from (sent, acknowledged) times. An acknowledgement time of 0 means that the write
+    /// failed.
+    fn writes(times: &[(u64, u64)]) -> Vec<Write> {
         let write = |(sequence, (sent_ns, acked_ns)): (usize, &(u64, u64))| Write {
             sequence: sequence as u64,
             due_ns: *sent_ns,
@@ -77,17 +78,22 @@ mod tests {
                 },
             },
         };
-        moments.iter().enumerate().map(write).collect()
+        times.iter().enumerate().map(write).collect()
     }
 
     #[test]
-    fn gaps() {
+    fn gap_follows_the_rule() {
         use GapRule::{FaultToAnswer, LongestSilence};
         type Case<'a> = (&'a str, GapRule, &'a [(u64, u64)], Option<u64>);
-        // The fault is begun at 98 and done at 100; the end is at 200.
+        // Injecting the fault begins at 98 and finishes at 100. The measurement ends at 200.
         let cases: &[Case] = &[
             ("nothing was written", FaultToAnswer, &[], None),
-            ("nothing was answered", FaultToAnswer, &[(90, 95), (110, 0)], None),
+            (
+                "nothing was acknowledged",
+                FaultToAnswer,
+                &[(90, 95), (110, 0)],
+                None,
+            ),
             (
                 "a write from before the fault does not count",
                 FaultToAnswer,
@@ -95,19 +101,19 @@ mod tests {
                 Some(32),
             ),
             (
-                "one sent at the very moment does not, either",
+                "a write sent at the instant of the fault does not count",
                 FaultToAnswer,
                 &[(100, 105), (110, 130)],
                 Some(32),
             ),
             (
-                "the first answer counts, not the first write",
+                "the first acknowledgement counts, not the first write",
                 FaultToAnswer,
                 &[(110, 150), (120, 140)],
                 Some(42),
             ),
             (
-                "a failure is no answer",
+                "a failure is not an acknowledgement",
                 FaultToAnswer,
                 &[(110, 0), (120, 160)],
                 Some(62),
@@ -125,7 +131,7 @@ mod tests {
                 Some(31),
             ),
             (
-                "the old leader answers on",
+                "the old leader keeps responding",
                 LongestSilence,
                 &[(98, 101), (102, 103), (104, 105), (106, 107)],
                 Some(2),
@@ -137,38 +143,38 @@ mod tests {
                 Some(3),
             ),
             (
-                "nor after the end",
+                "silence after the end does not count",
                 LongestSilence,
                 &[(99, 100), (101, 102), (198, 200), (290, 300)],
                 Some(98),
             ),
             (
-                "but silence over the end does",
+                "silence that spans the end counts",
                 LongestSilence,
                 &[(99, 100), (101, 102), (150, 190), (290, 300)],
                 Some(110),
             ),
             (
-                "answers in another order",
+                "acknowledgements out of order",
                 LongestSilence,
                 &[(101, 130), (102, 110), (90, 95)],
                 Some(20),
             ),
             (
-                "no answer at all after the fault",
+                "no acknowledgement after the fault",
                 LongestSilence,
                 &[(90, 95), (96, 105), (110, 0)],
                 None,
             ),
         ];
-        for (name, rule, moments, want) in cases {
-            let got = gap(*rule, &writes(moments), 98, 100, 200);
+        for (name, rule, times, want) in cases {
+            let got = gap(*rule, &writes(times), 98, 100, 200);
             assert_eq!(got.map(|gap| gap.ns), *want, "{name}");
         }
     }
 
     #[test]
-    fn a_gap_begins_with_the_fault_or_the_last_answer_before_the_silence() {
+    fn gap_starts_at_the_fault_or_at_the_last_ack_before_the_silence() {
         let writes = writes(&[(98, 101), (102, 104), (105, 135)]);
         let from_ns = |rule| gap(rule, &writes, 98, 100, 200).map(|gap| gap.from_ns);
         assert_eq!(from_ns(GapRule::FaultToAnswer), Some(98));

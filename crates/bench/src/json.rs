@@ -1,4 +1,5 @@
-//! A run as lines of JSON: one for each system and fault, so that files of many runs can be read line by line.
+//! Formats a report as JSON lines, one per system and fault, so that a file of many runs can be read line by
+//! line.
 
 use serde_json::{Map, Value, json};
 
@@ -6,7 +7,7 @@ use crate::percentile::Percentiles;
 use crate::report::{Each, Outcome, Report, Setting};
 
 impl Report {
-    /// One line for each system and fault, each with its newline.
+    /// One newline-terminated line for each system and fault.
     #[must_use]
     pub fn json_lines(&self) -> String {
         self.results
@@ -70,7 +71,7 @@ mod tests {
     use crate::report::tests::outcome;
 
     #[test]
-    fn a_line_has_what_readers_look_for() {
+    fn json_line_has_the_expected_fields() {
         let setting = Setting {
             replicas: 3,
             objects: 1_000,

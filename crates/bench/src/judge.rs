@@ -1,63 +1,66 @@
-//! Whether every acknowledged write is there exactly once.
+//! Checks that every acknowledged write was applied exactly once.
 //!
-//! Every write of the bench takes an id of the cluster's one counter and is answered with it: half of the writes allocate
-//! one, the other half create a partition, whose id it is. Nobody else takes ids meanwhile. So between the id taken before
-//! a round and the one taken after it, each id must have been given to exactly one acknowledged write: an id given to two
-//! means that a write was lost and its number given again; an id given to nobody means that a write was executed
-//! more often than it was acknowledged. In addition, each acknowledged partition must be listed under its id.
+//! Every write of the benchmark takes an id from the cluster's single counter and returns it: half of the
+//! writes allocate an id, and the other half create a partition with that id. No other client takes ids
+//! during a round. So each id between the one allocated before the round and the one allocated after it must
+//! belong to exactly one acknowledged write:
 //!
-//! Of etcd, each key is put once, and etcd counts the puts of a key (its version): the same two questions.
+//! - An id returned to two writes means that one write was lost and its id reused.
+//! - An id returned to no write means that a write was applied more often than it was acknowledged.
 //!
-//! Promises: pure. A failed write may or may not have been executed; it excuses one id and its own row.
+//! Each acknowledged partition must also be listed with its id. A failed write may or may not have been
+//! applied, so it accounts for one unexplained id and for its own row.
+//!
+//! For etcd, each key is put once, and the key's version shows how often the put was applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a check found.
+/// The numbers of lost and duplicated writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
-    /// Acknowledged writes that are not there.
+pub(crate) struct Anomalies {
+    /// Acknowledged writes that are missing.
     pub(crate) lost: u64,
-    /// Executions beyond one for each write.
-    pub(crate) doubled: u64,
+    /// How many times writes were applied again after the first time.
+    pub(crate) duplicated: u64,
 }
 
-/// An acknowledged write: the id that it was answered with, and the row that it created, if any.
+/// An acknowledged write: the id that it returned, and the row that it created, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Acked {
     pub(crate) id: u64,
     pub(crate) row: Option<String>,
 }
 
-/// A round of writes and what the cluster says of it.
+/// The writes of a round, and the cluster's state afterwards.
 #[derive(Debug, Default)]
-pub(crate) struct Evidence {
+pub(crate) struct History {
     pub(crate) acked: Vec<Acked>,
-    /// Rows of failed writes; `None` of those that create none.
+    /// The row of each failed write, or `None` if the write creates no row.
     pub(crate) failed: Vec<Option<String>>,
-    /// An id taken before the first write.
+    /// An id allocated before the first write.
     pub(crate) id_before: u64,
-    /// One taken after the last.
+    /// An id allocated after the last write.
     pub(crate) id_after: u64,
-    /// Rows by name, with their ids.
+    /// The name and id of each row that the cluster lists.
     pub(crate) listed: Vec<(String, u64)>,
 }
 
-impl Evidence {
-    pub(crate) fn judge(&self) -> Tally {
+impl History {
+    pub(crate) fn check(&self) -> Anomalies {
         let listed: BTreeMap<&str, u64> = self.listed.iter().map(|(row, id)| (row.as_str(), *id)).collect();
-        let mut given = BTreeSet::new();
+        let mut returned = BTreeSet::new();
         let mut lost = 0;
         for write in &self.acked {
-            let inside = self.id_before < write.id && write.id < self.id_after;
-            let alone = given.insert(write.id);
-            let there = write
+            let is_in_range = self.id_before < write.id && write.id < self.id_after;
+            let is_unique = returned.insert(write.id);
+            let is_listed = write
                 .row
                 .as_deref()
                 .is_none_or(|row| listed.get(row) == Some(&write.id));
-            lost += u64::from(!(inside && alone && there));
+            lost += u64::from(!(is_in_range && is_unique && is_listed));
         }
-        let taken = self.id_after.saturating_sub(self.id_before).saturating_sub(1);
-        let explained = given
+        let allocated = self.id_after.saturating_sub(self.id_before).saturating_sub(1);
+        let explained = returned
             .range(self.id_before + 1..self.id_after.max(self.id_before + 1))
             .count()
             + self.failed.len();
@@ -70,24 +73,26 @@ impl Evidence {
             .filter(|(row, _)| !expected.contains(row.as_str()))
             .count() as u64;
         let repeated = (self.listed.len() - listed.len()) as u64;
-        Tally {
+        Anomalies {
             lost,
-            doubled: taken.saturating_sub(explained as u64).max(unexpected + repeated),
+            duplicated: allocated
+                .saturating_sub(explained as u64)
+                .max(unexpected + repeated),
         }
     }
 }
 
-/// The same for etcd: acknowledged keys against each key's version, which counts its puts.
-pub(crate) fn judge_versions<'a>(
+/// Checks etcd: each acknowledged key must exist, and a version above 1 means that its put was duplicated.
+pub(crate) fn check_versions<'a>(
     acked: impl Iterator<Item = &'a [u8]>,
     versions: &BTreeMap<Vec<u8>, i64>,
-) -> Tally {
+) -> Anomalies {
     let lost = acked.filter(|key| !versions.contains_key(*key)).count() as u64;
-    let doubled = versions
+    let duplicated = versions
         .values()
         .map(|version| u64::try_from(version - 1).unwrap_or(0))
         .sum();
-    Tally { lost, doubled }
+    Anomalies { lost, duplicated }
 }
 
 #[cfg(test)]
@@ -95,17 +100,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verdicts() {
+    fn check_counts_lost_and_duplicated_writes() {
         struct Case<'a> {
             name: &'a str,
             /// Id and row of acknowledged writes.
             acked: &'a [(u64, &'a str)],
-            /// Rows of failed ones.
+            /// Rows of failed writes.
             failed: &'a [&'a str],
             listed: &'a [(&'a str, u64)],
             want: (u64, u64),
         }
-        // The ids 10 and 14 were taken before and after, so that 11, 12 and 13 are to be explained.
+        // Ids 10 and 14 were allocated before and after the round, so 11, 12 and 13 must be accounted for.
         let cases = [
             Case {
                 name: "all there once",
@@ -122,14 +127,14 @@ mod tests {
                 want: (0, 0),
             },
             Case {
-                name: "an id nobody was told of",
+                name: "an id returned to no write",
                 acked: &[(11, ""), (13, "")],
                 failed: &[],
                 listed: &[],
                 want: (0, 1),
             },
             Case {
-                name: "a failed write excuses it",
+                name: "a failed write accounts for that id",
                 acked: &[(11, ""), (13, "")],
                 failed: &[""],
                 listed: &[],
@@ -143,14 +148,14 @@ mod tests {
                 want: (0, 0),
             },
             Case {
-                name: "an id given to two",
+                name: "an id returned to two writes",
                 acked: &[(11, ""), (12, ""), (12, ""), (13, "")],
                 failed: &[],
                 listed: &[],
                 want: (1, 0),
             },
             Case {
-                name: "one lost and another doubled",
+                name: "one lost and another duplicated",
                 acked: &[(11, ""), (11, ""), (13, "")],
                 failed: &[],
                 listed: &[],
@@ -171,7 +176,7 @@ mod tests {
                 want: (1, 0),
             },
             Case {
-                name: "a row that nobody wrote",
+                name: "a row that no write created",
                 acked: &[(11, ""), (12, ""), (13, "")],
                 failed: &[],
                 listed: &[("x", 13)],
@@ -187,7 +192,7 @@ mod tests {
         ];
         let row = |row: &str| (!row.is_empty()).then(|| row.to_owned());
         for case in cases {
-            let evidence = Evidence {
+            let history = History {
                 acked: case
                     .acked
                     .iter()
@@ -205,28 +210,28 @@ mod tests {
                     .map(|(row, id)| ((*row).to_owned(), *id))
                     .collect(),
             };
-            let (lost, doubled) = case.want;
-            assert_eq!(evidence.judge(), Tally { lost, doubled }, "{}", case.name);
+            let (lost, duplicated) = case.want;
+            assert_eq!(history.check(), Anomalies { lost, duplicated }, "{}", case.name);
         }
     }
 
     #[test]
-    fn nothing_written_is_nothing_lost() {
-        let evidence = Evidence {
+    fn empty_round_has_no_anomalies() {
+        let history = History {
             id_before: 10,
             id_after: 11,
-            ..Evidence::default()
+            ..History::default()
         };
-        assert_eq!(evidence.judge(), Tally::default());
+        assert_eq!(history.check(), Anomalies::default());
     }
 
     #[test]
-    fn versions_of_keys() {
+    fn key_versions_reveal_lost_and_duplicated_puts() {
         type Case<'a> = (&'a str, &'a [&'a str], &'a [(&'a str, i64)], (u64, u64));
         let cases: &[Case] = &[
             ("all there once", &["a", "b"], &[("a", 1), ("b", 1)], (0, 0)),
             ("lost", &["a", "b"], &[("b", 1)], (1, 0)),
-            ("doubled twice", &["a"], &[("a", 3)], (0, 2)),
+            ("duplicated twice", &["a"], &[("a", 3)], (0, 2)),
             (
                 "an unacknowledged one may be there",
                 &["a"],
@@ -234,17 +239,17 @@ mod tests {
                 (0, 0),
             ),
         ];
-        for (name, acked, versions, (lost, doubled)) in cases {
+        for (name, acked, versions, (lost, duplicated)) in cases {
             let versions = versions
                 .iter()
                 .map(|(key, version)| (key.as_bytes().to_vec(), *version))
                 .collect();
-            let got = judge_versions(acked.iter().map(|key| key.as_bytes()), &versions);
+            let got = check_versions(acked.iter().map(|key| key.as_bytes()), &versions);
             assert_eq!(
                 got,
-                Tally {
+                Anomalies {
                     lost: *lost,
-                    doubled: *doubled
+                    duplicated: *duplicated
                 },
                 "{name}"
             );

@@ -1,18 +1,22 @@
-//! Failover as a client sees it: what stands behind `quorate bench failover`.
+//! The benchmarks behind `quorate bench`. The command line itself is in the CLI crate.
 //!
-//! Promises: the client is this process, at normal priority, and the replicas are processes of their own; one write is due
-//! each millisecond, whether or not earlier ones were answered; a gap that the client had is never hidden by the way it is
-//! measured ([`Fault`] says how), and every acknowledged write is looked for afterwards. A real etcd can be struck in the
-//! same run, in turns, with a client that loses as little time as etcd allows.
+//! [`failover`] measures failover as a client sees it. The client is this process, at normal priority, and
+//! the replicas are separate processes. One write is due every millisecond, whether or not earlier ones have
+//! completed. The *gap* is the time that the client goes without an acknowledgement; the rule for measuring
+//! it depends on the [`Fault`], so that no wait is hidden. After each round, every acknowledged write is
+//! verified. The same faults can be injected into a real etcd, in alternating rounds, with a client that
+//! fails over as fast as etcd allows.
 //!
-//! Beside it: [`timestamps`] measures how many a second there are, [`sessions`] what thousands of idle workers cost and how they come
-//! back, [`workers`] a coordinator with a million segments.
+//! The other benchmarks are:
 //!
-//! Left out on purpose: the throughput of anything else, and the command line. What is pure (schedule, records, gaps, percentiles, verdicts,
-//! tables) is apart from what touches processes, sockets and clocks.
+//! - [`timestamps`]: the throughput of timestamp and id allocation.
+//! - [`sessions`]: the cost of thousands of idle workers, and how fast they resume after a failover.
+//! - [`workers`]: a coordinator with a million segments.
+//!
+//! Pure code (the schedule, records, gaps, percentiles, checks and tables) is kept apart from code that uses
+//! processes, sockets and clocks.
 
 mod clock;
-mod crowd;
 mod error;
 mod etcd;
 mod fault;
@@ -36,6 +40,7 @@ mod surroundings;
 mod system;
 mod table;
 mod timestamps;
+mod worker_pool;
 mod workers;
 
 pub use error::BenchError;
@@ -49,7 +54,7 @@ pub use sessions::{SessionOptions, SessionReport, sessions};
 pub use timestamps::{TimestampOptions, TimestampReport, timestamps};
 pub use workers::{WorkerOptions, WorkerReport, workers};
 
-/// What other benches measure with, too: the same clock, schedule, records, percentiles and tables, and the same etcd.
+/// Parts shared with other benchmarks: the clock, schedule, records, percentiles, tables and etcd processes.
 pub mod parts {
     pub use crate::clock::now_ns;
     pub use crate::error::with_causes;

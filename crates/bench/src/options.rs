@@ -1,4 +1,4 @@
-//! What to measure.
+//! Options of the failover benchmark.
 
 use std::path::PathBuf;
 
@@ -17,25 +17,26 @@ pub struct Options {
     pub replicas: usize,
     /// Rounds of each fault.
     pub rounds: u32,
-    /// The faults, in turns, so that a bad minute of the machine touches all of them.
+    /// The faults to inject. Their rounds alternate, so that a slow period of the machine affects all of
+    /// them.
     pub faults: Vec<Fault>,
     /// The replicas' timeouts: `lan`, `zone` or `region`; `None` leaves the default.
     pub profile: Option<String>,
-    /// Where data and logs go, kept afterwards; `None` takes a temporary directory.
+    /// The directory for data and logs, which is kept afterwards. `None` uses a temporary directory.
     pub directory: Option<PathBuf>,
-    /// Objects in the catalog before the first round: half of them collections, half their partitions.
+    /// Objects to create in the catalog before the first round: half are collections, half their partitions.
     pub objects: u64,
-    /// Megabytes of rows before the first round.
+    /// Megabytes of rows to create before the first round.
     pub ballast_mb: u64,
     /// An etcd binary to run the same faults against.
     pub compare_etcd: Option<PathBuf>,
     /// Also measure how long a replica takes from its start until it is ready.
     pub restart_time: bool,
-    /// The commit of the replicas' source, for the record.
+    /// The commit that the replicas were built from, recorded in the report.
     pub commit: String,
 }
 
-/// Objects that leave room for the bench's own.
+/// The most objects that still leave catalog capacity for a round's own collections.
 const OBJECTS_MAX: u64 = {
     let capacity = GENERAL_CAPACITY_MAX - ROUND_CAPACITY;
     let collections = COLLECTIONS_MAX as u64 - ROUND_CAPACITY;
@@ -45,45 +46,45 @@ const OBJECTS_MAX: u64 = {
         collections
     }
 };
-/// Ballast that every machine of a sensible size can hold three times.
+/// Three copies of this much ballast fit on a machine of reasonable size.
 const BALLAST_MB_MAX: u64 = 16_384;
 const ROUNDS_MAX: u32 = 100_000;
 
 impl Options {
-    /// Refuses what cannot be done.
+    /// Validates the options.
     ///
     /// # Errors
-    /// [`BenchError::Usage`], which says what can.
+    /// [`BenchError::Usage`], which names the flag and its valid values.
     pub fn check(&self) -> Result<(), BenchError> {
-        let refuse = |what: String| Err(BenchError::Usage(what));
+        let reject = |what: String| Err(BenchError::Usage(what));
         if ![3, 5].contains(&self.replicas) {
-            return refuse(format!(
+            return reject(format!(
                 "--replicas is {}; a failover needs 3 or 5",
                 self.replicas
             ));
         }
         if !(1..=ROUNDS_MAX).contains(&self.rounds) {
-            return refuse(format!("--rounds is {}; use 1 to {ROUNDS_MAX}", self.rounds));
+            return reject(format!("--rounds is {}; use 1 to {ROUNDS_MAX}", self.rounds));
         }
         if self.faults.is_empty() && !self.restart_time {
-            return refuse(
+            return reject(
                 "there is no fault to measure; name one with --fault, or use --restart-time".to_owned(),
             );
         }
         if self.objects > OBJECTS_MAX {
-            return refuse(format!(
+            return reject(format!(
                 "--objects is {}; use at most {OBJECTS_MAX}",
                 self.objects
             ));
         }
         if self.ballast_mb > BALLAST_MB_MAX {
-            return refuse(format!(
+            return reject(format!(
                 "--ballast-mb is {}; use at most {BALLAST_MB_MAX}",
                 self.ballast_mb
             ));
         }
         match &self.compare_etcd {
-            Some(path) if !path.is_file() => refuse(format!(
+            Some(path) if !path.is_file() => reject(format!(
                 "--compare-etcd {} is not a file; give the path of an etcd binary",
                 path.display()
             )),
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_done_is_refused() {
+    fn invalid_options_are_rejected() {
         let good = Options {
             program: "quorate".into(),
             replicas: 3,

@@ -1,9 +1,9 @@
-//! The open loop: one write is due each period, whether or not earlier ones have been answered.
+//! An open-loop load generator: one write is due each period, whether or not earlier ones have completed.
 //!
-//! Promises: moments are computed from the start, so that a late one does not shift those after it; the timer is a thread
-//! of its own, because a runtime that is busy with answers would ring late; and whoever is behind shows in the records.
-//! Left out on purpose: priority. The client is a process like any other, and what it waits for the processor is
-//! part of what a client sees.
+//! Due times are computed from the start, so a late write does not shift later ones. The timer has its own
+//! thread, because a runtime that is busy with responses would fire it late. Late writes are visible in the
+//! records. The client runs at normal priority on purpose: waiting for the processor is part of what a real
+//! client sees.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,12 +19,14 @@ use crate::clock::now_ns;
 use crate::error::BenchError;
 use crate::record::{End, Records, Write};
 
-/// Ticks that wait for the runtime: about four seconds of a stalled process. Later ones are counted as skipped.
-const TICKS_WAITING_MAX: usize = 4_096;
+/// The capacity of the queue of ticks, about four seconds' worth if the runtime stalls. Further ticks are
+/// counted as skipped.
+const QUEUED_TICKS_MAX: usize = 4_096;
 
 /// Where the writes of a round go.
 pub trait Target: Send + Sync + 'static {
-    /// Executes the write `sequence` and returns what the system gave for it, or why it failed for good.
+    /// Executes write number `sequence`. Returns the system's result, such as an id, or the reason for a
+    /// permanent failure.
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>>;
 }
 
@@ -46,7 +48,7 @@ struct Tick {
     due_ns: u64,
 }
 
-/// A loop that is running.
+/// A running open-loop load generator.
 pub struct OpenLoop {
     timer: Timer,
     dispatcher: tokio::task::JoinHandle<()>,
@@ -54,19 +56,19 @@ pub struct OpenLoop {
     changed: watch::Receiver<u64>,
 }
 
-/// The timer's thread; it ends when this is dropped.
+/// The timer thread, which stops when this is dropped.
 struct Timer {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<u64>>,
 }
 
 impl OpenLoop {
-    /// Starts it: the first write is due at once.
+    /// Starts the loop. The first write is due immediately.
     ///
     /// # Errors
-    /// When there is no thread.
+    /// If the timer thread cannot be started.
     pub fn start(target: Arc<dyn Target>, period: Duration) -> Result<Self, BenchError> {
-        let (ticks, due) = mpsc::channel(TICKS_WAITING_MAX);
+        let (ticks, due) = mpsc::channel(QUEUED_TICKS_MAX);
         let timer = Timer::start(period, ticks)?;
         let records = Arc::new(Mutex::new(Records::default()));
         let (changes, changed) = watch::channel(0);
@@ -79,25 +81,25 @@ impl OpenLoop {
         })
     }
 
-    /// Waits until `found` finds something in the records of writes that have ended.
-    pub async fn wait_for<T>(&self, mut found: impl FnMut(&Records) -> Option<T>) -> Option<T> {
+    /// Waits until `find` returns a value for the records of the completed writes.
+    pub async fn wait_for<T>(&self, mut find: impl FnMut(&Records) -> Option<T>) -> Option<T> {
         let mut changed = self.changed.clone();
         loop {
             changed.borrow_and_update();
-            if let Some(found) = found(&self.lock()) {
+            if let Some(found) = find(&self.lock()) {
                 return Some(found);
             }
             changed.changed().await.ok()?;
         }
     }
 
-    /// A copy of what has ended so far.
+    /// A copy of the records of the writes completed so far.
     #[must_use]
     pub fn so_far(&self) -> Records {
         self.lock().clone()
     }
 
-    /// Sends no more, waits for the end of all writes under way, and hands out all records.
+    /// Stops sending, waits for the writes in flight, and returns all records.
     ///
     /// # Errors
     /// When the timer or the dispatcher panicked.
@@ -118,7 +120,8 @@ impl OpenLoop {
 
 impl Drop for OpenLoop {
     fn drop(&mut self) {
-        // After `finish` it has ended; otherwise the round is given up, and its writes with it.
+        // After `finish`, the dispatcher has already ended. Otherwise this abandons the round's writes in
+        // flight.
         self.dispatcher.abort();
     }
 }
@@ -131,7 +134,7 @@ impl Timer {
         let thread = std::thread::Builder::new()
             .name("bench-timer".to_owned())
             .spawn(move || {
-                ring(
+                run_timer(
                     Schedule {
                         start_ns: now_ns(),
                         period_ns,
@@ -147,7 +150,7 @@ impl Timer {
         })
     }
 
-    /// Stops the thread; returns the number of writes that were due and could not be handed over.
+    /// Stops the thread, and returns the number of writes that were skipped because the queue was full.
     async fn join(&mut self) -> Result<u64, BenchError> {
         self.stop.store(true, Ordering::Relaxed);
         let Some(thread) = self.thread.take() else {
@@ -167,8 +170,9 @@ impl Drop for Timer {
     }
 }
 
-/// Rings once for each write that is due, until `stop`. Returns how many could not be handed over.
-fn ring(schedule: Schedule, stop: &AtomicBool, ticks: &mpsc::Sender<Tick>) -> u64 {
+/// Sends a tick for each due write until `stop` is set. Returns the number skipped because the queue was
+/// full.
+fn run_timer(schedule: Schedule, stop: &AtomicBool, ticks: &mpsc::Sender<Tick>) -> u64 {
     let mut skipped = 0;
     for sequence in 0.. {
         let due_ns = schedule.due_ns(sequence);
@@ -188,7 +192,7 @@ fn ring(schedule: Schedule, stop: &AtomicBool, ticks: &mpsc::Sender<Tick>) -> u6
     skipped
 }
 
-/// Starts a task for each write that is due. They are joined here.
+/// Spawns a task for each due write, and records its result.
 async fn dispatch(
     target: Arc<dyn Target>,
     mut due: mpsc::Receiver<Tick>,
@@ -196,14 +200,14 @@ async fn dispatch(
     changes: watch::Sender<u64>,
 ) {
     let mut writes = JoinSet::new();
-    let note = |write: Write| {
+    let record = |write: Write| {
         records.lock().unwrap_or_else(PoisonError::into_inner).add(write);
         changes.send_modify(|ended| *ended += 1);
     };
     loop {
         tokio::select! {
             biased;
-            Some(ended) = writes.join_next() => if let Ok(write) = ended { note(write) },
+            Some(ended) = writes.join_next() => if let Ok(write) = ended { record(write) },
             tick = due.recv() => match tick {
                 Some(tick) => drop(writes.spawn(execute(Arc::clone(&target), tick))),
                 None => break,
@@ -212,16 +216,16 @@ async fn dispatch(
     }
     while let Some(ended) = writes.join_next().await {
         if let Ok(write) = ended {
-            note(write);
+            record(write);
         }
     }
 }
 
 async fn execute(target: Arc<dyn Target>, tick: Tick) -> Write {
     let sent_ns = now_ns();
-    let answer = target.write(tick.sequence).await;
+    let result = target.write(tick.sequence).await;
     let at_ns = now_ns();
-    let end = match answer {
+    let end = match result {
         Ok(receipt) => End::Acked { at_ns, receipt },
         Err(why) => End::Failed { why },
     };
@@ -239,7 +243,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers each write with its sequence, fails every seventh, and never answers before it has been asked.
+    /// Yields once and then returns the write's sequence number. Every seventh write fails.
     struct Echo;
 
     impl Target for Echo {
@@ -270,7 +274,7 @@ mod tests {
             sequences
                 .iter()
                 .enumerate()
-                .all(|(place, sequence)| place as u64 == *sequence)
+                .all(|(index, sequence)| index as u64 == *sequence)
         );
         assert!(
             records
@@ -292,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_do_not_drift() {
+    fn due_times_do_not_drift() {
         let schedule = Schedule {
             start_ns: 7,
             period_ns: 1_000,

@@ -1,10 +1,12 @@
-//! Whether the machine itself stood still during a round.
+//! Detects stalls of the machine itself during a round.
 //!
-//! Promises: two threads that want next to nothing say how long they waited for it: one sleeps for a millisecond again and
-//! again, one has a single byte made durable beside the members' data. Where one of them waited for 10 ms and more, a gap
-//! says as much of the machine as of the group. The main figures are of all rounds all the same; those of the calm rounds
-//! are told beside them. Before a fault the machine is given time to come to rest. Left out on purpose: whose fault a pause is. The members themselves load the machine, too, so a group
-//! that has cores and a disk to itself sees fewer.
+//! Two probe threads time trivial operations: one sleeps for a millisecond in a loop, and the other syncs one
+//! byte to a file next to the members' data. If either takes 10 ms or more, the round's gap reflects the
+//! machine as much as the cluster. The main figures still include all rounds; those without stalls are also
+//! reported separately. Before each fault, the benchmark waits for the machine to become quiet.
+//!
+//! The cause of a stall is not determined. The members also load the machine, so a cluster with its own cores
+//! and disk sees fewer stalls.
 
 use std::fs::File;
 use std::io;
@@ -17,29 +19,29 @@ use std::time::Duration;
 
 use crate::clock::{now_ns, ns};
 
-/// What is slept.
-const NAP: Duration = Duration::from_millis(1);
-/// Between two bytes.
-const BYTE_EVERY: Duration = Duration::from_millis(10);
-/// A shorter wait is none.
-pub(crate) const PAUSE_MS: u64 = 10;
-/// A machine is at rest when there was no pause for so long.
-const REST: Duration = Duration::from_millis(500);
-/// A virtual machine gives the memory of a process that has ended back to its host after two seconds (Linux, mm/page_reporting.c); here the
-/// disk stands still for up to 90 ms then. With what that takes, and a bit.
-const GIVEN_BACK_AFTER: Duration = Duration::from_millis(2_500);
-/// For so long it is waited for; a machine that is busy with others never rests.
-const REST_PATIENCE: Duration = Duration::from_secs(10);
-/// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Pauses that are remembered; there are no more in a run whose figures are worth anything.
-const PAUSES_MAX: usize = 65_536;
+/// How long the sleeping probe sleeps.
+const PROBE_SLEEP: Duration = Duration::from_millis(1);
+/// The interval between syncs of the disk probe.
+const SYNC_INTERVAL: Duration = Duration::from_millis(10);
+/// The shortest delay that counts as a stall.
+pub(crate) const STALL_MS: u64 = 10;
+/// The machine is quiet after this long without a stall.
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
+/// A virtual machine returns an exited process's memory to its host after two seconds (Linux,
+/// `mm/page_reporting.c`), which was seen to stall the disk for up to 90 ms. This covers the delay and the
+/// stall, with a margin.
+const MEMORY_RETURN_DELAY: Duration = Duration::from_millis(2_500);
+/// The longest wait for quiet. A machine that is busy with other work never becomes quiet.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The most stalls that are recorded. A run with more has no useful figures anyway.
+const STALLS_MAX: usize = 65_536;
 
-/// From and until, nanoseconds.
-type Pause = (u64, u64);
+/// The start and end of a stall, in nanoseconds.
+type Stall = (u64, u64);
 
-/// See the module. Its threads end with it.
-pub(crate) struct Meter {
+/// Owns the two probe threads, and stops them when dropped.
+pub(crate) struct StallMonitor {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -47,119 +49,124 @@ pub(crate) struct Meter {
 #[derive(Default)]
 struct Shared {
     stop: AtomicBool,
-    /// When a member's process ended last; 0 before.
-    ended_ns: AtomicU64,
-    pauses: Mutex<Vec<Pause>>,
-    /// Since when the byte waits for the disk; 0 while it does not. A nap that is not over stops whoever would ask about it, too.
-    byte_since_ns: AtomicU64,
+    /// When a member's process last exited, or 0 if none has.
+    exited_ns: AtomicU64,
+    stalls: Mutex<Vec<Stall>>,
+    /// When the sync in progress started, or 0 if there is none. The sleeping probe needs no such field,
+    /// because a stall that delays it also delays the reader.
+    sync_started_ns: AtomicU64,
 }
 
 impl Shared {
-    fn pauses(&self) -> MutexGuard<'_, Vec<Pause>> {
+    fn stalls(&self) -> MutexGuard<'_, Vec<Stall>> {
         // Nothing panics while it holds the lock.
-        self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the disk stands still just now.
-    fn is_paused(&self, now_ns: u64) -> bool {
-        let since_ns = self.byte_since_ns.load(Ordering::Relaxed);
-        since_ns > 0 && is_pause(since_ns, now_ns)
+    /// Whether the sync in progress has already taken long enough to be a stall.
+    fn is_sync_stalled(&self, now_ns: u64) -> bool {
+        let since_ns = self.sync_started_ns.load(Ordering::Relaxed);
+        since_ns > 0 && is_stall(since_ns, now_ns)
     }
 
-    /// Does `what` until the end, and notes when it took too long.
-    fn watch(&self, mut what: impl FnMut() -> io::Result<()>, rest: Duration) {
+    /// Repeats `operation` until it fails or the monitor stops, and records each call that stalls.
+    fn probe(&self, mut operation: impl FnMut() -> io::Result<()>, interval: Duration) {
         while !self.stop.load(Ordering::Relaxed) {
             let from_ns = now_ns();
-            if what().is_err() {
+            if operation().is_err() {
                 return;
             }
             let to_ns = now_ns();
-            let mut pauses = self.pauses();
-            if is_pause(from_ns, to_ns) && pauses.len() < PAUSES_MAX {
-                pauses.push((from_ns, to_ns));
+            let mut stalls = self.stalls();
+            if is_stall(from_ns, to_ns) && stalls.len() < STALLS_MAX {
+                stalls.push((from_ns, to_ns));
             }
-            drop(pauses);
-            thread::sleep(rest);
+            drop(stalls);
+            thread::sleep(interval);
         }
     }
 }
 
-impl Meter {
-    /// Starts both threads; the byte lies in `directory`.
+impl StallMonitor {
+    /// Starts both probe threads. The disk probe's file is created in `directory`.
     pub(crate) fn start(directory: &Path) -> io::Result<Self> {
         let file = File::create(directory.join("pauses"))?;
         let shared = Arc::new(Shared::default());
         let (sleeper, writer) = (Arc::clone(&shared), Arc::clone(&shared));
-        let nap = move || {
-            thread::sleep(NAP);
+        let sleep_once = move || {
+            thread::sleep(PROBE_SLEEP);
             Ok(())
         };
-        let noted = Arc::clone(&shared);
-        let byte = move || {
-            noted.byte_since_ns.store(now_ns(), Ordering::Relaxed);
+        let sync_state = Arc::clone(&shared);
+        let sync_byte = move || {
+            sync_state.sync_started_ns.store(now_ns(), Ordering::Relaxed);
             let durable = file.write_all_at(b"q", 0).and_then(|()| file.sync_data());
-            noted.byte_since_ns.store(0, Ordering::Relaxed);
+            sync_state.sync_started_ns.store(0, Ordering::Relaxed);
             durable
         };
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
         Ok(Self {
             shared,
             threads: vec![
-                named("nap").spawn(move || sleeper.watch(nap, Duration::ZERO))?,
-                named("byte").spawn(move || writer.watch(byte, BYTE_EVERY))?,
+                named("nap").spawn(move || sleeper.probe(sleep_once, Duration::ZERO))?,
+                named("byte").spawn(move || writer.probe(sync_byte, SYNC_INTERVAL))?,
             ],
         })
     }
 
-    /// The longest pause that overlaps this time, nanoseconds; 0 when there was none. One that is not over yet is not seen.
+    /// The length in nanoseconds of the longest stall that overlaps this interval, or 0. A stall still in
+    /// progress is not included.
     pub(crate) fn longest_ns(&self, from_ns: u64, to_ns: u64) -> u64 {
-        longest_ns(&self.shared.pauses(), from_ns, to_ns)
+        longest_ns(&self.shared.stalls(), from_ns, to_ns)
     }
 
-    /// A member's process has ended: the machine is not at rest before its memory went back.
-    pub(crate) fn member_ended(&self) {
-        self.shared.ended_ns.store(now_ns(), Ordering::Relaxed);
+    /// Records that a member's process has exited. The machine is not quiet until that memory has been
+    /// returned.
+    pub(crate) fn member_exited(&self) {
+        self.shared.exited_ns.store(now_ns(), Ordering::Relaxed);
     }
 
-    /// Waits until the machine is at rest, a bounded time. What a round stirs up (a member that loads its state, freed memory that a
-    /// virtual machine's host takes back) would be measured by the next one otherwise, and no crash comes a second after another.
-    pub(crate) async fn rest(&self) {
-        let resting = async {
+    /// Waits, for a limited time, until the machine is quiet. Otherwise a round would measure the
+    /// after-effects of the previous one, such as a member loading its state or a virtual machine returning
+    /// memory. Real crashes do not come a second apart.
+    pub(crate) async fn wait_until_quiet(&self) {
+        let quiet = async {
             loop {
                 let now_ns = now_ns();
-                let ended_ns = self.shared.ended_ns.load(Ordering::Relaxed);
-                if !self.shared.is_paused(now_ns) && is_at_rest(&self.shared.pauses(), ended_ns, now_ns) {
+                let exited_ns = self.shared.exited_ns.load(Ordering::Relaxed);
+                if !self.shared.is_sync_stalled(now_ns) && is_quiet(&self.shared.stalls(), exited_ns, now_ns)
+                {
                     return;
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        // Without rest the round goes on, and is told among those with pauses if there are more.
-        let _ = tokio::time::timeout(REST_PATIENCE, resting).await;
+        // On timeout the round runs anyway. If the machine stalls again, the round is reported as stalled.
+        let _ = tokio::time::timeout(QUIET_TIMEOUT, quiet).await;
     }
 }
 
-impl Drop for Meter {
+impl Drop for StallMonitor {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // It does not panic.
+            // The probe threads do not panic.
             let _ = thread.join();
         }
     }
 }
 
-fn is_pause(from_ns: u64, to_ns: u64) -> bool {
-    to_ns.saturating_sub(from_ns) >= PAUSE_MS * 1_000_000
+fn is_stall(from_ns: u64, to_ns: u64) -> bool {
+    to_ns.saturating_sub(from_ns) >= STALL_MS * 1_000_000
 }
 
-fn is_at_rest(pauses: &[Pause], ended_ns: u64, now_ns: u64) -> bool {
+fn is_quiet(stalls: &[Stall], exited_ns: u64, now_ns: u64) -> bool {
     let ago_ns = |time| now_ns.saturating_sub(ns(time));
-    longest_ns(pauses, ago_ns(REST), now_ns) == 0 && ended_ns <= ago_ns(GIVEN_BACK_AFTER)
+    longest_ns(stalls, ago_ns(QUIET_PERIOD), now_ns) == 0 && exited_ns <= ago_ns(MEMORY_RETURN_DELAY)
 }
 
-fn longest_ns(pauses: &[Pause], from_ns: u64, to_ns: u64) -> u64 {
-    let within = pauses.iter().filter(|(from, to)| *from < to_ns && *to > from_ns);
+fn longest_ns(stalls: &[Stall], from_ns: u64, to_ns: u64) -> u64 {
+    let within = stalls.iter().filter(|(from, to)| *from < to_ns && *to > from_ns);
     within.map(|(from, to)| to - from).max().unwrap_or(0)
 }
 
@@ -168,8 +175,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_pause_that_overlaps_counts_whole() {
-        let pauses = [(10, 30), (50, 55), (90, 120)];
+    fn longest_overlapping_stall_counts_in_full() {
+        let stalls = [(10, 30), (50, 55), (90, 120)];
         let cases = [
             ("before all", 0, 10, 0),
             ("one begins within", 0, 11, 20),
@@ -180,25 +187,25 @@ mod tests {
             ("within one", 100, 101, 30),
         ];
         for (name, from, to, want) in cases {
-            assert_eq!(longest_ns(&pauses, from, to), want, "{name}");
+            assert_eq!(longest_ns(&stalls, from, to), want, "{name}");
         }
     }
 
     #[test]
-    fn rest_is_half_a_second_without_a_pause_and_long_after_an_end() {
+    fn quiet_needs_no_recent_stall_or_process_exit() {
         let at = |ms: u64| ms * 1_000_000;
-        // Name, pause in ms, end of a member, now, want.
+        // Name, stall interval, time of a member's exit, current time (all in ms), expected result.
         let cases = [
             ("nothing ever", (0, 0), 0, 10_000, true),
-            ("a pause just now", (9_000, 9_501), 0, 10_000, false),
-            ("a pause long ago", (9_000, 9_500), 0, 10_000, true),
-            ("an end just now", (0, 0), 7_501, 10_000, false),
-            ("an end long ago", (0, 0), 7_500, 10_000, true),
-            ("both, the pause just now", (9_600, 9_700), 7_000, 10_000, false),
+            ("a stall just now", (9_000, 9_501), 0, 10_000, false),
+            ("a stall long ago", (9_000, 9_500), 0, 10_000, true),
+            ("an exit just now", (0, 0), 7_501, 10_000, false),
+            ("an exit long ago", (0, 0), 7_500, 10_000, true),
+            ("both, the stall just now", (9_600, 9_700), 7_000, 10_000, false),
         ];
         for (name, (from, to), ended, now, want) in cases {
             assert_eq!(
-                is_at_rest(&[(at(from), at(to))], at(ended), at(now)),
+                is_quiet(&[(at(from), at(to))], at(ended), at(now)),
                 want,
                 "{name}"
             );
@@ -206,41 +213,41 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_the_disk_is_seen_before_it_is_over() {
+    fn disk_stall_is_detected_while_in_progress() {
         let at = |ms: u64| ms * 1_000_000;
-        // Name, since when the byte waits, want; it is 100 ms now.
+        // Name, start of the sync in ms, expected result. The current time is 100 ms.
         let cases = [
-            ("it does not wait", 0, false),
-            ("for a moment", 91, false),
-            ("for long", 90, true),
-            ("it began after the look at the clock", 101, false),
+            ("no sync in progress", 0, false),
+            ("a short sync", 91, false),
+            ("a long sync", 90, true),
+            ("a sync that started after the clock was read", 101, false),
         ];
         for (name, since, want) in cases {
             let shared = Shared::default();
-            shared.byte_since_ns.store(at(since), Ordering::Relaxed);
-            assert_eq!(shared.is_paused(at(100)), want, "{name}");
+            shared.sync_started_ns.store(at(since), Ordering::Relaxed);
+            assert_eq!(shared.is_sync_stalled(at(100)), want, "{name}");
         }
     }
 
     #[test]
-    fn only_what_takes_long_is_a_pause() {
+    fn only_slow_operations_count_as_stalls() {
         let shared = Shared::default();
-        let mut turn = 0;
-        let what = || {
-            turn += 1;
-            match turn {
+        let mut calls = 0;
+        let operation = || {
+            calls += 1;
+            match calls {
                 1 => Ok(()),
                 2 => {
-                    thread::sleep(Duration::from_millis(PAUSE_MS));
+                    thread::sleep(Duration::from_millis(STALL_MS));
                     Ok(())
                 }
                 _ => Err(io::Error::other("the end")),
             }
         };
-        shared.watch(what, Duration::ZERO);
-        // The first may have taken long on a machine that stands still.
-        assert!((1..=2).contains(&shared.pauses().len()));
-        let meter = Meter::start(tempfile::tempdir().expect("a directory").path()).expect("starts");
-        assert!(meter.longest_ns(0, u64::MAX) < u64::MAX);
+        shared.probe(operation, Duration::ZERO);
+        // The first call also counts if the machine happened to stall during it.
+        assert!((1..=2).contains(&shared.stalls().len()));
+        let monitor = StallMonitor::start(tempfile::tempdir().expect("a directory").path()).expect("starts");
+        assert!(monitor.longest_ns(0, u64::MAX) < u64::MAX);
     }
 }

@@ -1,8 +1,9 @@
 //! Percentiles of durations.
 //!
-//! Promises: nearest rank, so that every figure was really measured; of few values, p99 is the largest.
+//! They use the nearest-rank method, so every figure is a measured value. With few values, p99 equals the
+//! maximum.
 
-/// The usual four, milliseconds.
+/// The usual percentiles, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Percentiles {
     /// Median.
@@ -11,12 +12,12 @@ pub struct Percentiles {
     pub p90: f64,
     /// 99th percentile.
     pub p99: f64,
-    /// The largest.
+    /// Maximum.
     pub max: f64,
 }
 
 impl Percentiles {
-    /// Of durations in nanoseconds; `None` of none.
+    /// Computes the percentiles of durations in nanoseconds. Returns `None` if there are no values.
     #[must_use]
     pub fn of_ns(values: &[u64]) -> Option<Self> {
         let mut values = values.to_vec();
@@ -32,17 +33,18 @@ impl Percentiles {
     }
 }
 
-/// The value of `sorted` below or at which so many of a thousand lie; `None` of none.
+/// The nearest-rank percentile of `sorted`, with the rank given in thousandths. Returns `None` if there are
+/// no values.
 #[must_use]
 pub fn nearest_rank(sorted: &[u64], permille: usize) -> Option<u64> {
     let rank = (sorted.len() * permille).div_ceil(1_000).max(1) - 1;
     sorted.get(rank).or(sorted.last()).copied()
 }
 
-/// Nanoseconds as milliseconds, to the microsecond.
+/// Converts nanoseconds to milliseconds, truncated to whole microseconds.
 #[must_use]
 pub fn milliseconds(ns: u64) -> f64 {
-    #[allow(clippy::cast_precision_loss)] // microseconds of a bench fit a double
+    #[allow(clippy::cast_precision_loss)] // a benchmark's microseconds fit in an f64
     let us = (ns / 1_000) as f64;
     us / 1_000.0
 }

@@ -1,19 +1,19 @@
-//! The steps of a failover, laid over the moment of the fault.
+//! The steps of a failover, timed from the fault.
 //!
-//! Promises: the new leader's moments and ours are of one clock (`CLOCK_MONOTONIC` of this machine), so that they can be
-//! subtracted; a step from before the fault belongs to an earlier failover and is left out.
+//! The new leader and the benchmark both read this machine's `CLOCK_MONOTONIC`, so their times can be
+//! subtracted. A step from before the fault belongs to an earlier failover and is ignored.
 
 use crate::gap::first_ack_from_ns;
 use crate::percentile::Percentiles;
 use crate::record::Write;
 
-/// What the client adds to the new leader's steps: the first acknowledgement that it saw from then on.
+/// The name of the final step: the client's first acknowledgement after the new leader's last step.
 const CLIENT: &str = "client";
 
-/// Name and nanoseconds after the fault, in order of time.
+/// Each step's name and nanoseconds since the fault, in chronological order.
 pub(crate) type Steps = Vec<(String, u64)>;
 
-/// The new leader's `steps` (name, moment) after the fault, and the client's.
+/// Makes the new leader's `steps` (name and time) relative to the fault, and appends the client's step.
 pub(crate) fn after_fault(steps: &[(String, u64)], fault_ns: u64, writes: &[Write]) -> Steps {
     let later = steps.iter().filter(|(_, at_ns)| *at_ns >= fault_ns);
     let mut after: Steps = later
@@ -28,8 +28,8 @@ pub(crate) fn after_fault(steps: &[(String, u64)], fault_ns: u64, writes: &[Writ
     after
 }
 
-/// Percentiles of each step over all rounds, in order of their medians. Steps that only some rounds had count among
-/// those.
+/// The percentiles of each step, ordered by median. A step's percentiles cover only the rounds in which it
+/// occurred.
 pub(crate) fn summary(rounds: &[Steps]) -> Vec<(String, Percentiles)> {
     let mut names: Vec<&str> = Vec::new();
     for (name, _) in rounds.iter().flatten() {

@@ -1,13 +1,14 @@
-//! What became of each write of a round.
+//! The outcome of each write of a round.
 //!
-//! Promises: every write that was due is here, with the moments (`CLOCK_MONOTONIC`, nanoseconds) at which it was due,
-//! was handed to the client, and was answered. Left out on purpose: judging; see [`crate::gap`] and [`crate::judge`].
+//! A record holds the times (`CLOCK_MONOTONIC`, in nanoseconds) at which the write was due, was passed to the
+//! client, and was acknowledged. Writes that were never sent are only counted. [`crate::gap`] and
+//! [`crate::judge`] evaluate the records.
 
-/// Writes of a round, by sequence.
+/// The completed writes of a round.
 #[derive(Debug, Clone, Default)]
 pub struct Records {
     writes: Vec<Write>,
-    /// Writes that were due and never left, because the client process was too far behind.
+    /// Writes that were due but never sent, because the client process was too far behind.
     skipped: u64,
 }
 
@@ -16,43 +17,43 @@ pub struct Records {
 pub struct Write {
     /// Its number in the round.
     pub sequence: u64,
-    /// When it should have left.
+    /// When it was due to be sent.
     pub due_ns: u64,
     /// When it was handed to the client.
     pub sent_ns: u64,
-    /// What became of it.
+    /// Its outcome.
     pub end: End,
 }
 
 /// How a write ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
-    /// Acknowledged, with whatever the system gave in return.
+    /// The write was acknowledged.
     Acked {
-        /// When the answer was there.
+        /// When the response arrived.
         at_ns: u64,
-        /// What it gave.
+        /// The value that the system returned, such as an id.
         receipt: u64,
     },
     /// The caller got an error.
     Failed {
-        /// In its words.
+        /// The error message.
         why: String,
     },
 }
 
 impl Records {
-    /// Notes a write that has ended.
+    /// Records a completed write.
     pub fn add(&mut self, write: Write) {
         self.writes.push(write);
     }
 
-    /// Notes writes that never left.
+    /// Counts writes that were never sent.
     pub fn skip(&mut self, skipped: u64) {
         self.skipped += skipped;
     }
 
-    /// All that have ended.
+    /// All completed writes, in order of completion.
     #[must_use]
     pub fn writes(&self) -> &[Write] {
         &self.writes
@@ -74,14 +75,14 @@ impl Records {
         })
     }
 
-    /// Writes that left more than `slack_ns` after they were due, or not at all.
+    /// The number of writes that were sent more than `slack_ns` late, or never.
     #[must_use]
     pub fn late(&self, slack_ns: u64) -> u64 {
         let late = |write: &&Write| write.sent_ns.saturating_sub(write.due_ns) > slack_ns;
         self.writes.iter().filter(late).count() as u64 + self.skipped
     }
 
-    /// The longest time that a write left after it was due.
+    /// The longest delay between a write's due time and its sending.
     #[must_use]
     pub fn latest_ns(&self) -> u64 {
         let lateness = |write: &Write| write.sent_ns.saturating_sub(write.due_ns);

@@ -1,13 +1,13 @@
-//! The result of a run, as figures.
+//! The results of a failover benchmark.
 //!
-//! Promises: pure; a fault's figures are of its rounds alone; what was not measured is absent, never 0.
+//! A fault's figures cover only its own rounds. A figure that was not measured is absent, not 0.
 
 use crate::gap::Gap;
 use crate::percentile::{Percentiles, milliseconds};
 use crate::phases::{Steps, summary};
 use crate::round::Round;
 
-/// The word for what `--restart-time` measures, where a fault would stand.
+/// The name that stands in the fault column for the results of `--restart-time`.
 pub(crate) const RESTART: &str = "restart";
 
 /// Everything that a run measured.
@@ -15,18 +15,18 @@ pub(crate) const RESTART: &str = "restart";
 pub struct Report {
     /// One for each system and fault.
     pub results: Vec<Outcome>,
-    /// Where and how.
+    /// The environment and settings of the run.
     pub setting: Setting,
-    /// Why the run ended before its time. The results are those of the rounds until then.
+    /// Why the run ended early, if it did. The results then cover the rounds completed so far.
     pub aborted: Option<String>,
 }
 
-/// Where and how a run was done.
+/// The environment and settings of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Setting {
     /// Members of each system.
     pub replicas: usize,
-    /// The replicas' timeouts; absent when the default was taken.
+    /// The replicas' timeout profile, or `None` for the default.
     pub profile: Option<String>,
     /// Objects in the catalog.
     pub objects: u64,
@@ -34,26 +34,26 @@ pub struct Setting {
     pub ballast_mb: u64,
     /// The commit of the source.
     pub commit: String,
-    /// Processors.
+    /// The number of processor cores.
     pub cores: usize,
-    /// The machine's load over one minute, before.
+    /// The machine's one-minute load average before the run.
     pub load_before: Option<f64>,
-    /// And after.
+    /// The load average after the run.
     pub load_after: Option<f64>,
-    /// What holds the replicas' data.
+    /// The type of file system that holds the replicas' data.
     pub file_system: Option<String>,
     /// When the run ended, Unix milliseconds.
     pub at_unix_ms: u64,
 }
 
-/// What one round showed, so that a bad one can be understood. Milliseconds.
+/// The figures of one round in milliseconds, for investigating outliers.
 #[derive(Debug, Clone)]
 pub struct Each {
     /// The gap.
     pub gap_ms: f64,
-    /// When it began, after the fault; negative when before it.
+    /// The start of the gap relative to the fault. Negative if it began before the fault.
     pub gap_from_ms: f64,
-    /// How long the machine itself stood still; 0 when it did not.
+    /// The length of the machine's longest stall, or 0 if it did not stall.
     pub paused_ms: f64,
     /// From the fault to each step of the failover.
     pub steps_ms: Vec<(String, f64)>,
@@ -70,7 +70,7 @@ impl Each {
             } else {
                 milliseconds(gap.from_ns - round.fault_ns)
             },
-            paused_ms: milliseconds(round.paused_ns),
+            paused_ms: milliseconds(round.stalled_ns),
             steps_ms: steps
                 .map(|(name, ns)| (name.clone(), milliseconds(*ns)))
                 .collect(),
@@ -81,17 +81,17 @@ impl Each {
 /// The figures of one system under one fault.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// `quorate`, or the etcd with its timing.
+    /// `quorate`, or `etcd` followed by its timing.
     pub system: String,
     /// The fault, or `restart`.
     pub fault: String,
     /// Rounds that were run.
     pub rounds: u64,
-    /// Each round that had a gap, in order of time.
+    /// The rounds that recovered, in chronological order.
     pub each: Vec<Each>,
-    /// Their percentiles.
+    /// The percentiles of their gaps.
     pub gap_ms: Option<Percentiles>,
-    /// Rounds in which the machine itself did not stand still for 10 ms.
+    /// The number of rounds in which the machine did not stall for 10 ms or more.
     pub calm_rounds: u64,
     /// The percentiles of those rounds alone.
     pub calm_gap_ms: Option<Percentiles>,
@@ -101,28 +101,28 @@ pub struct Outcome {
     pub writes: u64,
     /// Of these, calls that ended with an error.
     pub failed_calls: u64,
-    /// Why the first of them did.
+    /// The error of the first failed call.
     pub first_failure: Option<String>,
-    /// Acknowledged writes that are not there.
+    /// Acknowledged writes that are missing.
     pub lost: u64,
-    /// Executions beyond one of a write.
+    /// How many times writes were applied again after the first time.
     pub doubled: u64,
-    /// Rounds after which nobody answered.
+    /// Rounds in which no write sent after the fault was acknowledged.
     pub unrecovered: u64,
     /// Rounds that cost more than one term: an election failed, or leadership changed again.
     pub unrest: u64,
-    /// Writes that left more than a period late.
+    /// Writes that were sent more than one period late, or never.
     pub late_sends: u64,
-    /// How late the latest of them left, milliseconds.
+    /// The longest delay in sending a write, in milliseconds.
     pub latest_send_ms: f64,
-    /// Memory of the leader when it was struck, the most of all rounds, megabytes.
+    /// The leader's resident memory at the fault, in megabytes: the maximum over all rounds.
     pub leader_mb: Option<u64>,
 }
 
 impl Outcome {
     pub(crate) fn of_rounds(system: &str, fault: &str, rounds: &[Round]) -> Self {
         let gaps_ns: Vec<u64> = rounds.iter().filter_map(Round::gap_ns).collect();
-        let calm: Vec<&Round> = rounds.iter().filter(|round| round.paused_ns == 0).collect();
+        let calm: Vec<&Round> = rounds.iter().filter(|round| round.stalled_ns == 0).collect();
         let calm_gaps_ns: Vec<u64> = calm.iter().filter_map(|round| round.gap_ns()).collect();
         let steps: Vec<Steps> = rounds.iter().map(|round| round.steps.clone()).collect();
         let sum = |of: fn(&Round) -> u64| rounds.iter().map(of).sum();
@@ -138,33 +138,33 @@ impl Outcome {
             writes: sum(|round| round.writes),
             failed_calls: sum(|round| round.failed),
             first_failure: rounds.iter().find_map(|round| round.first_failure.clone()),
-            lost: sum(|round| round.tally.lost),
-            doubled: sum(|round| round.tally.doubled),
+            lost: sum(|round| round.anomalies.lost),
+            doubled: sum(|round| round.anomalies.duplicated),
             unrecovered: sum(|round| u64::from(round.gap.is_none())),
-            unrest: sum(|round| u64::from(round.unrest)),
+            unrest: sum(|round| u64::from(round.had_extra_election)),
             late_sends: sum(|round| round.late),
             latest_send_ms: milliseconds(rounds.iter().map(|round| round.latest_ns).max().unwrap_or(0)),
             leader_mb: rounds.iter().filter_map(|round| round.leader_mb).max(),
         }
     }
 
-    pub(crate) fn of_restarts(system: &str, taken_ns: Vec<u64>) -> Self {
-        let rounds = taken_ns.into_iter().map(|ns| Round {
+    pub(crate) fn of_restarts(system: &str, durations_ns: Vec<u64>) -> Self {
+        let rounds = durations_ns.into_iter().map(|ns| Round {
             gap: Some(Gap { from_ns: 0, ns }),
             ..Round::default()
         });
         Self::of_rounds(system, RESTART, &rounds.collect::<Vec<Round>>())
     }
 
-    /// Nothing failed, was lost or doubled, and every round recovered.
+    /// Whether no write failed, was lost or was duplicated, and every round recovered.
     fn is_clean(&self) -> bool {
         self.failed_calls == 0 && self.lost == 0 && self.doubled == 0 && self.unrecovered == 0
     }
 }
 
 impl Report {
-    /// Whether Quorate kept its promises in every round. etcd has no request ids, so what its client had to
-    /// send twice is told and not judged.
+    /// Whether the run completed and Quorate kept its guarantees in every round. etcd's results are only
+    /// reported: it has no request ids, so its client's retries can duplicate writes.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         let ours = self
@@ -174,7 +174,7 @@ impl Report {
         self.aborted.is_none() && ours.into_iter().all(Outcome::is_clean)
     }
 
-    /// How many times as long as Quorate's the other systems' median gaps are: system, fault, ratio.
+    /// The ratio of each other system's median gap to Quorate's, as (system, fault, ratio).
     #[must_use]
     pub fn ratios(&self) -> Vec<(String, String, f64)> {
         let median = |result: &Outcome| result.gap_ms.map(|gap| gap.p50).filter(|p50| *p50 > 0.0);
@@ -194,7 +194,7 @@ impl Report {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::judge::Tally;
+    use crate::judge::Anomalies;
 
     pub(crate) fn outcome(system: &str, fault: &str, gaps_ms: &[u64]) -> Outcome {
         let step = |ms: u64| {
@@ -239,51 +239,64 @@ pub(crate) mod tests {
             Round {
                 gap: None,
                 writes: 20,
-                tally: Tally { lost: 2, doubled: 3 },
-                unrest: true,
-                paused_ns: 12_000_000,
+                anomalies: Anomalies {
+                    lost: 2,
+                    duplicated: 3,
+                },
+                had_extra_election: true,
+                stalled_ns: 12_000_000,
                 ..Round::default()
             },
         ];
-        let of = Outcome::of_rounds("quorate", "kill", &rounds);
+        let result = Outcome::of_rounds("quorate", "kill", &rounds);
         assert_eq!(
-            (of.rounds, of.writes, of.failed_calls, of.lost, of.doubled),
+            (
+                result.rounds,
+                result.writes,
+                result.failed_calls,
+                result.lost,
+                result.doubled
+            ),
             (2, 30, 1, 2, 3)
         );
-        assert_eq!((of.unrecovered, of.unrest, of.each.len()), (1, 1, 1));
-        assert_eq!(of.first_failure.as_deref(), Some("late"));
+        assert_eq!((result.unrecovered, result.unrest, result.each.len()), (1, 1, 1));
+        assert_eq!(result.first_failure.as_deref(), Some("late"));
         assert_eq!(
-            (of.calm_rounds, of.calm_gap_ms.map(|gap| gap.max)),
+            (result.calm_rounds, result.calm_gap_ms.map(|gap| gap.max)),
             (1, Some(9.0)),
-            "the machine stood still in the other"
+            "the machine stalled in the other round"
         );
     }
 
     #[test]
-    fn only_quorate_is_judged() {
+    fn only_quorate_results_decide_whether_a_run_is_clean() {
         let clean = Report {
             results: vec![outcome("quorate", "kill", &[9])],
             ..Report::default()
         };
         assert!(clean.is_clean());
-        type Spoil = fn(&mut Report);
-        let cases: &[(&str, Spoil, bool)] = &[
+        type Change = fn(&mut Report);
+        let cases: &[(&str, Change, bool)] = &[
             (
                 "a failed call",
                 |report| report.results[0].failed_calls = 1,
                 false,
             ),
             ("a lost write", |report| report.results[0].lost = 1, false),
-            ("a doubled write", |report| report.results[0].doubled = 1, false),
+            (
+                "a duplicated write",
+                |report| report.results[0].doubled = 1,
+                false,
+            ),
             ("no recovery", |report| report.results[0].unrecovered = 1, false),
             (
-                "ended before its time",
+                "aborted",
                 |report| report.aborted = Some("the disk is full".to_owned()),
                 false,
             ),
             ("a late send", |report| report.results[0].late_sends = 1, true),
             (
-                "etcd doubled",
+                "a duplicated write in etcd",
                 |report| {
                     let mut etcd = outcome("etcd-10-50", "kill", &[99]);
                     etcd.doubled = 1;
@@ -292,9 +305,9 @@ pub(crate) mod tests {
                 true,
             ),
         ];
-        for (name, spoil, want) in cases {
+        for (name, change, want) in cases {
             let mut report = clean.clone();
-            spoil(&mut report);
+            change(&mut report);
             assert_eq!(report.is_clean(), *want, "{name}");
         }
     }

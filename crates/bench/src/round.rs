@@ -1,4 +1,5 @@
-//! One round: writes flow, the leader is struck, writes flow again, the member comes back, everything is checked.
+//! One round: start the writes, inject a fault at the leader, wait for recovery, restore the member, and
+//! check the writes.
 
 use std::time::Duration;
 
@@ -9,122 +10,126 @@ use crate::clock::{now_ns, ns};
 use crate::error::{BenchError, with_causes};
 use crate::fault::{Fault, GapRule};
 use crate::gap::{Gap, first_ack_from_ns, first_answer_ns, gap};
-use crate::judge::Tally;
+use crate::judge::Anomalies;
 use crate::pace::OpenLoop;
-use crate::pauses::Meter;
+use crate::pauses::StallMonitor;
 use crate::phases::{Steps, after_fault};
 use crate::system::System;
 
-/// One write each.
+/// The interval between writes.
 pub(crate) const PERIOD: Duration = Duration::from_millis(1);
-/// Acknowledged writes before the fault, at least.
+/// The minimum number of acknowledged writes before the fault.
 const WARM_UP_WRITES: usize = 200;
-/// Writes must begin to flow within this.
-const WARM_UP_PATIENCE: Duration = Duration::from_secs(30);
-/// Added at random, so that faults do not keep step with heartbeats.
+/// The warm-up writes must be acknowledged within this time.
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum random delay before the fault, so that faults are not synchronized with heartbeats.
 const JITTER: Duration = Duration::from_millis(120);
-/// A fault after which nobody answers for this long has no gap.
-const RECOVERY_PATIENCE: Duration = Duration::from_secs(30);
-/// After the recovery the writes are looked at for so long before the member comes back: a second silence would count.
+/// A round counts as unrecovered, and has no gap, if no write is acknowledged for this long.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the measurement continues after recovery, before the member is restored, to catch a second
+/// silence.
 const TAIL: Duration = Duration::from_millis(200);
 
-/// A leader that resumes sooner counts as falsely suspected, and the failure detector backs off for the next round.
+/// How long a stopped leader stays stopped. If it resumed sooner, it would count as falsely suspected, and
+/// the failure detector would back off for the next round.
 const FROZEN_MIN: Duration = Duration::from_secs(1);
 
-/// What a round showed.
+/// The measurements of one round.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
-    /// `None` when nobody answered any more.
+    /// `None` if no write sent after the fault was acknowledged.
     pub(crate) gap: Option<Gap>,
-    /// When the fault was begun, `CLOCK_MONOTONIC`.
+    /// When injecting the fault began, by `CLOCK_MONOTONIC`.
     pub(crate) fault_ns: u64,
     pub(crate) steps: Steps,
     pub(crate) writes: u64,
     pub(crate) late: u64,
     pub(crate) latest_ns: u64,
     pub(crate) failed: u64,
-    /// Why the first of them failed.
+    /// The error of the first failed call.
     pub(crate) first_failure: Option<String>,
-    pub(crate) tally: Tally,
+    pub(crate) anomalies: Anomalies,
     /// The fault cost more than one term: an election failed, or leadership changed again.
-    pub(crate) unrest: bool,
-    /// How long the machine itself stood still meanwhile; 0 when it did not.
-    pub(crate) paused_ns: u64,
-    /// Memory of the leader when it was struck, megabytes.
+    pub(crate) had_extra_election: bool,
+    /// The length of the machine's longest stall during the measurement, or 0.
+    pub(crate) stalled_ns: u64,
+    /// The leader's resident memory at the fault, in megabytes.
     pub(crate) leader_mb: Option<u64>,
 }
 
-/// Runs a round of `fault`. The system has `patience` to settle before it and after it.
+/// Runs one round of `fault`. The system may take `max_wait` to settle, both before and after the fault.
 pub(crate) async fn run(
     system: &dyn System,
     fault: Fault,
-    patience: Duration,
-    meter: &Meter,
+    max_wait: Duration,
+    monitor: &StallMonitor,
 ) -> Result<Round, BenchError> {
-    system.settle(patience).await?;
+    system.settle(max_wait).await?;
     let target = system.begin().await?;
-    let open = OpenLoop::start(target, PERIOD)?;
-    let flowing = open.wait_for(|records| (records.acked().count() >= WARM_UP_WRITES).then_some(()));
-    if timeout(WARM_UP_PATIENCE, flowing).await.ok().flatten().is_none() {
+    let load = OpenLoop::start(target, PERIOD)?;
+    let warmed_up = load.wait_for(|records| (records.acked().count() >= WARM_UP_WRITES).then_some(()));
+    if timeout(WARM_UP_TIMEOUT, warmed_up).await.ok().flatten().is_none() {
         return Err(BenchError::Unsettled {
             system: system.name().to_owned(),
-            after_s: WARM_UP_PATIENCE.as_secs(),
+            after_s: WARM_UP_TIMEOUT.as_secs(),
             why: format!(
                 "too few writes were acknowledged during warm-up; first failure: {:?}",
-                first_failure(&open.so_far())
+                first_failure(&load.so_far())
             ),
         });
     }
-    meter.rest().await;
+    monitor.wait_until_quiet().await;
     sleep(JITTER.mul_f64(random_fraction())).await;
-    // Not before the writes: with election timeouts of 50 ms a stall of the machine is enough to change the leader meanwhile.
-    let before = system.settle(patience).await?;
+    // Find the leader only now: with a 50 ms election timeout, a stall during the warm-up is enough to change
+    // it.
+    let before = system.settle(max_wait).await?;
     let leader_mb = system
         .pid(before.leader)
         .and_then(crate::surroundings::resident_mb);
 
-    // The gap counts from before the signal, and a write that can close it left after the signal was given.
+    // The gap starts before the signal is sent, and only a write sent after the signal can end it.
     let fault_ns = now_ns();
-    let refused = match system.strike(fault, before.leader).await {
+    let transfer_error = match system.inject(fault, before.leader).await {
         Ok(()) => None,
-        // A transfer is a call like others, and may fail like others.
+        // A failed transfer counts as a failed call, and does not abort the run.
         Err(error) if fault == Fault::Transfer => Some(with_causes(&error)),
         Err(error) => return Err(error),
     };
-    let struck_ns = if fault.gap_rule() == GapRule::FaultToAnswer {
+    let injected_ns = if fault.gap_rule() == GapRule::FaultToAnswer {
         now_ns()
     } else {
         fault_ns
     };
-    let answered = open.wait_for(|records| first_answer_ns(records.writes(), struck_ns));
-    let answered = timeout(RECOVERY_PATIENCE, answered).await.ok().flatten();
+    let recovered = load.wait_for(|records| first_answer_ns(records.writes(), injected_ns));
+    let recovered = timeout(RECOVERY_TIMEOUT, recovered).await.ok().flatten();
     system.ended(fault, before.leader).await?;
     if fault.ends_a_process() {
-        meter.member_ended();
+        monitor.member_exited();
     }
     sleep(TAIL).await;
     let end_ns = now_ns();
-    let steps = if answered.is_some() && fault != Fault::None {
+    let steps = if recovered.is_some() && fault != Fault::None {
         system.steps(before).await?
     } else {
         Vec::new()
     };
 
-    // A silence that lasts beyond the end counts whole, and is over before the member comes back and is in its way.
-    let goes_on = open.wait_for(|records| first_ack_from_ns(records.writes(), end_ns));
-    // Whoever does not answer here has no gap that would be believed, or is found out when the records are checked.
-    let _ = timeout(RECOVERY_PATIENCE, goes_on).await;
+    // A silence that extends past `end_ns` counts in full. Let it end before restoring the member, which
+    // could prolong it.
+    let next_ack = load.wait_for(|records| first_ack_from_ns(records.writes(), end_ns));
+    // A timeout here is not an error: the system then has no credible gap, or fails the check of the records.
+    let _ = timeout(RECOVERY_TIMEOUT, next_ack).await;
     if fault == Fault::Stop {
         sleep(FROZEN_MIN.saturating_sub(Duration::from_nanos(now_ns() - fault_ns))).await;
     }
     system.repair(fault, before.leader)?;
-    let after = system.settle(patience).await?;
-    let records = open.finish().await?;
-    let tally = system.check(&records).await?;
+    let after = system.settle(max_wait).await?;
+    let records = load.finish().await?;
+    let anomalies = system.check(&records).await?;
     let writes = records.writes();
-    let gap = gap(fault.gap_rule(), writes, fault_ns, struck_ns, end_ns);
-    // A silence counts whole, and so does a pause within it.
-    let looked_at_ns = gap.map_or(end_ns, |gap| end_ns.max(gap.from_ns + gap.ns));
+    let gap = gap(fault.gap_rule(), writes, fault_ns, injected_ns, end_ns);
+    // A gap that extends past `end_ns` counts in full, and so does a stall within it.
+    let measured_until_ns = gap.map_or(end_ns, |gap| end_ns.max(gap.from_ns + gap.ns));
     Ok(Round {
         gap,
         fault_ns,
@@ -132,12 +137,12 @@ pub(crate) async fn run(
         writes: writes.len() as u64,
         late: records.late(ns(PERIOD)),
         latest_ns: records.latest_ns(),
-        failed: records.failed().count() as u64 + u64::from(refused.is_some()),
-        first_failure: refused.or_else(|| first_failure(&records)),
-        tally,
-        unrest: after.term > before.term + u64::from(fault != Fault::None),
-        // By now a pause within the round is over.
-        paused_ns: meter.longest_ns(fault_ns, looked_at_ns),
+        failed: records.failed().count() as u64 + u64::from(transfer_error.is_some()),
+        first_failure: transfer_error.or_else(|| first_failure(&records)),
+        anomalies,
+        had_extra_election: after.term > before.term + u64::from(fault != Fault::None),
+        // Any stall during the measurement has ended by now, so the monitor has recorded it.
+        stalled_ns: monitor.longest_ns(fault_ns, measured_until_ns),
         leader_mb,
     })
 }

@@ -1,4 +1,4 @@
-//! A whole run: start the systems, fill the catalog, go through the faults, and tell.
+//! Runs the failover benchmark: starts the systems, fills the catalog, runs the rounds and builds the report.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::error::{BenchError, with_causes};
 use crate::etcd::{self, Timing};
 use crate::fault::Fault;
 use crate::options::Options;
-use crate::pauses::Meter;
+use crate::pauses::StallMonitor;
 use crate::progress::Progress;
 use crate::quorate::{self, ballast, objects, restart_times};
 use crate::report::{Outcome, Report, Setting};
@@ -18,18 +18,19 @@ use crate::surroundings;
 use crate::system::System;
 use futures_util::future::LocalBoxFuture;
 
-/// A system must settle within this, and within some more for each gigabyte that a member loads when it comes back.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(60);
-const SETTLE_PATIENCE_PER_GB: Duration = Duration::from_secs(120);
+/// How long a system may take to settle. Each gigabyte that a restarted member must load adds to it.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT_PER_GB: Duration = Duration::from_secs(120);
 /// Restarts that `--restart-time` measures.
 const RESTARTS: u32 = 5;
 /// Rounds between two lines of progress.
-const TELL_EVERY: u32 = 10;
+const PROGRESS_EVERY: u32 = 10;
 
-/// Measures what `options` ask for, telling on the way. Dropping the future kills what it started.
+/// Runs the failover benchmark and reports its progress. Dropping the future kills the processes that it
+/// started.
 ///
 /// # Errors
-/// [`BenchError`] when nothing could be measured. Once rounds have been run, the report says why there are no more.
+/// [`BenchError`] if setup fails. An error during the rounds is recorded in [`Report::aborted`] instead.
 pub fn failover<'a>(
     options: &'a Options,
     progress: &'a Progress,
@@ -39,7 +40,7 @@ pub fn failover<'a>(
 
 async fn measure_failover(options: &Options, progress: &Progress) -> Result<Report, BenchError> {
     options.check()?;
-    let place = Place::new(options.directory.as_deref())?;
+    let data_dir = DataDir::new(options.directory.as_deref())?;
     let mut report = Report {
         setting: Setting {
             replicas: options.replicas,
@@ -49,16 +50,16 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
             commit: options.commit.clone(),
             cores: surroundings::cores(),
             load_before: surroundings::load(),
-            file_system: surroundings::file_system(place.path()),
+            file_system: surroundings::file_system(data_dir.path()),
             ..Setting::default()
         },
         ..Report::default()
     };
-    let group = Box::new(quorate::Group::start(options, place.path()).await?);
+    let group = Box::new(quorate::Group::start(options, data_dir.path()).await?);
     progress(format!(
         "started {} replicas in {}",
         options.replicas,
-        place.path().display()
+        data_dir.path().display()
     ));
     if options.objects > 0 {
         objects(&group, options.objects, progress).await?;
@@ -69,21 +70,21 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
     let mut others: Vec<Box<dyn System>> = Vec::new();
     if let Some(program) = &options.compare_etcd {
         for timing in Timing::ALL {
-            let etcd = etcd::Group::start(program, timing, options.replicas, place.path()).await?;
+            let etcd = etcd::Group::start(program, timing, options.replicas, data_dir.path()).await?;
             progress(format!("started {}", etcd.name()));
             others.push(Box::new(etcd));
         }
     }
-    let meter =
-        Meter::start(place.path()).map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
-    if let Err(error) = measure(options, &group, &others, &meter, progress, &mut report).await {
+    let monitor = StallMonitor::start(data_dir.path())
+        .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
+    if let Err(error) = measure(options, &group, &others, &monitor, progress, &mut report).await {
         report.aborted = Some(with_causes(&error));
     }
     group.stop().await;
     for other in others {
         other.stop().await;
     }
-    place.leave(report.is_clean(), progress);
+    data_dir.finish(report.is_clean(), progress);
     report.setting.load_after = surroundings::load();
     report.setting.at_unix_ms = surroundings::unix_ms();
     Ok(report)
@@ -93,77 +94,86 @@ async fn measure(
     options: &Options,
     group: &quorate::Group,
     others: &[Box<dyn System>],
-    meter: &Meter,
+    monitor: &StallMonitor,
     progress: &Progress,
     report: &mut Report,
 ) -> Result<(), BenchError> {
-    let patience = settle_patience(options.ballast_mb);
+    let max_wait = settle_timeout(options.ballast_mb);
     let systems: Vec<&dyn System> = std::iter::once(group as &dyn System)
         .chain(others.iter().map(|other| &**other))
         .collect();
-    let mut kinds: Vec<(Fault, &dyn System, Vec<Round>)> = Vec::new();
+    let mut series: Vec<(Fault, &dyn System, Vec<Round>)> = Vec::new();
     for fault in &options.faults {
-        kinds.extend(systems.iter().map(|system| (*fault, *system, Vec::new())));
+        series.extend(systems.iter().map(|system| (*fault, *system, Vec::new())));
     }
-    let mut all = async || {
+    let mut run_rounds = async || {
         for number in 1..=options.rounds {
-            for (fault, system, rounds) in &mut kinds {
-                let round = Box::pin(round::run(*system, *fault, patience, meter)).await?;
-                tell(*system, fault.name(), number, options.rounds, &round, progress);
+            for (fault, system, rounds) in &mut series {
+                let round = Box::pin(round::run(*system, *fault, max_wait, monitor)).await?;
+                report_round(*system, fault.name(), number, options.rounds, &round, progress);
                 rounds.push(round);
             }
         }
         Ok(())
     };
-    let ended: Result<(), BenchError> = all().await;
-    for (fault, system, rounds) in &kinds {
+    let result: Result<(), BenchError> = run_rounds().await;
+    for (fault, system, rounds) in &series {
         report
             .results
             .push(Outcome::of_rounds(system.name(), fault.name(), rounds));
     }
-    ended?;
+    result?;
     if options.restart_time {
-        let taken = restart_times(group, RESTARTS, patience).await?;
-        report.results.push(Outcome::of_restarts(group.name(), taken));
+        let durations_ns = restart_times(group, RESTARTS, max_wait).await?;
+        report
+            .results
+            .push(Outcome::of_restarts(group.name(), durations_ns));
     }
     Ok(())
 }
 
-/// A line for each tenth round, and for each that is not as it should be.
-fn tell(system: &dyn System, fault: &str, number: u32, rounds: u32, round: &Round, progress: &Progress) {
-    let bad = round.gap.is_none() || round.failed + round.tally.lost + round.tally.doubled > 0;
-    if !bad && number != 1 && number != rounds && !number.is_multiple_of(TELL_EVERY) {
+/// Reports progress for the first, the last and every tenth round, and for each round with a failure.
+fn report_round(
+    system: &dyn System,
+    fault: &str,
+    number: u32,
+    rounds: u32,
+    round: &Round,
+    progress: &Progress,
+) {
+    let bad = round.gap.is_none() || round.failed + round.anomalies.lost + round.anomalies.duplicated > 0;
+    if !bad && number != 1 && number != rounds && !number.is_multiple_of(PROGRESS_EVERY) {
         return;
     }
     let gap = round.gap_ns().map_or_else(
         || "no recovery".to_owned(),
         |ns| format!("{:.1} ms", crate::percentile::milliseconds(ns)),
     );
-    let (failed, lost, doubled) = (round.failed, round.tally.lost, round.tally.doubled);
+    let (failed, lost, duplicated) = (round.failed, round.anomalies.lost, round.anomalies.duplicated);
     progress(format!(
-        "{} {fault} {number} of {rounds}: {gap}, {failed} failed, {lost} lost, {doubled} duplicated",
+        "{} {fault} {number} of {rounds}: {gap}, {failed} failed, {lost} lost, {duplicated} duplicated",
         system.name()
     ));
 }
 
-fn settle_patience(ballast_mb: u64) -> Duration {
+fn settle_timeout(ballast_mb: u64) -> Duration {
     let gigabytes = u32::try_from(ballast_mb.div_ceil(1_024)).unwrap_or(u32::MAX);
-    SETTLE_PATIENCE.saturating_add(SETTLE_PATIENCE_PER_GB.saturating_mul(gigabytes))
+    SETTLE_TIMEOUT.saturating_add(SETTLE_TIMEOUT_PER_GB.saturating_mul(gigabytes))
 }
 
-/// Where the members' data and logs lie.
-pub(crate) enum Place {
-    /// Removed in the end, unless something went wrong.
+/// The directory for the members' data and logs.
+pub(crate) enum DataDir {
+    /// Removed at the end, unless the run was not clean.
     Temporary(TempDir),
-    /// Given, and left.
+    /// Named by the user, and always kept.
     Given(PathBuf),
 }
 
-impl Place {
+impl DataDir {
     pub(crate) fn new(given: Option<&Path>) -> Result<Self, BenchError> {
         let Some(given) = given else {
-            let made = TempDir::with_prefix("quorate-bench-");
-            return made
+            let created = TempDir::with_prefix("quorate-bench-");
+            return created
                 .map(Self::Temporary)
                 .map_err(|cause| BenchError::io("make a temporary directory", cause));
         };
@@ -186,7 +196,7 @@ impl Place {
         }
     }
 
-    pub(crate) fn leave(self, clean: bool, progress: &Progress) {
+    pub(crate) fn finish(self, clean: bool, progress: &Progress) {
         if let Self::Temporary(directory) = self
             && !clean
         {
@@ -203,22 +213,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_with_something_in_it_is_refused() {
+    fn non_empty_directory_is_rejected() {
         let directory = tempfile::tempdir().expect("a directory");
         let new = directory.path().join("new");
-        let place = Place::new(Some(&new)).expect("is made");
-        assert_eq!(place.path(), new);
-        let error = Place::new(Some(directory.path()))
+        let data_dir = DataDir::new(Some(&new)).expect("is created");
+        assert_eq!(data_dir.path(), new);
+        let error = DataDir::new(Some(directory.path()))
             .err()
-            .expect("is refused")
+            .expect("is rejected")
             .to_string();
         assert!(error.contains("is not empty"), "{error}");
     }
 
     #[test]
-    fn more_to_load_takes_longer() {
+    fn settle_timeout_grows_with_ballast() {
         for (ballast_mb, seconds) in [(0, 60), (1, 180), (1_024, 180), (1_025, 300)] {
-            assert_eq!(settle_patience(ballast_mb).as_secs(), seconds);
+            assert_eq!(settle_timeout(ballast_mb).as_secs(), seconds);
         }
     }
 }

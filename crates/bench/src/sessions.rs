@@ -1,7 +1,9 @@
-//! Sessions: what thousands of workers cost that do nothing but live, and how they come back when their leader dies.
+//! The sessions benchmark: the cost of thousands of idle workers, and how fast they resume after the leader
+//! dies.
 //!
-//! Promises: the workers are real ones of `quorate-client`, in processes of their own, with its connections, its keep-alives and its
-//! back-off; they share the machine with the replicas. A session counts as resumed when its worker has the new leader's word for it.
+//! The workers use the real `quorate-client`, with its connections, keepalives and backoff. They run in
+//! separate processes on the same machine as the replicas. A session counts as resumed once the new leader
+//! has confirmed it to its worker.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -14,26 +16,26 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::clock::now_ns;
-use crate::crowd::{Crowd, Hired, open_files_max};
 use crate::error::BenchError;
 use crate::http::Metrics;
 use crate::percentile::Percentiles;
 use crate::progress::Progress;
-use crate::run::Place;
+use crate::run::DataDir;
 use crate::surroundings::{self, resident_bytes};
+use crate::worker_pool::{WorkerPool, WorkerSpec, open_files_max};
 
-/// Until a cluster serves, at first and after a death.
-const READY_PATIENCE: Duration = Duration::from_secs(60);
-/// Until all sessions are open, or open again.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// Keep-alives are sent so many times in a time to live.
+/// How long the cluster may take to become ready, at the start and after a kill.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long all sessions may take to open or to resume.
+const SESSIONS_TIMEOUT: Duration = Duration::from_secs(600);
+/// The number of keepalives that a session sends per TTL.
 const KEEP_ALIVES_PER_TTL: u32 = 3;
-/// Connections that a replica accepts, but for a few that are not workers'.
+/// A replica's connection limit, less a few for clients other than the workers.
 const CONNECTIONS_MAX: usize = 16_000;
-/// Files that a replica opens beside its workers' connections.
+/// File descriptors that a replica needs besides the workers' connections.
 const OTHER_FILES: usize = 500;
-/// What the rate at which sessions come back is told in, milliseconds.
-const STEP_MS: u64 = 100;
+/// The bucket width of the histogram of resume times, in milliseconds.
+const BUCKET_MS: u64 = 100;
 
 /// Settings of a run.
 #[derive(Debug, Clone)]
@@ -44,30 +46,31 @@ pub struct SessionOptions {
     pub replicas: usize,
     /// How many sessions.
     pub sessions: usize,
-    /// How many connections they share; as many as there are sessions: each has one of its own.
+    /// The number of connections that the sessions share. If it equals `sessions`, each has its own.
     pub connections: usize,
-    /// Between two keep-alives of a session.
+    /// The interval between a session's keepalives.
     pub keep_alive: Duration,
     /// How long processor time is measured.
     pub time: Duration,
-    /// The commit of the replicas' source, for the record.
+    /// The commit that the replicas were built from, recorded in the report.
     pub commit: String,
 }
 
-/// What was measured.
+/// The results of the sessions benchmark.
 #[derive(Debug, Clone)]
 pub struct SessionReport {
-    /// Processor time of each replica by wall time: the leader first.
+    /// The cores that each replica keeps busy (processor time divided by wall time), leader first.
     pub cores: Vec<f64>,
-    /// The same of all workers together.
+    /// The cores that all workers together keep busy.
     pub workers_cores: f64,
-    /// Memory of the leader for each session, bytes.
+    /// The leader's memory per session, in bytes.
     pub bytes_per_session: u64,
-    /// From the leader's death until a session was resumed; `None`: the only replica does not die.
+    /// The time from the leader's death until a session resumed. `None` with a single replica, which is not
+    /// killed.
     pub resumed_ms: Option<Percentiles>,
-    /// How many were resumed in each tenth of a second after it.
+    /// The number of sessions that resumed in each 100 ms after the kill.
     pub resumed: Vec<usize>,
-    /// Sessions that were over.
+    /// The number of sessions that did not survive the failover.
     pub lost: usize,
     options: SessionOptions,
     load: [Option<f64>; 2],
@@ -75,7 +78,7 @@ pub struct SessionReport {
 }
 
 impl SessionReport {
-    /// For people.
+    /// Formats the report as text.
     #[must_use]
     pub fn table(&self) -> String {
         let SessionOptions {
@@ -111,7 +114,7 @@ impl SessionReport {
         text
     }
 
-    /// One line of JSON, with its newline.
+    /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
         let of = self.resumed_ms.as_ref();
@@ -136,7 +139,8 @@ impl SessionReport {
     }
 }
 
-/// Measures, telling on the way. Dropping the future kills what it started.
+/// Runs the sessions benchmark and reports its progress. Dropping the future kills the processes that it
+/// started.
 ///
 /// # Errors
 /// [`BenchError`].
@@ -152,16 +156,16 @@ async fn measure_sessions(
     progress: &Progress,
 ) -> Result<SessionReport, BenchError> {
     options.check(open_files_max())?;
-    let place = Place::new(None)?;
+    let data_dir = DataDir::new(None)?;
     let load_before = surroundings::load();
-    let plan = Plan::new(&options.program, place.path()).replicas(options.replicas);
+    let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
     let cluster = Cluster::start(plan).await?;
     let leader = leader(&cluster).await?;
     let bytes_before = memory(leader);
     progress(format!("started {} replicas", options.replicas));
 
-    let mut crowd = Crowd::new(options.program.clone(), &cluster.seeds());
-    let hired = Hired {
+    let mut pool = WorkerPool::new(options.program.clone(), &cluster.seeds());
+    let spec = WorkerSpec {
         kind: "proxy",
         name: "p",
         count: options.sessions,
@@ -169,11 +173,11 @@ async fn measure_sessions(
         ttl: options.keep_alive * KEEP_ALIVES_PER_TTL,
         arguments: &[],
     };
-    crowd.hire(&hired, options.replicas)?;
-    crowd.settled(options.sessions, PATIENCE).await?;
+    pool.spawn(&spec, options.replicas)?;
+    pool.settled(options.sessions, SESSIONS_TIMEOUT).await?;
     progress(format!("{} sessions are open", options.sessions));
 
-    // Until the keep-alives of those that were opened together are as far apart as they will be.
+    // Wait one interval, so that the keepalives of sessions that opened together have spread out.
     sleep(options.keep_alive).await;
     let others = cluster
         .processes()
@@ -183,7 +187,7 @@ async fn measure_sessions(
         .chain(others)
         .filter_map(Process::pid)
         .collect();
-    let workers: Vec<u32> = crowd.pids().collect();
+    let workers: Vec<u32> = pool.pids().collect();
     let all: Vec<u32> = replicas.iter().chain(&workers).copied().collect();
     let mut cores = surroundings::busy(&all, options.time).await;
     let workers_cores = cores.split_off(replicas.len()).iter().sum();
@@ -192,29 +196,30 @@ async fn measure_sessions(
 
     let (mut resumed_ns, mut lost) = (Vec::new(), 0);
     if options.replicas > 1 {
-        crowd.forget();
+        pool.reset_status();
         let killed_ns = now_ns();
         leader.kill()?;
-        let said = crowd.settled(options.sessions, PATIENCE).await?;
-        let there = sessions_at(&cluster).await?;
-        // Who is over has said so, or will when it asks the next time.
-        lost = said.over.max(options.sessions.saturating_sub(there));
-        resumed_ns = said
+        let status = pool.settled(options.sessions, SESSIONS_TIMEOUT).await?;
+        let remaining = session_count(&cluster).await?;
+        // A worker may not learn until its next request that its session has ended, so also count those that
+        // the leader lacks.
+        lost = status.closed.max(options.sessions.saturating_sub(remaining));
+        resumed_ns = status
             .ready_ns
             .values()
             .map(|at| at.saturating_sub(killed_ns))
             .collect();
         progress(format!("{} sessions were resumed", resumed_ns.len()));
     }
-    drop(crowd);
-    cluster.stop(READY_PATIENCE).await;
-    place.leave(true, progress);
+    drop(pool);
+    cluster.stop(READY_TIMEOUT).await;
+    data_dir.finish(true, progress);
     Ok(SessionReport {
         cores,
         workers_cores,
         bytes_per_session: bytes / options.sessions as u64,
         resumed_ms: Percentiles::of_ns(&resumed_ns),
-        resumed: in_steps(&resumed_ns),
+        resumed: histogram(&resumed_ns),
         lost,
         options: options.clone(),
         load: [load_before, surroundings::load()],
@@ -223,7 +228,7 @@ async fn measure_sessions(
 }
 
 async fn leader(cluster: &Cluster) -> Result<&Process, BenchError> {
-    let leader = cluster.ready(READY_PATIENCE).await?;
+    let leader = cluster.ready(READY_TIMEOUT).await?;
     let process = cluster.process_at(&leader.address);
     process.ok_or_else(|| BenchError::Broken("the leader is not one of the benchmark's replicas".to_owned()))
 }
@@ -232,8 +237,8 @@ fn memory(process: &Process) -> u64 {
     process.pid().and_then(resident_bytes).unwrap_or_default()
 }
 
-/// How many sessions the present leader knows.
-async fn sessions_at(cluster: &Cluster) -> Result<usize, BenchError> {
+/// The number of sessions that the current leader has.
+async fn session_count(cluster: &Cluster) -> Result<usize, BenchError> {
     let metrics = Metrics::of(leader(cluster).await?).await?;
     #[expect(
         clippy::cast_possible_truncation,
@@ -243,22 +248,22 @@ async fn sessions_at(cluster: &Cluster) -> Result<usize, BenchError> {
     Ok(metrics.sum("quorate_sessions") as usize)
 }
 
-/// How many came in each step of time.
-fn in_steps(moments_ns: &[u64]) -> Vec<usize> {
-    let mut steps = Vec::new();
-    for at_ns in moments_ns {
-        let step = usize::try_from(at_ns / (STEP_MS * 1_000_000)).unwrap_or(usize::MAX);
-        if steps.len() <= step {
-            steps.resize(step + 1, 0);
+/// Counts the times in each bucket of `BUCKET_MS`.
+fn histogram(times_ns: &[u64]) -> Vec<usize> {
+    let mut buckets = Vec::new();
+    for at_ns in times_ns {
+        let bucket = usize::try_from(at_ns / (BUCKET_MS * 1_000_000)).unwrap_or(usize::MAX);
+        if buckets.len() <= bucket {
+            buckets.resize(bucket + 1, 0);
         }
-        steps[step] += 1;
+        buckets[bucket] += 1;
     }
-    steps
+    buckets
 }
 
 impl SessionOptions {
     fn check(&self, open_files_max: usize) -> Result<(), BenchError> {
-        let refuse = |what: String| Err(BenchError::Usage(what));
+        let reject = |what: String| Err(BenchError::Usage(what));
         let Self {
             replicas,
             sessions,
@@ -266,17 +271,17 @@ impl SessionOptions {
             ..
         } = *self;
         if ![1, 3, 5].contains(&replicas) {
-            return refuse(format!("--replicas is {replicas}; use 1, 3 or 5"));
+            return reject(format!("--replicas is {replicas}; use 1, 3 or 5"));
         }
         if !(1..=SESSIONS_MAX).contains(&sessions) {
-            return refuse(format!("--sessions is {sessions}; use 1 to {SESSIONS_MAX}"));
+            return reject(format!("--sessions is {sessions}; use 1 to {SESSIONS_MAX}"));
         }
-        let most = sessions.min(CONNECTIONS_MAX);
-        if !(1..=most).contains(&connections) {
-            return refuse(format!("--connections is {connections}; use 1 to {most}"));
+        let limit = sessions.min(CONNECTIONS_MAX);
+        if !(1..=limit).contains(&connections) {
+            return reject(format!("--connections is {connections}; use 1 to {limit}"));
         }
         if connections + OTHER_FILES > open_files_max {
-            return refuse(format!(
+            return reject(format!(
                 "--connections is {connections}, but this user's processes may open only \
                  {open_files_max} files; raise that limit (`ulimit -Hn`, as root) or use fewer \
                  connections"
@@ -284,10 +289,10 @@ impl SessionOptions {
         }
         let keep_alive_ms = self.keep_alive.as_millis();
         if !(334..=60_000).contains(&keep_alive_ms) {
-            return refuse(format!("--keep-alive-ms is {keep_alive_ms}; use 334 to 60000"));
+            return reject(format!("--keep-alive-ms is {keep_alive_ms}; use 334 to 60000"));
         }
         if self.time.is_zero() {
-            return refuse("--seconds is 0; use at least 1".to_owned());
+            return reject("--seconds is 0; use at least 1".to_owned());
         }
         Ok(())
     }
@@ -310,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_is_refused() {
+    fn invalid_options_are_rejected() {
         let cases: [(&str, fn(&mut SessionOptions)); 8] = [
             ("--replicas", |options| options.replicas = 2),
             ("--sessions", |options| options.sessions = 0),
@@ -333,14 +338,14 @@ mod tests {
     }
 
     #[test]
-    fn moments_become_a_rate() {
+    fn histogram_counts_times_per_bucket() {
         let ms = |ms: u64| ms * 1_000_000;
-        assert_eq!(in_steps(&[ms(320), ms(99), ms(100), ms(399)]), [1, 1, 0, 2]);
-        assert_eq!(in_steps(&[]), [0; 0]);
+        assert_eq!(histogram(&[ms(320), ms(99), ms(100), ms(399)]), [1, 1, 0, 2]);
+        assert_eq!(histogram(&[]), [0; 0]);
     }
 
     #[test]
-    fn a_report_is_for_people_and_for_scripts() {
+    fn report_is_formatted_as_table_and_json() {
         let report = SessionReport {
             cores: vec![0.42, 0.05, 0.06],
             workers_cores: 0.5,

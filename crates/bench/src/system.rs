@@ -1,4 +1,4 @@
-//! What a round needs of the system that it strikes: Quorate, or the etcd beside it.
+//! The interface between a round and the system under test, which is Quorate or etcd.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,47 +7,48 @@ use futures_util::future::BoxFuture;
 
 use crate::error::BenchError;
 use crate::fault::Fault;
-use crate::judge::Tally;
+use crate::judge::Anomalies;
 use crate::pace::Target;
 use crate::record::Records;
 
-/// Who leads: the place of the member among the system's, and the term.
+/// The leader's member index and its term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Reign {
+pub(crate) struct Leadership {
     pub(crate) leader: usize,
     pub(crate) term: u64,
 }
 
-/// A group of processes that agrees on writes.
+/// A replicated cluster under test.
 pub(crate) trait System: Send + Sync {
-    /// Its name in tables and records.
+    /// The system's name in reports.
     fn name(&self) -> &str;
 
-    /// Waits until all members run, one leads, and the others have what it had.
-    fn settle(&self, patience: Duration) -> BoxFuture<'_, Result<Reign, BenchError>>;
+    /// Waits until all members are running, one is the leader, and the others have caught up with it.
+    fn settle(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>>;
 
-    /// Makes room for the writes of a round.
+    /// Prepares a round, and returns the target of its writes.
     fn begin(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>>;
 
-    /// Does `fault` to the member `leader`. Signals are sent at once; a transfer is waited for.
-    fn strike(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
+    /// Injects `fault` at the member `leader`. Returns as soon as a signal is sent, but waits for a transfer
+    /// to complete.
+    fn inject(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
 
-    /// Waits until a member that was asked to end has ended; returns at once after the other faults.
+    /// Waits for the member's process to exit, if `fault` ends it. Returns immediately for other faults.
     fn ended(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
 
-    /// The steps by which the leader after `reign` came to lead, as moments of `CLOCK_MONOTONIC`. Empty where the
-    /// system does not tell.
-    fn steps(&self, reign: Reign) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>>;
+    /// The steps by which the successor of `leadership` became leader, with their `CLOCK_MONOTONIC` times.
+    /// Empty if the system does not report them.
+    fn steps(&self, leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>>;
 
-    /// Starts or resumes the member that was struck.
+    /// Restarts or resumes the member after the fault.
     fn repair(&self, fault: Fault, leader: usize) -> Result<(), BenchError>;
 
-    /// Checks the round's writes and clears them away.
-    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Tally, BenchError>>;
+    /// Checks the round's writes, and then deletes them.
+    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>>;
 
     /// The process id of a member, while it runs.
     fn pid(&self, member: usize) -> Option<u32>;
 
-    /// Ends all members.
+    /// Stops all members.
     fn stop(self: Box<Self>) -> BoxFuture<'static, ()>;
 }

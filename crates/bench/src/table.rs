@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use crate::pauses::PAUSE_MS;
+use crate::pauses::STALL_MS;
 use crate::percentile::Percentiles;
 use crate::report::{Outcome, RESTART, Report, Setting};
 
@@ -24,7 +24,7 @@ const HEAD: [&str; 12] = [
 ];
 
 impl Report {
-    /// Gaps, phases, ratios, and what they belong to.
+    /// Formats the gaps, phases, ratios and settings as text.
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = String::new();
@@ -51,14 +51,14 @@ impl Report {
 
     /// The results without the rounds in which the machine stalled, if there were any.
     fn calm(&self, text: &mut String) {
-        let paused = |result: &&Outcome| result.calm_rounds < result.rounds;
-        let rows: Vec<Vec<String>> = self.results.iter().filter(paused).map(calm_row).collect();
+        let has_stalls = |result: &&Outcome| result.calm_rounds < result.rounds;
+        let rows: Vec<Vec<String>> = self.results.iter().filter(has_stalls).map(calm_row).collect();
         if rows.is_empty() {
             return;
         }
         let _ = writeln!(
             text,
-            "\nexcluding rounds in which the machine stalled for {PAUSE_MS} ms"
+            "\nexcluding rounds in which the machine stalled for {STALL_MS} ms"
         );
         text.push_str(&aligned(
             &HEAD[..7].iter().map(|&head| head.to_owned()).collect::<Vec<_>>(),
@@ -75,7 +75,7 @@ impl Report {
             );
             let rows = result.phases_ms.iter().map(|(name, of)| {
                 let mut row = vec![name.clone()];
-                row.extend(four(Some(of)));
+                row.extend(percentile_cells(Some(of)));
                 row
             });
             text.push_str(&aligned(
@@ -136,7 +136,7 @@ fn row(result: &Outcome) -> Vec<String> {
         result.fault.clone(),
         result.rounds.to_string(),
     ];
-    row.extend(four(result.gap_ms.as_ref()));
+    row.extend(percentile_cells(result.gap_ms.as_ref()));
     let counts = [
         result.failed_calls,
         result.lost,
@@ -158,11 +158,11 @@ fn calm_row(result: &Outcome) -> Vec<String> {
         result.fault.clone(),
         result.calm_rounds.to_string(),
     ];
-    row.extend(four(result.calm_gap_ms.as_ref()));
+    row.extend(percentile_cells(result.calm_gap_ms.as_ref()));
     row
 }
 
-fn four(of: Option<&Percentiles>) -> [String; 4] {
+fn percentile_cells(of: Option<&Percentiles>) -> [String; 4] {
     match of {
         Some(of) => [of.p50, of.p90, of.p99, of.max].map(|ms| format!("{ms:.1}")),
         None => std::array::from_fn(|_| "-".to_owned()),
@@ -206,7 +206,7 @@ mod tests {
     use crate::report::tests::outcome;
 
     #[test]
-    fn a_table() {
+    fn table_has_the_expected_text() {
         let mut etcd = outcome("etcd-10-50", "kill", &[90]);
         etcd.late_sends = 0;
         let mut ours = outcome("quorate", "kill", &[8, 9, 40]);

@@ -1,9 +1,13 @@
-//! Timestamps and ids: how many a second there are, and how long no timestamp comes when its leader dies.
+//! The timestamps benchmark: the throughput of timestamps and ids, and the gap in timestamps when the leader
+//! dies.
 //!
-//! Promises: the callers are this process, the replicas are processes of their own, and all of them share the machine; what is counted
-//! was answered within the time that is measured. Three things are measured: callers who take many at a time through one client;
-//! single ones through clients of their own, one request under way from each; and the longest silences of two callers around a SIGKILL,
-//! one of whom takes timestamps while the other writes.
+//! The callers run in this process, and the replicas are separate processes on the same machine. Only
+//! responses that arrive within the measured interval count. There are three measurements:
+//!
+//! - Many callers that share one client and allocate in batches.
+//! - Callers that allocate one value at a time, each with its own client and one request in flight.
+//! - The longest silences around a SIGKILL of the leader, for one caller that allocates timestamps and one
+//!   that writes.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -21,17 +25,17 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::BenchError;
 use crate::percentile::Percentiles;
 use crate::progress::Progress;
-use crate::run::Place;
+use crate::run::DataDir;
 use crate::surroundings;
 
-/// Until a cluster serves, at first and after a death.
-const READY_PATIENCE: Duration = Duration::from_secs(60);
-/// Callers of the one client who take many at a time.
+/// How long the cluster may take to become ready, at the start and after a kill.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of callers that share one client and allocate in batches.
 const BATCHED_CALLERS: usize = 64;
-/// What each of them takes.
+/// The number of values in each batch.
 const BATCH: u32 = 1_000;
-/// Before a death, so that the caller is under way, and at least as long after it.
-const AROUND_A_DEATH: Duration = Duration::from_millis(300);
+/// How long the callers run before the kill, and the minimum for which they run after it.
+const KILL_MARGIN: Duration = Duration::from_millis(300);
 
 /// Settings of a run.
 #[derive(Debug, Clone)]
@@ -42,28 +46,28 @@ pub struct TimestampOptions {
     pub replicas: usize,
     /// How long each rate is measured.
     pub time: Duration,
-    /// Streams with one request under way on each.
+    /// The number of streams, each with one request in flight.
     pub streams: usize,
-    /// How many leaders die.
+    /// How many times the leader is killed.
     pub deaths: u32,
-    /// The commit of the replicas' source, for the record.
+    /// The commit that the replicas were built from, recorded in the report.
     pub commit: String,
 }
 
-/// What was measured.
+/// The results of the timestamps benchmark.
 #[derive(Debug, Clone)]
 pub struct TimestampReport {
-    /// Timestamps a second, taken many at a time.
+    /// Timestamps per second, allocated in batches.
     pub batched_per_s: u64,
-    /// Requests a second, each over a stream of its own for one timestamp.
+    /// Requests per second for one timestamp each, with one request in flight per stream.
     pub requests_per_s: u64,
-    /// Ids a second, taken many at a time.
+    /// Ids per second, allocated in batches.
     pub ids_per_s: u64,
-    /// Requests a second for one id each.
+    /// Requests per second for one id each.
     pub id_requests_per_s: u64,
-    /// The longest time without a timestamp at each death, milliseconds; `None` when nobody died.
+    /// The longest time without a timestamp at each kill, in milliseconds. `None` if no leader was killed.
     pub gap_ms: Option<Percentiles>,
-    /// The same without an answer to a write, at the same deaths.
+    /// The longest time without a response to a write, at the same kills.
     pub write_gap_ms: Option<Percentiles>,
     options: TimestampOptions,
     load: [Option<f64>; 2],
@@ -71,7 +75,7 @@ pub struct TimestampReport {
 }
 
 impl TimestampReport {
-    /// For people.
+    /// Formats the report as text.
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = format!(
@@ -101,7 +105,7 @@ impl TimestampReport {
         text
     }
 
-    /// One line of JSON, with its newline.
+    /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
         let gap = |of: &Percentiles| json!({ "p50": of.p50, "p90": of.p90, "p99": of.p99, "max": of.max });
@@ -124,7 +128,8 @@ impl TimestampReport {
     }
 }
 
-/// Measures, telling on the way. Dropping the future kills what it started.
+/// Runs the timestamps benchmark and reports its progress. Dropping the future kills the processes that it
+/// started.
 ///
 /// # Errors
 /// [`BenchError`].
@@ -140,44 +145,44 @@ async fn measure_timestamps(
     progress: &Progress,
 ) -> Result<TimestampReport, BenchError> {
     options.check()?;
-    let place = Place::new(None)?;
+    let data_dir = DataDir::new(None)?;
     let load_before = surroundings::load();
-    let plan = Plan::new(&options.program, place.path()).replicas(options.replicas);
+    let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
     let cluster = Cluster::start(plan).await?;
-    cluster.ready(READY_PATIENCE).await?;
+    cluster.ready(READY_TIMEOUT).await?;
     let connect = || Client::connect(cluster.seeds()).map_err(BenchError::call("connect to the cluster"));
     let client = connect()?;
-    served(&client).await?;
+    warm_up(&client).await?;
     progress(format!("{} replicas are serving timestamps", options.replicas));
 
     let callers: Vec<Client> = (0..BATCHED_CALLERS).map(|_| client.clone()).collect();
-    let batched_per_s = rate(&callers, BATCH, options.time, timestamps_of).await?;
+    let batched_per_s = rate(&callers, BATCH, options.time, take_timestamps).await?;
     progress(format!("{batched_per_s} timestamps/s, {BATCH} at a time"));
-    let ids_per_s = rate(&callers, BATCH, options.time, ids_of).await?;
+    let ids_per_s = rate(&callers, BATCH, options.time, take_ids).await?;
     progress(format!("{ids_per_s} ids/s, {BATCH} at a time"));
 
     let streams: Vec<Client> = (0..options.streams)
         .map(|_| connect())
         .collect::<Result<_, _>>()?;
     for stream in &streams {
-        served(stream).await?;
+        warm_up(stream).await?;
     }
-    let requests_per_s = rate(&streams, 1, options.time, timestamps_of).await?;
+    let requests_per_s = rate(&streams, 1, options.time, take_timestamps).await?;
     progress(format!(
         "{requests_per_s} requests/s over {} streams",
         options.streams
     ));
-    let id_requests_per_s = rate(&streams, 1, options.time, ids_of).await?;
+    let id_requests_per_s = rate(&streams, 1, options.time, take_ids).await?;
     progress(format!("{id_requests_per_s} requests/s for an id"));
     for stream in streams {
         stream.close().await;
     }
 
     let (mut gaps, mut write_gaps) = (Vec::new(), Vec::new());
-    for death in 1..=options.deaths {
-        let [timestamp, write] = silences(&cluster, &client).await?;
+    for kill_number in 1..=options.deaths {
+        let [timestamp, write] = kill_and_measure_gaps(&cluster, &client).await?;
         progress(format!(
-            "kill {death} of {}: {timestamp:.1?} without a timestamp, {write:.1?} without a write \
+            "kill {kill_number} of {}: {timestamp:.1?} without a timestamp, {write:.1?} without a write \
              response",
             options.deaths
         ));
@@ -185,8 +190,8 @@ async fn measure_timestamps(
         write_gaps.push(crate::clock::ns(write));
     }
     client.close().await;
-    cluster.stop(READY_PATIENCE).await;
-    place.leave(true, progress);
+    cluster.stop(READY_TIMEOUT).await;
+    data_dir.finish(true, progress);
     Ok(TimestampReport {
         batched_per_s,
         requests_per_s,
@@ -202,43 +207,43 @@ async fn measure_timestamps(
 
 impl TimestampOptions {
     fn check(&self) -> Result<(), BenchError> {
-        let refuse = |what: String| Err(BenchError::Usage(what));
+        let reject = |what: String| Err(BenchError::Usage(what));
         if ![1, 3, 5].contains(&self.replicas) {
-            return refuse(format!("--replicas is {}; use 1, 3 or 5", self.replicas));
+            return reject(format!("--replicas is {}; use 1, 3 or 5", self.replicas));
         }
         if self.replicas == 1 && self.deaths > 0 {
-            return refuse("a single replica cannot fail over; use --deaths 0 or more replicas".to_owned());
+            return reject("a single replica cannot fail over; use --deaths 0 or more replicas".to_owned());
         }
         if !(1..=1_000).contains(&self.streams) {
-            return refuse(format!("--streams is {}; use 1 to 1000", self.streams));
+            return reject(format!("--streams is {}; use 1 to 1000", self.streams));
         }
         if self.time.is_zero() {
-            return refuse("--seconds is 0; use at least 1".to_owned());
+            return reject("--seconds is 0; use at least 1".to_owned());
         }
         Ok(())
     }
 }
 
 /// Takes the first timestamp of a client, which also connects it.
-async fn served(client: &Client) -> Result<(), BenchError> {
+async fn warm_up(client: &Client) -> Result<(), BenchError> {
     let taken = client.timestamps().one().await;
     taken.map(drop).map_err(BenchError::call("allocate a timestamp"))
 }
 
-async fn timestamps_of(client: Client, count: u32) -> Result<(), quorate_client::Error> {
+async fn take_timestamps(client: Client, count: u32) -> Result<(), quorate_client::Error> {
     client.timestamps().take(count).await.map(drop)
 }
 
-/// An entry of the log: ids that are asked for with a number of the client's.
+/// Writes a log entry: an allocation that carries a request id goes through the log.
 async fn write(client: Client) -> Result<(), quorate_client::Error> {
     client.ids().allocate(1).await.map(drop)
 }
 
-async fn ids_of(client: Client, count: u32) -> Result<(), quorate_client::Error> {
+async fn take_ids(client: Client, count: u32) -> Result<(), quorate_client::Error> {
     client.ids().take(count.into()).await.map(drop)
 }
 
-/// Numbers a second, when each caller takes `count` again and again for `time`.
+/// The values allocated per second while each caller repeatedly takes `count` of them for `time`.
 async fn rate<T>(
     callers: &[Client],
     count: u32,
@@ -249,10 +254,10 @@ where
     T: Future<Output = Result<(), quorate_client::Error>> + Send + 'static,
 {
     let taken = Arc::new(AtomicU64::new(0));
-    let mut taking = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for client in callers {
         let (client, taken) = (client.clone(), Arc::clone(&taken));
-        taking.spawn(async move {
+        tasks.spawn(async move {
             loop {
                 if let Err(error) = take(client.clone(), count).await {
                     return error;
@@ -261,48 +266,49 @@ where
             }
         });
     }
-    // The first answers find caches and windows cold.
-    let warm = timeout(time / 10, taking.join_next()).await;
-    let (begun, before) = (Instant::now(), taken.load(Ordering::Relaxed));
+    // Warm up first, because caches and flow-control windows start cold.
+    let warm = timeout(time / 10, tasks.join_next()).await;
+    let (started, before) = (Instant::now(), taken.load(Ordering::Relaxed));
     let failed = match warm {
-        Err(_) => timeout(time, taking.join_next()).await,
+        Err(_) => timeout(time, tasks.join_next()).await,
         failed => failed,
     };
     if let Ok(Some(Ok(error))) = failed {
         return Err(BenchError::call("allocate timestamps or ids")(error));
     }
-    let (after, elapsed) = (taken.load(Ordering::Relaxed), begun.elapsed());
+    let (after, elapsed) = (taken.load(Ordering::Relaxed), started.elapsed());
     let per_s = u128::from(after - before) * 1_000_000 / elapsed.as_micros().max(1);
     Ok(u64::try_from(per_s).unwrap_or(u64::MAX))
 }
 
-/// Kills the leader; gives the longest times in which a caller got no timestamp, and another one no answer to a write. Leaves the cluster
-/// whole.
-async fn silences(cluster: &Cluster, client: &Client) -> Result<[Duration; 2], BenchError> {
-    let leader = cluster.ready(READY_PATIENCE).await?;
+/// Kills the leader, and returns the longest times without a timestamp and without a response to a write.
+/// Restarts the killed replica before returning.
+async fn kill_and_measure_gaps(cluster: &Cluster, client: &Client) -> Result<[Duration; 2], BenchError> {
+    let leader = cluster.ready(READY_TIMEOUT).await?;
     let leader = cluster.process_at(&leader.address);
     let leader = leader
         .ok_or_else(|| BenchError::Broken("the leader is not one of the benchmark's replicas".to_owned()))?;
     let killed = OnceLock::new();
     let killing = async {
-        sleep(AROUND_A_DEATH).await;
+        sleep(KILL_MARGIN).await;
         leader.kill()?;
-        // Set here only.
+        // Cannot fail, because it is set only here.
         let _ = killed.set(Instant::now());
         Ok(())
     };
     let (timestamp, write, ()) = tokio::try_join!(
-        longest_silence(&killed, || timestamps_of(client.clone(), 1)),
+        longest_silence(&killed, || take_timestamps(client.clone(), 1)),
         longest_silence(&killed, || write(client.clone())),
         killing,
     )?;
     leader.exited().await;
     leader.start()?;
-    cluster.ready(READY_PATIENCE).await?;
+    cluster.ready(READY_TIMEOUT).await?;
     Ok([timestamp, write])
 }
 
-/// Calls again and again; gives the longest time between two answers from when the leader is `killed`.
+/// Repeats `call`, and returns the longest time between two responses of which the later arrived after the
+/// kill.
 async fn longest_silence<T>(killed: &OnceLock<Instant>, call: impl Fn() -> T) -> Result<Duration, BenchError>
 where
     T: Future<Output = Result<(), quorate_client::Error>>,
@@ -314,7 +320,7 @@ where
             .map_err(BenchError::call("get a response during the failover"))?;
         if let Some(killed) = killed.get() {
             longest = longest.max(last.elapsed());
-            if killed.elapsed() >= AROUND_A_DEATH {
+            if killed.elapsed() >= KILL_MARGIN {
                 return Ok(longest);
             }
         }
@@ -338,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_is_refused() {
+    fn invalid_options_are_rejected() {
         let cases: [(&str, fn(&mut TimestampOptions)); 4] = [
             ("--replicas", |options| options.replicas = 2),
             ("--deaths", |options| options.replicas = 1),
@@ -355,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_for_people_and_for_scripts() {
+    fn report_is_formatted_as_table_and_json() {
         let report = TimestampReport {
             batched_per_s: 5_000_001,
             requests_per_s: 20_002,

@@ -1,4 +1,4 @@
-//! `quorate balance`: whether the cluster moves what workers hold to spread it better.
+//! `quorate balance`: pauses and resumes the rebalancing of assignments across workers.
 
 use quorate_client::v1;
 use serde::Serialize;
@@ -29,7 +29,7 @@ enum Command {
     Status,
 }
 
-/// As JSON.
+/// The balancer's status, as JSON.
 #[derive(Debug, Serialize)]
 struct View {
     paused: bool,
@@ -46,7 +46,7 @@ impl View {
     }
 }
 
-/// Runs one command, and shows how it is afterwards.
+/// Runs the subcommand, and prints the resulting status.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let query = client.query();
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn since_when_for_people() {
+    fn status_text_includes_the_time_of_the_last_change() {
         let cases = [
             (false, 0, "balancing is on\n"),
             (

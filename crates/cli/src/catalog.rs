@@ -1,7 +1,7 @@
-//! `quorate catalog`: databases, collections, partitions and aliases.
+//! `quorate catalog`: manages databases, collections, partitions and aliases.
 //!
-//! Promises: one request for one command (a listing takes as many as it has pages); a write is executed at most once.
-//! Left out on purpose: the rules of the catalog, which the cluster checks and words.
+//! Each command sends one request, or one per page of a listing. A write is applied at most once. The cluster
+//! validates the requests.
 
 mod alias;
 mod collection;
@@ -68,11 +68,11 @@ pub(crate) async fn run(catalog: Catalog) -> Result<(), Failure> {
     catalog.connection.run(run).await
 }
 
-/// What a write without an answer of its own shows as JSON.
+/// The JSON output of a write that has no result.
 #[derive(serde::Serialize)]
 pub(crate) struct Done {}
 
-/// What a drop shows as JSON.
+/// The JSON output of a drop.
 #[derive(serde::Serialize)]
 pub(crate) struct Dropped {
     pub(crate) existed: bool,
@@ -89,7 +89,7 @@ impl Dropped {
     }
 }
 
-/// A sentence about a thing with a name.
+/// The line `{what} {name} {rest}`, with control characters escaped.
 pub(crate) fn sentence(what: &str, name: &str, rest: &str) -> String {
     format!(
         "{}\n",

@@ -1,6 +1,5 @@
-//! `quorate channel`: what the rows of collections come through, and who consumes it.
-//!
-//! Promises: linearizable, page after page. Left out on purpose: moving a channel; that is the balancer's.
+//! `quorate channel`: shows the insert channels of collections, and the workers that consume them. Reads are
+//! linearizable.
 
 use quorate_client::{Client, v1};
 use serde::Serialize;
@@ -54,7 +53,7 @@ struct View {
     worker_id: u64,
     worker: String,
     worker_address: String,
-    /// `null`: it is read from its beginning.
+    /// `null` if the channel is consumed from its beginning.
     checkpoint: Option<Checkpoint>,
 }
 
@@ -89,10 +88,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 shard,
                 page: Some(page),
             };
-            let answer = client.data().get_recovery_info(request).await?;
+            let response = client.data().get_recovery_info(request).await?;
             let described = Described {
-                channel: View::of(&answer.channel.unwrap_or_default()),
-                open_segments: answer.open.iter().map(Segment::of).collect(),
+                channel: View::of(&response.channel.unwrap_or_default()),
+                open_segments: response.open.iter().map(Segment::of).collect(),
             };
             output.result(&described, || described.show())
         }
@@ -118,7 +117,7 @@ impl View {
         }
     }
 
-    fn moved(&self) -> String {
+    fn checkpoint_moved_at(&self) -> String {
         let checkpoint = self.checkpoint.as_ref();
         checkpoint.map_or_else(|| "never".to_owned(), |checkpoint| utc(checkpoint.moved_at_ms))
     }
@@ -141,7 +140,7 @@ impl Listed for View {
             self.shard.to_string(),
             self.state.clone(),
             self.worker.clone(),
-            self.moved(),
+            self.checkpoint_moved_at(),
         ]
     }
 }
@@ -161,7 +160,7 @@ impl Described {
             ("state", channel.state.clone()),
             ("worker", worker),
             ("checkpoint", timestamp.to_string()),
-            ("moved", channel.moved()),
+            ("moved", channel.checkpoint_moved_at()),
             ("open segments", self.open_segments.len().to_string()),
         ]);
         if !self.open_segments.is_empty() {
@@ -178,7 +177,7 @@ mod tests {
     use crate::output::json_line;
 
     #[test]
-    fn a_channel_for_people_and_as_json() {
+    fn channel_as_text_and_json() {
         let mut channel = v1::Channel {
             collection_id: 2,
             shard: 1,

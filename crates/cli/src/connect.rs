@@ -80,16 +80,7 @@ impl Connection {
     /// A client of the cluster. It connects in the background.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let tls = self.tls()?;
-        let seeds = self.seeds.iter().flatten();
-        if let Some(Endpoint { address, .. }) = seeds.clone().find(|seed| seed.tls == Some(tls.is_none())) {
-            return Err(Failure::Usage(match tls {
-                None => format!("https://{address} needs TLS; give the CA of its certificate with --tls-ca"),
-                Some(_) => format!(
-                    "http://{address} has no TLS, but --tls-ca or QUORATE_TLS_CA is set; write https://"
-                ),
-            }));
-        }
-        let client = Client::builder(seeds.map(|seed| seed.address.as_str())).deadline(self.deadline());
+        let client = Client::builder(seed_addresses(&self.seeds, tls.is_some())?).deadline(self.deadline());
         let client = match tls {
             Some(files) => client.tls(files),
             None => client,
@@ -116,20 +107,7 @@ impl Connection {
     }
 
     pub(crate) fn tls(&self) -> Result<Option<TlsFiles>, Failure> {
-        let identity = match (&self.tls_cert, &self.tls_key) {
-            (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
-            (None, None) => None,
-            (Some(_), None) => return Err(incomplete_tls("--tls-key")),
-            (None, Some(_)) => return Err(incomplete_tls("--tls-cert")),
-        };
-        match &self.tls_ca {
-            Some(ca) => Ok(Some(TlsFiles {
-                ca: ca.clone(),
-                identity,
-            })),
-            None if identity.is_some() => Err(incomplete_tls("--tls-ca")),
-            None => Ok(None),
-        }
+        tls_files(&self.tls_ca, &self.tls_cert, &self.tls_key)
     }
 
     /// How long the command may wait for the cluster.
@@ -148,14 +126,50 @@ impl Connection {
         command: impl AsyncFnOnce(&Client, &Output) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let client = self.client()?;
-        let ran = command(&client, &self.output()).await;
+        let result = command(&client, &self.output()).await;
         client.close().await;
-        ran
+        result
     }
 
-    /// Where the result goes.
+    /// The printer for the command's result.
     pub(crate) fn output(&self) -> Output {
         Output { format: self.output }
+    }
+}
+
+/// The addresses of `--seeds`, if their schemes agree with the TLS flags.
+pub(crate) fn seed_addresses(seeds: &[Endpoints], has_tls: bool) -> Result<Vec<String>, Failure> {
+    let seeds = seeds.iter().flatten();
+    if let Some(Endpoint { address, .. }) = seeds.clone().find(|seed| seed.tls == Some(!has_tls)) {
+        return Err(Failure::Usage(match has_tls {
+            false => format!("https://{address} needs TLS; give the CA of its certificate with --tls-ca"),
+            true => {
+                format!("http://{address} has no TLS, but --tls-ca or QUORATE_TLS_CA is set; write https://")
+            }
+        }));
+    }
+    Ok(seeds.map(|seed| seed.address.clone()).collect())
+}
+
+/// The files of `--tls-ca`, `--tls-cert` and `--tls-key`.
+pub(crate) fn tls_files(
+    ca: &Option<PathBuf>,
+    cert: &Option<PathBuf>,
+    key: &Option<PathBuf>,
+) -> Result<Option<TlsFiles>, Failure> {
+    let identity = match (cert, key) {
+        (Some(cert), Some(key)) => Some((cert.clone(), key.clone())),
+        (None, None) => None,
+        (Some(_), None) => return Err(incomplete_tls("--tls-key")),
+        (None, Some(_)) => return Err(incomplete_tls("--tls-cert")),
+    };
+    match ca {
+        Some(ca) => Ok(Some(TlsFiles {
+            ca: ca.clone(),
+            identity,
+        })),
+        None if identity.is_some() => Err(incomplete_tls("--tls-ca")),
+        None => Ok(None),
     }
 }
 
@@ -183,7 +197,7 @@ pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
             token: String::new(),
         }),
     };
-    let answered = async {
+    let has_responded = async {
         // The other branch reports the error.
         if stale.list_databases(request).await.is_err() {
             pending::<()>().await;
@@ -200,7 +214,7 @@ pub(crate) async fn reached(client: &Client) -> Result<(), Failure> {
     };
     tokio::select! {
         ready = client.ready() => Ok(ready.map(drop)?),
-        () = answered => Ok(()),
+        () = has_responded => Ok(()),
         () = has_members => Ok(()),
     }
 }

@@ -8,7 +8,7 @@ use quorate_client::{Error, Outcome};
 
 use crate::output::text::plain;
 
-/// Why a command failed. The line says what to do next.
+/// Why a command failed. The message also tells the user what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The operation failed or the cluster rejected it.
@@ -36,7 +36,7 @@ impl Failure {
     }
 
     /// Prints the error, with control characters escaped.
-    pub(crate) fn tell(&self) {
+    pub(crate) fn print(&self) {
         if *self != Self::ReaderGone {
             eprintln!("quorate: {}", plain(&self.to_string()));
         }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_left_is_no_failure() {
+    fn closed_pipe_is_not_an_error() {
         let gone = io::Error::from(io::ErrorKind::BrokenPipe);
         assert_eq!(Failure::from(gone), Failure::ReaderGone);
         let full = io::Error::from(io::ErrorKind::StorageFull);

@@ -1,14 +1,14 @@
-//! `quorate index`: indexes of collections, and how far they are built.
+//! `quorate index`: manages the indexes of collections, and shows their build progress.
 //!
-//! Promises: a write is executed at most once; what is shown was true at one moment for each page. Left out on purpose: which index
-//! fits which field, which the cluster checks and words.
+//! A write is applied at most once, and each page of a listing is consistent. The cluster checks whether an
+//! index suits its field.
 
 pub(crate) mod view;
 
 use quorate_client::{Client, v1};
 use serde::Serialize;
 
-use crate::catalog::property::{self, Property, collected};
+use crate::catalog::property::{self, Property, to_map};
 use crate::catalog::{Done, Dropped, InDatabase, sentence};
 use crate::connect::Connection;
 use crate::exit::Failure;
@@ -149,7 +149,7 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                 name: create.name,
                 index_type: create.index_type,
                 metric_type: create.metric,
-                params: collected("--param", create.params)?,
+                params: to_map("--param", create.params)?,
             };
             let index_id = indexes.create_index(request).await?.index_id;
             output.result(&Created { index_id }, || {
@@ -170,7 +170,7 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                 database: of.within.database,
                 collection: of.collection,
                 name: name.clone(),
-                set: collected("--set", set)?,
+                set: to_map("--set", set)?,
                 remove,
                 ..Default::default()
             };
@@ -218,8 +218,8 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                         collection,
                         name,
                     };
-                    let answer = indexes.get_index_build_progress(request).await?;
-                    answer.progress.into_iter().collect()
+                    let response = indexes.get_index_build_progress(request).await?;
+                    response.progress.into_iter().collect()
                 }
                 None => {
                     let request = v1::GetIndexStatisticsRequest { database, collection };

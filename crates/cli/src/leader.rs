@@ -1,7 +1,7 @@
-//! `quorate leader`: who leads, and handing leadership over.
+//! `quorate leader`: shows the leader, or transfers leadership.
 //!
-//! Promises: a hand-over that is answered is done; who is shown has led with a majority behind it since the command
-//! began, so that a leader that has lost its group is not taken for one. Left out on purpose: choosing a good successor; the leader does.
+//! A leader is shown only after a majority has confirmed it, so a deposed leader is never reported. A
+//! transfer returns once it is complete. Without `--to`, the leader chooses its successor.
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, Error, Leader, v1};
@@ -49,19 +49,19 @@ struct View {
 /// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
-    let led = match arguments.command {
-        Command::Show => confirmed(&client).await,
+    let leader = match arguments.command {
+        Command::Show => confirmed_leader(&client).await,
         Command::Transfer { to } => transfer(&client, to.as_deref()).await,
     };
     let members = client.members();
     client.close().await;
-    let view = View::of(&led?, &members);
+    let view = View::of(&leader?, &members);
     arguments.connection.output().result(&view, || view.show())
 }
 
-/// Who leads, proved by a read: it is answered only by a leader that a majority follows.
-async fn confirmed(client: &Client) -> Result<Leader, Failure> {
-    let believed = client.ready().await?;
+/// Returns the leader, confirmed by a linearizable read, which only a leader with a majority can serve.
+async fn confirmed_leader(client: &Client) -> Result<Leader, Failure> {
+    let cached = client.ready().await?;
     let page = v1::Page {
         rows: 1,
         ..Default::default()
@@ -73,14 +73,14 @@ async fn confirmed(client: &Client) -> Result<Leader, Failure> {
             return Err(Failure::Unavailable(format!(
                 "no leader with a majority: {} claims to be the leader, but a read got no response \
                  ({error}); run `quorate status` to see which replicas are missing",
-                believed.address
+                cached.address
             )));
         }
         Err(error) => return Err(error.into()),
     }
-    // Another may have taken over in between; the read was answered by the newest.
+    // The leader may have changed meanwhile. The latest one served the read.
     let now = client.leader().borrow().clone();
-    Ok(now.unwrap_or(believed))
+    Ok(now.unwrap_or(cached))
 }
 
 async fn transfer(client: &Client, to: Option<&str>) -> Result<Leader, Failure> {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_is_named_or_numbered() {
+    fn successor_is_found_by_name_before_node_id() {
         let cases = [
             ("a", Some(1)),
             ("1", Some(2)),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_for_people_and_as_json() {
+    fn leader_as_text_and_json() {
         let leader = Leader {
             node: NodeId(3),
             address: "10.0.0.3:2379".to_owned(),

@@ -1,7 +1,7 @@
 //! The `quorate` command: runs a replica or a local cluster, and inspects, changes and benchmarks clusters.
 //!
-//! Standard output carries only a command's result. Everything else goes to standard error, where an error is one line.
-//! This is a library only so that tests can reach it; nothing here is a stable interface.
+//! Standard output carries only a command's result. Everything else goes to standard error, where an error is
+//! one line. This is a library only so that tests can reach it; nothing here is a stable interface.
 
 mod about;
 mod balance;
@@ -13,6 +13,7 @@ mod connect;
 mod dev;
 mod etcd;
 mod exit;
+mod fork;
 mod index;
 mod input;
 mod kubernetes;
@@ -21,6 +22,7 @@ mod load;
 mod loaded;
 mod member;
 mod output;
+mod proxy;
 mod recover;
 #[cfg(test)]
 mod reference;
@@ -76,6 +78,8 @@ enum Command {
     Serve(serve::Arguments),
     /// Run one replica with etcd's flags, environment variables or configuration file
     Etcd(etcd::Arguments),
+    /// Serve the etcd API beside a client, and hide the failures of replicas from it
+    Proxy(proxy::Arguments),
     /// Print a sample configuration file for `serve`, or check one
     Config(config::Arguments),
     /// Show the state of every replica
@@ -118,10 +122,12 @@ enum Command {
     Move(works::Move),
     /// Stream changes as they happen
     Watch(watch::Arguments),
-    /// Save, inspect and restore backups
+    /// Save, inspect and restore backups, or export them for etcd
     Snapshot(snapshot::Arguments),
     /// Rebuild a cluster from one surviving replica after a permanent loss of quorum
     Recover(recover::Arguments),
+    /// Make copies of a cluster's data directories a cluster of their own
+    Fork(fork::Arguments),
     /// Scale, update, restore and recover a StatefulSet; the Helm chart runs these
     Kubernetes(kubernetes::Arguments),
     /// Benchmark failover, timestamps, sessions and workers
@@ -149,7 +155,7 @@ pub fn main() -> ExitCode {
     match parse(&environment).and_then(|subcommand| run(subcommand, &environment)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            failure.tell();
+            failure.print();
             ExitCode::from(&failure)
         }
     }
@@ -175,7 +181,8 @@ pub fn check_configuration(text: &str) -> Result<(), String> {
 }
 
 fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
-    // These report every unknown variable. Other commands run in scripts, which may have variables of their own.
+    // These report every unknown variable. Other commands run in scripts, which may have variables of their
+    // own.
     if !matches!(
         subcommand,
         Command::Serve(_) | Command::Etcd(_) | Command::Config(_)
@@ -192,6 +199,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
             | Command::Etcd(_)
             | Command::Snapshot(_)
             | Command::Recover(_)
+            | Command::Fork(_)
             | Command::Kubernetes(_)
     ) {
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -203,6 +211,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Serve(arguments) => serve::run(arguments, environment),
         Command::Etcd(arguments) => etcd::run(&arguments, environment),
+        Command::Proxy(arguments) => proxy::run(arguments),
         Command::Run(arguments) => run::run(arguments),
         Command::Bench(arguments) => bench::run(arguments),
         Command::Config(arguments) => config::run(arguments, environment),
@@ -226,6 +235,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Move(arguments) => connect::block_on(works::r#move(arguments)),
         Command::Snapshot(arguments) => connect::block_on(snapshot::run(arguments)),
         Command::Recover(arguments) => connect::block_on(recover::run(arguments)),
+        Command::Fork(arguments) => connect::block_on(fork::run(arguments)),
         Command::Kubernetes(arguments) => connect::block_on(kubernetes::run(arguments)),
         Command::Watch(arguments) => connect::block_on(watch::run(arguments)),
     }

@@ -1,7 +1,6 @@
-//! `quorate load` and `quorate release`: what query nodes serve.
+//! `quorate load` and `quorate release`: choose what the query nodes serve.
 //!
-//! Promises: one request for one command, but for `--wait`, which asks how far it is until all is served. Left out on purpose: who
-//! serves it; see `quorate loaded`.
+//! Each command sends one request. With `--wait`, `load` then polls until loading is complete.
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +12,8 @@ use crate::catalog::{InDatabase, sentence};
 use crate::connect::Connection;
 use crate::exit::Failure;
 
-/// How often `--wait` asks.
-const PAUSE: Duration = Duration::from_millis(200);
+/// How often `--wait` checks the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What is loaded or released.
 #[derive(Debug, clap::Args)]
@@ -76,12 +75,12 @@ struct Released {
 pub(crate) async fn load(arguments: Load) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let output = arguments.connection.output();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let name = arguments.what.collection.clone();
-    let mut loaded = begin(&client, &arguments).await;
+    let mut loaded = request_load(&client, &arguments).await;
     if arguments.wait && loaded.is_ok() {
-        let until = begun + arguments.connection.deadline();
-        loaded = wait(&client, &arguments.what, until).await.and(loaded);
+        let deadline = started_at + arguments.connection.deadline();
+        loaded = wait(&client, &arguments.what, deadline).await.and(loaded);
     }
     client.close().await;
     let replicas = loaded?;
@@ -96,8 +95,8 @@ pub(crate) async fn load(arguments: Load) -> Result<(), Failure> {
     })
 }
 
-/// How many replicas there are to be.
-async fn begin(client: &Client, arguments: &Load) -> Result<u32, Failure> {
+/// Requests the load, and returns the number of collection replicas.
+async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure> {
     let What {
         collection,
         within,
@@ -126,25 +125,25 @@ async fn begin(client: &Client, arguments: &Load) -> Result<u32, Failure> {
     Ok(query.load_partitions(request).await?.replicas)
 }
 
-async fn wait(client: &Client, what: &What, until: Instant) -> Result<(), Failure> {
+async fn wait(client: &Client, what: &What, deadline: Instant) -> Result<(), Failure> {
     let request = v1::GetLoadStateRequest {
         database: what.within.database.clone(),
         collection: what.collection.clone(),
         partitions: what.partitions.clone(),
     };
     loop {
-        let answer = client.query().get_load_state(request.clone()).await?;
-        let progress = answer.progress.unwrap_or_default();
+        let response = client.query().get_load_state(request.clone()).await?;
+        let progress = response.progress.unwrap_or_default();
         if progress.state() == v1::LoadState::Loaded {
             return Ok(());
         }
-        if Instant::now() + PAUSE > until {
+        if Instant::now() + POLL_INTERVAL > deadline {
             return Err(Failure::Failed(format!(
                 "timed out with {} % loaded; loading continues: see `quorate loaded state {}`",
                 progress.percent, what.collection
             )));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -152,7 +151,7 @@ async fn wait(client: &Client, what: &What, until: Instant) -> Result<(), Failur
 pub(crate) async fn release(arguments: Release) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let name = arguments.what.collection.clone();
-    let released = end(&client, arguments.what).await;
+    let released = request_release(&client, arguments.what).await;
     client.close().await;
     let existed = released?;
     arguments.connection.output().result(&Released { existed }, || {
@@ -165,7 +164,7 @@ pub(crate) async fn release(arguments: Release) -> Result<(), Failure> {
     })
 }
 
-async fn end(client: &Client, what: What) -> Result<bool, Failure> {
+async fn request_release(client: &Client, what: What) -> Result<bool, Failure> {
     let What {
         collection,
         within: InDatabase { database },

@@ -1,7 +1,7 @@
-//! `quorate loaded`: what is loaded, how far it is, and which query nodes serve it.
+//! `quorate loaded`: shows loaded collections, their progress, and the query nodes that serve them.
 //!
-//! Promises: linearizable, page after page. Left out on purpose: a command "replica"; the replicas of a collection have nothing to do
-//! with those of the cluster, and stand here.
+//! Reads are linearizable. Collection replicas are listed here, and have no command of their own, because
+//! they are unrelated to the cluster's replicas.
 
 mod view;
 
@@ -100,14 +100,14 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
             output.listing(rows, view::Collection::of).await
         }
         Command::State { of, partitions } => {
-            let answer = query
+            let response = query
                 .get_load_state(v1::GetLoadStateRequest {
                     database: of.within.database,
                     collection: of.collection,
                     partitions,
                 })
                 .await?;
-            let progress = view::Progress::of(answer.progress.as_ref());
+            let progress = view::Progress::of(response.progress.as_ref());
             output.result(&progress, || progress.show())
         }
         Command::Partitions { of } => {
@@ -123,8 +123,8 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
                 database: of.within.database,
                 collection: of.collection,
             };
-            let answer = query.get_replicas(request).await?;
-            let rows: Vec<_> = answer.replicas.iter().map(view::Replica::of).collect();
+            let response = query.get_replicas(request).await?;
+            let rows: Vec<_> = response.replicas.iter().map(view::Replica::of).collect();
             output.rows(&rows)
         }
         Command::Leaders { of } => {
@@ -132,8 +132,8 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
                 database: of.within.database,
                 collection: of.collection,
             };
-            let answer = query.get_shard_leaders(request).await?;
-            let rows: Vec<_> = answer.shards.iter().flat_map(view::Leader::of).collect();
+            let response = query.get_shard_leaders(request).await?;
+            let rows: Vec<_> = response.shards.iter().flat_map(view::Leader::of).collect();
             output.rows(&rows)
         }
         Command::Segments { of, replica } => {

@@ -1,8 +1,8 @@
-//! `quorate member`: who is a member, and changing that.
+//! `quorate member`: lists and changes the cluster's members.
 //!
-//! Promises: members are named by name or node id, and a name that two have is refused rather than guessed; what takes longer
-//! than two seconds tells on standard error what it waits for; a change that is answered is committed. Left out on
-//! purpose: starting and stopping replicas.
+//! A member is identified by name or node id, and an ambiguous name is an error. A command that waits longer
+//! than two seconds reports why on standard error. A change is committed when its command succeeds. These
+//! commands do not start or stop replicas.
 
 mod roster;
 
@@ -18,10 +18,10 @@ use crate::output::{Output, note};
 pub(crate) use roster::Member;
 use roster::Roster;
 
-/// Between two looks at a replica that is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// What is waited for is told this often.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+/// How often a joining replica's progress is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the reason for waiting is printed.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Arguments of `quorate member`.
 #[derive(Debug, clap::Args)]
@@ -99,36 +99,36 @@ struct Names {
 /// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
-    let until = Instant::now() + arguments.connection.deadline();
-    let done = carry_out(&client, arguments.command, until).await;
+    let deadline = Instant::now() + arguments.connection.deadline();
+    let result = execute(&client, arguments.command, deadline).await;
     client.close().await;
-    show(&done?, &arguments.connection.output())
+    show(&result?, &arguments.connection.output())
 }
 
-/// What there is to do, and the members after it.
-async fn carry_out(client: &Client, command: Command, until: Instant) -> Result<Roster, Failure> {
+/// Runs the subcommand, and returns the resulting members.
+async fn execute(client: &Client, command: Command, deadline: Instant) -> Result<Roster, Failure> {
     match command {
-        Command::List => look_with_unstarted(client).await,
+        Command::List => read_members_with_unstarted(client).await,
         Command::Add {
             members,
             peer_address,
         } => {
             approve(client, &members.names, peer_address).await?;
-            caught_up(client, &members.names, until).await
+            wait_until_caught_up(client, &members.names, deadline).await
         }
         Command::Promote { members, force } => {
-            let roster = caught_up(client, &members.names, until).await?;
+            let roster = wait_until_caught_up(client, &members.names, deadline).await?;
             let promote = roster.nodes(&members.names)?;
             change(client, promote, Vec::new(), force).await
         }
         Command::Remove { members, force } => {
-            let remove = look_with_unstarted(client).await?.nodes(&members.names)?;
+            let remove = read_members_with_unstarted(client).await?.nodes(&members.names)?;
             change(client, Vec::new(), remove, force).await
         }
         Command::Replace { old, new } => {
-            let roster = caught_up(client, std::slice::from_ref(&new), until).await?;
+            let roster = wait_until_caught_up(client, std::slice::from_ref(&new), deadline).await?;
             let (old, new) = (roster.node(&old)?, roster.node(&new)?);
-            // As many voters as before, whether odd or not.
+            // Force it: the number of voters stays the same, even if it is even.
             change(client, vec![new], vec![old], true).await
         }
     }
@@ -141,7 +141,7 @@ async fn approve(client: &Client, names: &[String], peer_address: Option<String>
             "--peer-address is for one replica; add them one by one".to_owned(),
         ));
     }
-    let roster = look(client).await?;
+    let roster = read_members(client).await?;
     for name in names
         .iter()
         .filter(|name| peer_address.is_some() || !roster.has(name))
@@ -171,44 +171,49 @@ async fn change(
         force,
     };
     client.cluster().change_members(request).await?;
-    look(client).await
+    read_members(client).await
 }
 
 /// The members as the leader sees them.
-async fn look(client: &Client) -> Result<Roster, Failure> {
+async fn read_members(client: &Client) -> Result<Roster, Failure> {
     let leader = client.ready().await?;
     let status = client.cluster().status(leader.node).await?;
     Ok(Roster::of(leader.node.0, &status))
 }
 
-/// The same with unstarted members, if the caller may see them and the leader's release has them.
-pub(crate) async fn look_with_unstarted(client: &Client) -> Result<Roster, Failure> {
+/// Like [`read_members`], plus the unstarted members if the caller may list them and the leader supports
+/// them.
+pub(crate) async fn read_members_with_unstarted(client: &Client) -> Result<Roster, Failure> {
     let unstarted = match client.cluster().pending_members().await {
         Ok(unstarted) => unstarted,
         Err(Error::Denied { .. } | Error::Protocol { .. }) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    Ok(look(client).await?.with_unstarted(unstarted))
+    Ok(read_members(client).await?.with_unstarted(unstarted))
 }
 
 /// Waits until all of `names` are members and have caught up.
-async fn caught_up(client: &Client, names: &[String], until: Instant) -> Result<Roster, Failure> {
-    let mut told = Instant::now();
+async fn wait_until_caught_up(
+    client: &Client,
+    names: &[String],
+    deadline: Instant,
+) -> Result<Roster, Failure> {
+    let mut reported_at = Instant::now();
     loop {
-        let roster = look(client).await?;
-        let Some(why) = roster.waits_for(names)? else {
+        let roster = read_members(client).await?;
+        let Some(why) = roster.reason_to_wait(names)? else {
             return Ok(roster);
         };
-        if Instant::now() + LOOK_EVERY >= until {
+        if Instant::now() + POLL_INTERVAL >= deadline {
             return Err(Failure::Failed(format!(
                 "{why}; check its log, or allow more time with --deadline-ms"
             )));
         }
-        if told.elapsed() >= TELL_EVERY {
-            told = Instant::now();
+        if reported_at.elapsed() >= REPORT_INTERVAL {
+            reported_at = Instant::now();
             note(&format!("waiting: {why}"));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

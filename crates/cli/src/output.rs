@@ -1,7 +1,7 @@
 //! Prints results as tables, or as JSON with one object per line.
 //!
-//! Control characters from a server never reach the terminal (see [`text`]), and a listing holds at most [`CHUNK_ROWS`]
-//! rows in memory.
+//! Control characters from a server never reach the terminal (see [`text`]), and a listing holds at most
+//! [`CHUNK_ROWS`] rows in memory.
 
 pub(crate) mod table;
 pub(crate) mod text;
@@ -36,7 +36,7 @@ pub(crate) trait Listed: Serialize {
     /// The columns of the table.
     const COLUMNS: &'static [Column];
 
-    /// As many as there are columns.
+    /// One cell for each column.
     fn cells(&self) -> Vec<String>;
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Writes the result of a command: `view` as JSON, or the text that `show` makes for people.
+    /// Prints a command's result: `view` as JSON, or the text from `show`.
     pub(crate) fn result<V: Serialize>(
         &self,
         view: &V,
@@ -74,7 +74,7 @@ impl Output {
         }
     }
 
-    /// Writes a listing as it comes; `view` is how each thing of it is shown.
+    /// Prints a listing as its rows arrive. `view` converts each row.
     pub(crate) async fn listing<T, V: Listed>(
         &self,
         rows: impl Stream<Item = Result<T, quorate_client::Error>>,
@@ -102,7 +102,7 @@ impl Output {
                         write(&table.take())?;
                     }
                 }
-                // What came before an error is shown, but not an empty table before it.
+                // Print the rows that arrived before an error, but not an empty table.
                 if failed.is_none() || table.rows() > 0 {
                     write(&table.take())?;
                 }
@@ -127,7 +127,7 @@ pub(crate) fn write(lines: &str) -> Result<(), Failure> {
     Ok(stdout.flush()?)
 }
 
-/// `view` as one line of JSON without anything that a terminal would obey.
+/// Serializes `view` as one line of JSON, with control characters escaped.
 pub(crate) fn json_line<V: Serialize>(view: &V) -> Result<String, Failure> {
     let json = serde_json::to_string(view)
         .map_err(|error| Failure::Failed(format!("cannot format the result as JSON: {error}")))?;

@@ -1,4 +1,5 @@
-//! `quorate recover`: explains the consequences, asks for confirmation, and makes a new cluster from one replica.
+//! `quorate recover`: explains the consequences, asks for confirmation, and makes a new cluster from one
+//! replica.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -52,13 +53,13 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let listed = arguments
         .replicas
         .as_deref()
-        .map(|list| only(list, &name))
+        .map(|list| parse_own_entry(list, &name))
         .transpose()?;
     let recovery = Recovery::open(&arguments.data_dir, &name).map_err(|error| failure(&error))?;
-    for line in outlook(&recovery) {
+    for line in describe_consequences(&recovery) {
         note(&line);
     }
-    if !arguments.yes && !is_agreed()? {
+    if !arguments.yes && !confirm()? {
         return Err(Failure::Usage(
             "nothing was changed; add --yes to create the new cluster".to_owned(),
         ));
@@ -72,7 +73,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 /// The one entry of a list, which must be that of the replica itself.
-fn only(list: &str, name: &MemberName) -> Result<Listed, Failure> {
+fn parse_own_entry(list: &str, name: &MemberName) -> Result<Listed, Failure> {
     let listed = serve::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     match <[Listed; 1]>::try_from(listed) {
         Ok([listed]) if listed.name == *name => Ok(listed),
@@ -82,8 +83,8 @@ fn only(list: &str, name: &MemberName) -> Result<Listed, Failure> {
     }
 }
 
-/// What will be done, and what may be lost.
-fn outlook(recovery: &Recovery) -> Vec<String> {
+/// Describes what the recovery will do, and what may be lost.
+fn describe_consequences(recovery: &Recovery) -> Vec<String> {
     let (identity, log, last) = (recovery.identity(), recovery.log(), recovery.last());
     let others: Vec<String> = recovery
         .members()
@@ -96,9 +97,11 @@ fn outlook(recovery: &Recovery) -> Vec<String> {
         false => others.join(" and "),
     };
     let committed = log.committed.map_or(0, |committed| committed.index.0);
-    let open = match last.index.0.saturating_sub(committed) {
+    let uncommitted = match last.index.0.saturating_sub(committed) {
         0 => String::new(),
-        open => format!("; the last {open} entries may not have been committed, but they will be applied"),
+        uncommitted => {
+            format!("; the last {uncommitted} entries may not have been committed, but they will be applied")
+        }
     };
     vec![
         format!(
@@ -106,7 +109,7 @@ fn outlook(recovery: &Recovery) -> Vec<String> {
             identity.name, identity.node, identity.cluster
         ),
         format!(
-            "kept: everything in its log, which ends at index {} of term {}{open}",
+            "kept: everything in its log, which ends at index {} of term {}{uncommitted}",
             last.index, last.term
         ),
         "lost: what the other replicas committed without this one; the amount cannot be determined here"
@@ -115,7 +118,7 @@ fn outlook(recovery: &Recovery) -> Vec<String> {
 }
 
 /// Asks for confirmation, if there is a terminal.
-fn is_agreed() -> Result<bool, Failure> {
+pub(crate) fn confirm() -> Result<bool, Failure> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return Ok(false);
@@ -129,7 +132,7 @@ fn is_agreed() -> Result<bool, Failure> {
     Ok(line.trim().eq_ignore_ascii_case("yes"))
 }
 
-fn failure(error: &RecoverError) -> Failure {
+pub(crate) fn failure(error: &RecoverError) -> Failure {
     match error {
         RecoverError::NoAddress { .. } | RecoverError::OtherName { .. } => Failure::Usage(chain(error)),
         _ => Failure::Failed(chain(error)),
@@ -179,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_of_the_replica_alone() {
+    fn list_must_name_only_this_replica() {
         let name = MemberName::new("a").unwrap();
         let cases = [
             ("a=host", true),
@@ -189,12 +192,12 @@ mod tests {
             ("", false),
         ];
         for (list, want) in cases {
-            assert_eq!(only(list, &name).is_ok(), want, "{list}");
+            assert_eq!(parse_own_entry(list, &name).is_ok(), want, "{list}");
         }
     }
 
     #[test]
-    fn the_result_for_people() {
+    fn result_as_text() {
         let mut recovered = Recovered {
             cluster: ClusterId(0xc),
             member: Member {
@@ -205,14 +208,14 @@ mod tests {
             },
             kept: None,
         };
-        let shown = |recovered: &Recovered| View::of(recovered, 57).show();
-        assert!(shown(&recovered).ends_with("clients at b:2379\n"));
+        let text = |recovered: &Recovered| View::of(recovered, 57).show();
+        assert!(text(&recovered).ends_with("clients at b:2379\n"));
         recovered.kept = Some("/data/before-1\u{1b}".into());
-        let shown = shown(&recovered);
+        let text = text(&recovered);
         assert!(
-            shown.contains("kept in /data/before-1\\u{1b}: remove it"),
-            "{shown}"
+            text.contains("kept in /data/before-1\\u{1b}: remove it"),
+            "{text}"
         );
-        assert_eq!(shown.lines().count(), 1);
+        assert_eq!(text.lines().count(), 1);
     }
 }

@@ -1,6 +1,6 @@
-//! `quorate resource-group`: groups of query nodes that serve some replicas and no others.
+//! `quorate resource-group`: manages groups of query nodes, each dedicated to some collection replicas.
 //!
-//! Promises: one request for one command. Left out on purpose: moving nodes by number; who moves one names it.
+//! Nodes are moved by name, not by count.
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
@@ -129,11 +129,11 @@ impl Described {
 /// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let command = arguments.command;
-    let run = async |client: &Client, output: &Output| act(command, client, output).await;
+    let run = async |client: &Client, output: &Output| execute(command, client, output).await;
     arguments.connection.run(run).await
 }
 
-async fn act(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn execute(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
     let query = client.query();
     let in_group = |name: &str| match name {
         "" => "is in the default resource group".to_owned(),
@@ -158,18 +158,18 @@ async fn act(command: Command, client: &Client, output: &Output) -> Result<(), F
             output.result(&dropped, || dropped.show("resource group", &name))
         }
         Command::List => {
-            let answer = query
+            let response = query
                 .list_resource_groups(v1::ListResourceGroupsRequest {})
                 .await?;
-            let groups: Vec<_> = answer.resource_groups.into_iter().map(Group::of).collect();
+            let groups: Vec<_> = response.resource_groups.into_iter().map(Group::of).collect();
             output.rows(&groups)
         }
         Command::Describe { name } => {
             let request = v1::DescribeResourceGroupRequest { name };
-            let answer = query.describe_resource_group(request).await?;
+            let response = query.describe_resource_group(request).await?;
             let described = Described {
-                group: Group::of(answer.resource_group.unwrap_or_default()),
-                nodes: answer.nodes.iter().map(Node::of).collect(),
+                group: Group::of(response.resource_group.unwrap_or_default()),
+                nodes: response.nodes.iter().map(Node::of).collect(),
             };
             output.result(&described, || described.show())
         }
@@ -214,7 +214,7 @@ mod tests {
     use crate::output::json_line;
 
     #[test]
-    fn a_group_for_people_and_as_json() {
+    fn group_as_text_and_json() {
         let group = Group::of(v1::ResourceGroup {
             name: "fast".to_owned(),
             replicas: 2,

@@ -11,7 +11,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::table::{Column, left, pairs, right};
 use crate::output::time::{millis, utc};
-use crate::output::{Listed, Output, tabled};
+use crate::output::{Listed, Output, note, tabled};
 
 /// How often `transfer` checks whether the role has moved.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -95,7 +95,9 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             }
             Command::Show { role } => existing(&roles, &role).await?,
             Command::Transfer { role, to, force } => {
-                transfer(&roles, &role, to.as_deref(), force, timeout).await?
+                let role = transfer(&roles, &role, to.as_deref(), force, timeout).await?;
+                warn_of_preemption(&role);
+                role
             }
         };
         let view = View::of(role);
@@ -152,6 +154,27 @@ async fn transfer(
         }
         sleep(POLL_INTERVAL).await;
         current = existing(roles, role).await?;
+    }
+}
+
+/// Warns of each candidate that will undo a transfer.
+fn warn_of_preemption(role: &v1::RoleInfo) {
+    let Some(holder) = role.candidates.iter().find(|one| one.holds) else {
+        return;
+    };
+    for other in role
+        .candidates
+        .iter()
+        .filter(|one| one.priority > holder.priority)
+    {
+        if let Some(delay_ms) = other.preempt_after_ms {
+            note(&format!(
+                "{} has a higher priority and preempts after {}; stop it to keep the role on {}",
+                other.name,
+                millis(delay_ms),
+                holder.name
+            ));
+        }
     }
 }
 

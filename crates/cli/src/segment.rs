@@ -1,7 +1,6 @@
-//! `quorate segment`: what a collection's rows are kept in.
+//! `quorate segment`: shows, flushes and drops the segments that store a collection's rows.
 //!
-//! Promises: linearizable, page after page; a flush waits for its end only when it is asked to. Left out on purpose: the rules of
-//! segments, which the cluster checks and words.
+//! Reads are linearizable. The cluster validates the requests.
 
 pub(crate) mod view;
 
@@ -14,10 +13,10 @@ use tokio::time::sleep;
 use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::Output;
-use crate::works::explaining;
+use crate::works::explain_command;
 
-/// Between two questions whether a flush is done.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+/// How often `--wait` checks whether the flush is complete.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `quorate segment`.
 #[derive(Debug, clap::Args)]
@@ -139,8 +138,8 @@ impl Of {
             name: self.collection.clone(),
             collection_id: 0,
         };
-        let answer = client.root().describe_collection(request).await?;
-        Ok(answer.collection.unwrap_or_default().id)
+        let response = client.root().describe_collection(request).await?;
+        Ok(response.collection.unwrap_or_default().id)
     }
 }
 
@@ -160,14 +159,14 @@ impl OfSome {
     }
 }
 
-/// What a flush shows as JSON.
+/// The JSON output of a flush.
 #[derive(Serialize)]
 struct Flushed {
     until_segment_id: u64,
     flushed: bool,
 }
 
-/// What a drop shows as JSON.
+/// The JSON output of a drop.
 #[derive(Serialize)]
 struct Dropped {
     dropped: u32,
@@ -175,7 +174,7 @@ struct Dropped {
 
 /// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let until = Instant::now() + arguments.connection.deadline();
+    let deadline = Instant::now() + arguments.connection.deadline();
     let run = async |client: &Client, output: &Output| match arguments.command {
         Command::List {
             of,
@@ -184,7 +183,9 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             shard,
         } => list(client, output, &of, &states, partition, shard).await,
         Command::Describe { id, of } => describe(client, output, &of, id).await,
-        Command::Flush { ids, of, wait, .. } => flush(client, output, of, ids, wait.then_some(until)).await,
+        Command::Flush { ids, of, wait, .. } => {
+            flush(client, output, of, ids, wait.then_some(deadline)).await
+        }
         Command::Drop { ids, of } => drop_segments(client, output, &of, ids).await,
     };
     arguments.connection.run(run).await
@@ -215,25 +216,25 @@ async fn describe(client: &Client, output: &Output, of: &Of, id: u64) -> Result<
         collection_id: of.id(client).await?,
         segment_ids: vec![id],
     };
-    let answer = client.data().get_segment_info(request).await?;
-    let segment = answer.segments.into_iter().next().unwrap_or_default();
+    let response = client.data().get_segment_info(request).await?;
+    let segment = response.segments.into_iter().next().unwrap_or_default();
     output.result(&view::Described::of(&segment), || {
         view::describe_segment(&segment)
     })
 }
 
-/// Begins a flush; waits for its end if there is an `until`.
+/// Starts a flush. With a `deadline`, waits for it to complete.
 async fn flush(
     client: &Client,
     output: &Output,
     of: OfSome,
     segment_ids: Vec<u64>,
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 ) -> Result<(), Failure> {
     let (data, collection_id) = (client.data(), of.clone().id(client).await?);
     let until_segment_id = if collection_id == 0 {
-        let answer = data.flush_all(v1::FlushAllRequest::default()).await?;
-        answer.until_segment_id
+        let response = data.flush_all(v1::FlushAllRequest::default()).await?;
+        response.until_segment_id
     } else {
         let request = v1::FlushRequest {
             request: None,
@@ -242,21 +243,21 @@ async fn flush(
         };
         data.flush(request).await?.until_segment_id
     };
-    let question = v1::GetFlushStateRequest {
+    let state_request = v1::GetFlushStateRequest {
         collection_id,
         segment_ids,
         until_segment_id,
     };
-    let mut flushed = data.get_flush_state(question.clone()).await?.flushed;
-    while let Some(until) = until
+    let mut flushed = data.get_flush_state(state_request.clone()).await?.flushed;
+    while let Some(deadline) = deadline
         && !flushed
     {
-        if Instant::now() + ASK_EVERY > until {
-            let open = open(client, &question).await?;
-            return Err(Failure::Failed(not_flushed(of.one().as_ref(), &open)));
+        if Instant::now() + POLL_INTERVAL > deadline {
+            let open = unflushed_segments(client, &state_request).await?;
+            return Err(Failure::Failed(flush_timeout_message(of.one().as_ref(), &open)));
         }
-        sleep(ASK_EVERY).await;
-        flushed = data.get_flush_state(question.clone()).await?.flushed;
+        sleep(POLL_INTERVAL).await;
+        flushed = data.get_flush_state(state_request.clone()).await?.flushed;
     }
     let view = Flushed {
         until_segment_id,
@@ -272,8 +273,8 @@ async fn flush(
     })
 }
 
-/// The segments of a flush that are not in files; none when it is not of one collection.
-async fn open(client: &Client, flush: &v1::GetFlushStateRequest) -> Result<Vec<u64>, Failure> {
+/// The segments that a flush still waits for. Empty for a flush of all collections.
+async fn unflushed_segments(client: &Client, flush: &v1::GetFlushStateRequest) -> Result<Vec<u64>, Failure> {
     if flush.collection_id == 0 {
         return Ok(Vec::new());
     }
@@ -285,19 +286,19 @@ async fn open(client: &Client, flush: &v1::GetFlushStateRequest) -> Result<Vec<u
     };
     let segments = client.data().list_segments(request).await?.segments;
     let ids = segments.iter().map(|segment| segment.id);
-    let is_meant = |id: &u64| {
+    let is_included = |id: &u64| {
         let is_named = flush.segment_ids.is_empty() || flush.segment_ids.contains(id);
         is_named && *id <= flush.until_segment_id
     };
-    Ok(ids.filter(is_meant).collect())
+    Ok(ids.filter(is_included).collect())
 }
 
-/// What keeps a flush from its end, and who says why.
-fn not_flushed(of: Option<&Of>, open: &[u64]) -> String {
-    let (what, ask) = match (of, open) {
+/// The error for a flush that timed out, with the command that shows why.
+fn flush_timeout_message(of: Option<&Of>, open: &[u64]) -> String {
+    let (what, hint) = match (of, open) {
         (Some(of), [first, ..]) => {
             let part = format!("--segment {first}");
-            let why = explaining(&of.collection, &of.database, &part);
+            let why = explain_command(&of.collection, &of.database, &part);
             (
                 format!("segment {first} is"),
                 format!("`{why}` shows what it is waiting for"),
@@ -308,7 +309,7 @@ fn not_flushed(of: Option<&Of>, open: &[u64]) -> String {
             "`quorate segment list --collection NAME --state sealed` shows them".to_owned(),
         ),
     };
-    format!("timed out: {what} not flushed yet; the flush continues: {ask}")
+    format!("timed out: {what} not flushed yet; the flush continues: {hint}")
 }
 
 async fn drop_segments(
@@ -331,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flush_that_lasts_too_long_says_what_is_left() {
+    fn flush_timeout_names_an_unflushed_segment() {
         let of = |database: &str| Of {
             collection: "books".to_owned(),
             database: database.to_owned(),
@@ -357,7 +358,7 @@ mod tests {
             ),
         ];
         for (of, open, want) in cases {
-            assert_eq!(not_flushed(of.as_ref(), open), want);
+            assert_eq!(flush_timeout_message(of.as_ref(), open), want);
         }
     }
 }

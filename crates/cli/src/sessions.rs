@@ -1,6 +1,4 @@
-//! `quorate sessions`: the workers that hold sessions.
-//!
-//! Promises: linearizable, page after page. Left out on purpose: opening and ending sessions; that is the workers'.
+//! `quorate sessions`: lists the workers' sessions. Reads are linearizable.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +57,7 @@ pub(crate) struct View {
     session_id: u64,
     epoch: u64,
     worker: Worker,
-    /// 0 in a watch when the session has ended since.
+    /// In a watch event, 0 if the session has since ended.
     ttl_ms: u64,
     opened_at_ms: u64,
 }
@@ -136,7 +134,7 @@ mod tests {
     use crate::output::{json_line, tabled};
 
     #[test]
-    fn a_session_for_people_and_as_json() {
+    fn session_as_text_and_json() {
         let session = v1::Session {
             session_id: 12,
             epoch: 4,

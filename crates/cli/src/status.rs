@@ -1,8 +1,7 @@
-//! `quorate status`: how every replica is doing, and whether they agree.
+//! `quorate status`: shows the state of every replica, and whether their digests agree.
 //!
-//! Promises: every member of the group is shown, also one that does not answer, with the reason; nothing needs a leader.
-//! Exit code 3, after everything that is known was printed, when no leader answers that has a majority. Left out on purpose: following
-//! changes; `/metrics` of the replicas is for that.
+//! It needs no leader. A member that does not respond is shown with the reason. If no leader with a majority
+//! responds, the command prints what it knows, and then exits with code 3.
 
 #[cfg(test)]
 mod example;
@@ -19,8 +18,8 @@ use quorate_types::NodeId;
 use crate::connect::{Connection, reached};
 use crate::exit::Failure;
 
-/// How long a replica may take to tell its status while others have told theirs.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for each replica's status, once the cluster has been reached.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `quorate status`.
 #[derive(Debug, clap::Args)]
@@ -35,12 +34,12 @@ pub(crate) struct Status {
     connection: Connection,
 }
 
-/// Asks all replicas and shows what they say.
+/// Requests every replica's status, and prints the result.
 pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     let client = status.connection.client()?;
-    let taken = take(&client, status.connection.deadline()).await;
+    let collected = collect_statuses(&client, status.connection.deadline()).await;
     client.close().await;
-    let cluster = taken?;
+    let cluster = collected?;
     let output = status.connection.output();
     output.result(&json::View::of(&cluster), || table::show(&cluster, unix_ms()))?;
     match cluster.in_power() {
@@ -49,15 +48,15 @@ pub(crate) async fn run(status: Status) -> Result<(), Failure> {
     }
 }
 
-async fn take(client: &Client, deadline: Duration) -> Result<ClusterStatus, Failure> {
+async fn collect_statuses(client: &Client, deadline: Duration) -> Result<ClusterStatus, Failure> {
     reached(client).await?;
-    let asking = client.with_deadline(deadline.min(PATIENCE));
-    let asked = client.members().into_iter().map(|member| async {
-        let answer = asking.cluster().status(NodeId(member.node_id)).await;
-        let answer = answer.map_err(|error| why(&member, &error));
+    let status_client = client.with_deadline(deadline.min(STATUS_TIMEOUT));
+    let requests = client.members().into_iter().map(|member| async {
+        let answer = status_client.cluster().status(NodeId(member.node_id)).await;
+        let answer = answer.map_err(|error| member_error(&member, &error));
         MemberStatus { member, answer }
     });
-    let mut replicas = join_all(asked).await;
+    let mut replicas = join_all(requests).await;
     if replicas.is_empty() {
         return Err(Failure::Unavailable(
             "a replica responded, but it has not joined a cluster yet; start the other replicas in its \
@@ -69,14 +68,15 @@ async fn take(client: &Client, deadline: Duration) -> Result<ClusterStatus, Fail
     Ok(ClusterStatus { replicas })
 }
 
-/// What is wrong with this replica. The client's message tells of all of them, `address: words` between semicolons.
-fn why(member: &v1::MemberInfo, error: &Error) -> String {
+/// Extracts one replica's error from the client's message, which lists `address: error` for all replicas,
+/// separated by semicolons.
+fn member_error(member: &v1::MemberInfo, error: &Error) -> String {
     let message = error.to_string();
     let address = &member.client_address;
     let clauses = message.split("; ").filter_map(|clause| {
         let clause = clause.strip_prefix("now ").unwrap_or(clause);
-        let words = clause.strip_prefix(address.as_str())?.strip_prefix(": ")?;
-        Some(words.to_owned())
+        let reason = clause.strip_prefix(address.as_str())?.strip_prefix(": ")?;
+        Some(reason.to_owned())
     });
     clauses.last().unwrap_or(message)
 }
@@ -93,10 +93,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_of_one_replica_is_found_among_all() {
+    fn error_of_one_replica_is_extracted_from_the_message() {
         let cases = [
             (
-                "its own words",
+                "its own error",
                 "Status got no response within 2s; now a:1 responds as node 1; b:2: connection refused; \
                  c:3: timed out",
                 "connection refused",
@@ -126,7 +126,7 @@ mod tests {
                 outcome: Outcome::NotExecuted,
                 why: message.to_owned(),
             };
-            assert_eq!(why(&member, &error), want, "{name}");
+            assert_eq!(member_error(&member, &error), want, "{name}");
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::exit::Failure;
 /// Longer lines are cut.
 const LINE_CHARS_MAX: usize = 400;
 
-/// The failure behind an error of the parser; does not return when help or the version was asked for.
+/// Converts an error of clap. If help or the version was requested, prints it and exits instead.
 pub(crate) fn failure(error: &clap::Error) -> Failure {
     match error.kind() {
         ErrorKind::DisplayHelp
@@ -19,13 +19,14 @@ pub(crate) fn failure(error: &clap::Error) -> Failure {
 
 /// The parser's text without its usage, in one line.
 fn one_line(rendered: &str) -> String {
-    let is_advice = |line: &&str| !line.starts_with("Usage:") && !line.starts_with("For more information");
-    let lines = rendered.lines().take_while(is_advice);
+    let is_before_usage =
+        |line: &&str| !line.starts_with("Usage:") && !line.starts_with("For more information");
+    let lines = rendered.lines().take_while(is_before_usage);
     let parts: Vec<&str> = lines.map(str::trim).filter(|line| !line.is_empty()).collect();
     let line = parts.join("; ").replace(":; ", ": ");
     let line = line.strip_prefix("error: ").unwrap_or(&line);
-    let shown = |c: char| if c.is_control() { '?' } else { c };
-    let mut short: String = line.chars().take(LINE_CHARS_MAX).map(shown).collect();
+    let printable = |c: char| if c.is_control() { '?' } else { c };
+    let mut short: String = line.chars().take(LINE_CHARS_MAX).map(printable).collect();
     if line.chars().nth(LINE_CHARS_MAX).is_some() {
         short.push_str("...");
     }

@@ -1,8 +1,8 @@
-//! `quorate watch`: changes as they happen, one line each.
+//! `quorate watch`: prints changes as they happen, one per line.
 //!
-//! Promises: every change once and in order, over leader changes and replicas that die; ends in order on Ctrl-C, when
-//! the reader of the output goes away (also while nothing happens), and after `--limit` events. Left out on purpose:
-//! selecting by name; the protocol selects by kind, and `grep` and `jq` do the rest.
+//! Each change is printed once and in order, even across failovers. The command exits cleanly on Ctrl-C,
+//! after `--limit` events, and when its output pipe is closed, even while idle. It filters only by kind, as
+//! the protocol does.
 
 mod lines;
 mod pipe;
@@ -17,9 +17,9 @@ use tokio::sync::mpsc;
 use crate::connect::{Connection, reached};
 use crate::exit::Failure;
 use crate::output::{self, Format};
-use lines::Teller;
+use lines::Formatter;
 
-/// Messages that wait for the reader of the output; then the watch waits, and the replica with it.
+/// The capacity of the output queue. When it is full, the watch stops reading from the replica.
 const QUEUE: usize = 16;
 
 /// Arguments of `quorate watch`.
@@ -91,7 +91,7 @@ impl From<Kind> for v1::ResourceKind {
     }
 }
 
-/// Watches until something ends it.
+/// Watches until Ctrl-C, a closed pipe, the limit or an error.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let watched = watch(&arguments, &client).await;
@@ -100,20 +100,20 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 async fn watch(arguments: &Arguments, client: &Client) -> Result<(), Failure> {
-    // A watch itself has no deadline; that there is a cluster at all should show at once.
+    // A watch has no deadline, so check first that the cluster is reachable.
     reached(client).await?;
     let watch = client.watch(arguments.request(), arguments.on_compaction.into());
-    let (lines, written) = writer();
+    let (lines, writer_thread) = writer();
     let ended = tokio::select! {
         ended = forward(arguments, watch, lines) => ended,
-        // The writer may be stuck in a pipe that nobody reads, so it is not waited for.
+        // The writer may be blocked on a full pipe, so do not join it.
         interrupted = ctrl_c() => return Ok(interrupted?),
         () = pipe::reader_gone(io::stdout()) => return Err(Failure::ReaderGone),
     };
     match ended {
-        // Everything is in the writer's queue or written: its own end counts.
-        Forwarded::All(ended) => join(written)?.and(ended),
-        Forwarded::WriterGone => join(written)?,
+        // All lines have been queued. Wait until they are written; a write error takes precedence.
+        Forwarded::All(ended) => join(writer_thread)?.and(ended),
+        Forwarded::WriterGone => join(writer_thread)?,
     }
 }
 
@@ -122,9 +122,9 @@ enum Forwarded {
     WriterGone,
 }
 
-/// Hands the lines of every item to the writer.
+/// Formats each item of the watch, and queues it for the writer.
 async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<String>) -> Forwarded {
-    let mut teller = Teller::new(
+    let mut formatter = Formatter::new(
         arguments.connection.format() == Format::Json,
         arguments.with_state,
         arguments.limit,
@@ -138,7 +138,7 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
             WatchItem::Compacted { floor } => Some(*floor),
             _ => None,
         };
-        let text = match teller.tell(&item) {
+        let text = match formatter.format_item(&item) {
             Ok(text) => text,
             Err(failure) => return Forwarded::All(Err(failure)),
         };
@@ -151,27 +151,27 @@ async fn forward(arguments: &Arguments, mut watch: Watch, lines: mpsc::Sender<St
                  --on-compaction restart"
             ))));
         }
-        if teller.has_enough() {
+        if formatter.is_limit_reached() {
             break;
         }
     }
     Forwarded::All(Ok(()))
 }
 
-/// A thread that writes: a pipe that nobody reads must not keep the process from hearing Ctrl-C.
+/// Starts the output thread. Writing on its own thread keeps a full pipe from blocking Ctrl-C.
 fn writer() -> (mpsc::Sender<String>, thread::JoinHandle<Result<(), Failure>>) {
     let (lines, mut queue) = mpsc::channel::<String>(QUEUE);
-    let written = thread::spawn(move || {
+    let writer_thread = thread::spawn(move || {
         while let Some(text) = queue.blocking_recv() {
             output::write(&text)?;
         }
         Ok(())
     });
-    (lines, written)
+    (lines, writer_thread)
 }
 
-fn join(written: thread::JoinHandle<Result<(), Failure>>) -> Result<Result<(), Failure>, Failure> {
-    written
+fn join(writer_thread: thread::JoinHandle<Result<(), Failure>>) -> Result<Result<(), Failure>, Failure> {
+    writer_thread
         .join()
         .map_err(|_| Failure::Failed("the output thread panicked; please report this bug".to_owned()))
 }

@@ -1,8 +1,8 @@
-//! `quorate worker`: simulated workers in a process of their own, to look at, to load a cluster with, and to kill.
+//! `quorate worker`: runs simulated workers in their own process, for demos, load tests and crash tests.
 //!
-//! Promises: they follow the protocol as real ones do; the first signal empties them and ends their sessions, the second ends
-//! the process at once. Left out on purpose: starting a fenced one again, which is up to whoever runs the process: another one of
-//! its name may have taken its place.
+//! They follow the same protocol as real workers. The first signal drains them and closes their sessions, and
+//! the second exits at once. A fenced worker is not restarted, because another worker with its name may have
+//! replaced it.
 
 mod line;
 
@@ -23,11 +23,11 @@ use crate::serve::raise_open_files_limit;
 use crate::signals::Signals;
 use line::Line;
 
-/// Lines that wait to be printed; whoever reads slower misses some.
+/// The capacity of the output queue. When it is full, lines about assignments are dropped.
 const LINES: usize = 16_384;
 const SPEED_MAX: f64 = 1e6;
-/// Sessions that are being opened at once.
-const OPENED_AT_ONCE: usize = 64;
+/// How many sessions are opened concurrently.
+const OPEN_CONCURRENCY: usize = 64;
 
 /// Arguments of `quorate worker`.
 #[derive(Debug, clap::Args)]
@@ -61,7 +61,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIMES", default_value_t = 1.0, value_parser = speed)]
     speed: f64,
     /// Fraction of assignments that fail, 0 to 1
-    #[arg(long, value_name = "PART", default_value_t = 0.0, value_parser = part)]
+    #[arg(long, value_name = "PART", default_value_t = 0.0, value_parser = fraction)]
     failure_rate: f64,
     /// Memory available for segments on each worker
     #[arg(long, value_name = "MB", default_value_t = 16_384, value_parser = value_parser!(u64).range(1..=1 << 40))]
@@ -107,7 +107,7 @@ fn speed(text: &str) -> Result<f64, String> {
     number(text, SPEED_MAX).ok_or_else(|| "expected a number from 0 to 1000000".to_owned())
 }
 
-fn part(text: &str) -> Result<f64, String> {
+fn fraction(text: &str) -> Result<f64, String> {
     number(text, 1.0).ok_or_else(|| "expected a number from 0 to 1".to_owned())
 }
 
@@ -118,14 +118,15 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let connections = arguments.connections.min(arguments.count) as usize;
     let mut clients: Vec<Client> = Vec::new();
     let output = arguments.connection.output();
-    let (lines, mut said) = mpsc::channel(LINES);
-    let ends = watch::Sender::new(false);
+    let (lines, mut line_receiver) = mpsc::channel(LINES);
+    let shutdown = watch::Sender::new(false);
     let mut workers = JoinSet::new();
-    let crew = arguments.crew();
-    let starting = stream::iter(crew.into_iter().enumerate())
-        .map(|(place, name)| {
-            // A client dials as soon as there is one, so each comes with its first worker: all at once would be a herd.
-            let client = match clients.get(place % connections) {
+    let names = arguments.names();
+    let starting = stream::iter(names.into_iter().enumerate())
+        .map(|(index, name)| {
+            // A client connects as soon as it is created. Create each with its first worker, so that they do
+            // not all connect at once.
+            let client = match clients.get(index % connections) {
                 Some(client) => Ok(client.clone()),
                 None => arguments
                     .connection
@@ -135,50 +136,50 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             let (arguments, lines) = (&arguments, &lines);
             async move { arguments.start(&client?, name, lines).await }
         })
-        .buffer_unordered(OPENED_AT_ONCE);
+        .buffer_unordered(OPEN_CONCURRENCY);
     let mut starting = Box::pin(starting);
     let print = |line: Line| output.result(&line, || line.text());
-    let mut is_over = loop {
+    let mut is_stopping = loop {
         tokio::select! {
             started = starting.next() => match started {
                 Some(started) => {
                     let (worker, name) = started?;
-                    let within = Duration::from_millis(arguments.drain_ms);
-                    workers.spawn(live(worker, name, lines.clone(), ends.subscribe(), within));
+                    let drain_timeout = Duration::from_millis(arguments.drain_ms);
+                    workers.spawn(monitor(worker, name, lines.clone(), shutdown.subscribe(), drain_timeout));
                 }
                 None => break false,
             },
-            Some(line) = said.recv() => print(line)?,
+            Some(line) = line_receiver.recv() => print(line)?,
             () = signals.next() => break true,
         }
     };
     drop(starting);
-    while !is_over {
+    while !is_stopping {
         tokio::select! {
-            Some(line) = said.recv() => print(line)?,
+            Some(line) = line_receiver.recv() => print(line)?,
             ended = workers.join_next() => if ended.is_none() {
-                while let Ok(line) = said.try_recv() {
+                while let Ok(line) = line_receiver.try_recv() {
                     print(line)?;
                 }
                 return Err(Failure::Failed(
                     "all workers were fenced: their sessions expired or were taken over".to_owned(),
                 ));
             },
-            () = signals.next() => is_over = true,
+            () = signals.next() => is_stopping = true,
         }
     }
-    ends.send_replace(true);
+    shutdown.send_replace(true);
     loop {
         tokio::select! {
             biased;
-            Some(line) = said.recv() => print(line)?,
+            Some(line) = line_receiver.recv() => print(line)?,
             ended = workers.join_next() => if ended.is_none() {
                 break;
             },
             () = signals.next() => return Ok(()),
         }
     }
-    while let Ok(line) = said.try_recv() {
+    while let Ok(line) = line_receiver.try_recv() {
         print(line)?;
     }
     join_all(clients.into_iter().map(Client::close)).await;
@@ -186,7 +187,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 impl Arguments {
-    fn crew(&self) -> Vec<Name> {
+    fn names(&self) -> Vec<Name> {
         let names = (self.first..).take(self.count as usize).map(|number| {
             let mut name = Name::usual(self.kind.into(), number as usize);
             if let Some(prefix) = &self.name {
@@ -208,15 +209,15 @@ impl Arguments {
             failure_rate: self.failure_rate,
             memory_bytes: self.memory_mb << 20,
         };
-        let (of, told) = (name.clone(), lines.clone().downgrade());
+        let (worker_name, sender) = (name.clone(), lines.clone().downgrade());
         let quiet = self.quiet;
-        let hear = move |(deed, work): quorate_workers::News<'_>| {
-            if let Some(told) = told.upgrade().filter(|_| !quiet) {
-                // Whoever reads slowly misses some.
-                let _ = told.try_send(Line::of_work(&of, deed, work));
+        let on_event = move |(action, work): quorate_workers::News<'_>| {
+            if let Some(sender) = sender.upgrade().filter(|_| !quiet) {
+                // Drop the line if the queue is full.
+                let _ = sender.try_send(Line::of_work(&worker_name, action, work));
             }
         };
-        let worker = quorate_workers::start(client, &name, habits, hear, |worker| {
+        let worker = quorate_workers::start(client, &name, habits, on_event, |worker| {
             let worker = match &self.zone {
                 Some(zone) => worker.zone(zone),
                 None => worker,
@@ -230,13 +231,13 @@ impl Arguments {
     }
 }
 
-/// Says how a worker stands until it is over; empties it when the end comes.
-async fn live(
+/// Reports a worker's state changes until its session ends. At shutdown, drains the worker.
+async fn monitor(
     worker: Worker,
     name: Name,
     lines: mpsc::Sender<Line>,
-    mut ends: watch::Receiver<bool>,
-    within: Duration,
+    mut shutdown: watch::Receiver<bool>,
+    drain_timeout: Duration,
 ) {
     let mut states = worker.state();
     let epoch = worker.session().epoch().0;
@@ -250,8 +251,8 @@ async fn live(
             WorkerState::Fenced => "fenced",
             WorkerState::Closed => "closed",
         };
-        // Nobody prints any more when the process ends.
-        let _ = lines.send(Line::of(&name, event).under(epoch)).await;
+        // This fails only while the process exits.
+        let _ = lines.send(Line::of(&name, event).with_epoch(epoch)).await;
         if state.is_over() {
             return;
         }
@@ -259,12 +260,12 @@ async fn live(
             changed = states.changed() => if changed.is_err() {
                 return;
             },
-            _ = ends.wait_for(|ends| *ends) => break,
+            _ = shutdown.wait_for(|shutdown| *shutdown) => break,
         }
     }
-    let line = match worker.drain(within).await {
-        Ok(left) => Line::of(&name, "ended").leaving(left),
-        Err(_) => Line::of(&name, "left without a word: nobody leads"),
+    let line = match worker.drain(drain_timeout).await {
+        Ok(left) => Line::of(&name, "ended").with_remaining(left),
+        Err(_) => Line::of(&name, "ended without draining"),
     };
     let _ = lines.send(line).await;
 }
@@ -290,17 +291,17 @@ mod tests {
     }
 
     #[test]
-    fn workers_have_names_of_their_own() {
+    fn worker_names_follow_the_flags() {
         let names = |line| -> Vec<String> {
             let arguments = parse(line).expect(line);
-            arguments.crew().iter().map(Name::to_string).collect()
+            arguments.names().iter().map(Name::to_string).collect()
         };
         assert_eq!(names("--kind data --count 2"), ["data-1", "data-2"]);
         assert_eq!(names("--kind query --name q --first 7"), ["q-7"]);
     }
 
     #[test]
-    fn wrong_flags_say_what_is_right() {
+    fn invalid_flags_get_a_helpful_error() {
         let cases = [
             ("", "--kind"),
             ("--kind cook", "proxy, query, data, index"),

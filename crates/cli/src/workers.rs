@@ -1,7 +1,6 @@
-//! `quorate workers`: the workers that take work, what each was given, and emptying them.
+//! `quorate workers`: shows the workers and their assignments, and drains them.
 //!
-//! Promises: linearizable, page after page; emptying a worker twice changes nothing. Left out on purpose: starting and stopping
-//! workers, which is up to whoever runs them.
+//! Reads are linearizable, and draining is idempotent. These commands do not start or stop workers.
 
 mod work;
 
@@ -20,8 +19,8 @@ use crate::sessions::Kind;
 
 pub(crate) use work::Work;
 
-/// Between two looks at a worker that is being emptied.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// How often `--wait` checks whether the worker is drained.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `quorate workers`.
 #[derive(Debug, clap::Args)]
@@ -106,15 +105,15 @@ struct Load {
     weight: u64,
 }
 
-/// What a worker was given, as JSON.
+/// One assignment of a worker, as JSON.
 #[derive(Debug, Serialize)]
-struct Given {
+struct Assignment {
     #[serde(flatten)]
     work: Work,
     state: &'static str,
 }
 
-/// What a drained or resumed worker shows as JSON.
+/// The JSON output of `drain` and `resume`.
 #[derive(Debug, Serialize)]
 struct Changed {
     worker_id: u64,
@@ -123,7 +122,7 @@ struct Changed {
 
 /// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let until = Instant::now() + arguments.connection.deadline();
+    let deadline = Instant::now() + arguments.connection.deadline();
     let run = async |client: &Client, output: &Output| match arguments.command {
         Command::List => {
             let rows = client.workers().list_all();
@@ -131,20 +130,20 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Describe(which) => {
             let rows = client.workers().assignments_all(&which.to_proto());
-            output.listing(rows, Given::of).await
+            output.listing(rows, Assignment::of).await
         }
-        Command::Drain { which, wait } => drain(client, output, &which, wait.then_some(until)).await,
+        Command::Drain { which, wait } => drain(client, output, &which, wait.then_some(deadline)).await,
         Command::Resume(which) => resume(client, output, &which).await,
     };
     arguments.connection.run(run).await
 }
 
-/// Empties a worker; waits for the end of that if there is an `until`.
+/// Drains a worker. With a `deadline`, waits until it has no assignments.
 async fn drain(
     client: &Client,
     output: &Output,
     which: &Which,
-    until: Option<Instant>,
+    deadline: Option<Instant>,
 ) -> Result<(), Failure> {
     let worker = Some(which.to_proto());
     let worker_id = client
@@ -152,24 +151,30 @@ async fn drain(
         .drain(v1::DrainRequest { worker })
         .await?
         .worker_id;
-    let mut how = "is draining";
-    if let Some(until) = until {
-        while let Some(has) = has_work(client, worker_id).await? {
-            if Instant::now() + LOOK_INTERVAL > until {
-                return Err(Failure::Failed(not_empty(&which.name, &has)));
+    let mut progress = "is draining";
+    if let Some(deadline) = deadline {
+        while let Some(remaining) = remaining_work(client, worker_id).await? {
+            if Instant::now() + POLL_INTERVAL > deadline {
+                return Err(Failure::Failed(drain_timeout_message(&which.name, &remaining)));
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        how = "is drained";
+        progress = "is drained";
     }
     let draining = true;
     output.result(&Changed { worker_id, draining }, || {
-        format!("{} {how} and receives no new assignments\n", plain(&which.name))
+        format!(
+            "{} {progress} and receives no new assignments\n",
+            plain(&which.name)
+        )
     })
 }
 
-/// What a worker has; `None` when that is nothing.
-async fn has_work(client: &Client, worker_id: u64) -> Result<Option<v1::DescribeWorkerResponse>, Failure> {
+/// The worker's description with its first assignment, or `None` if it has no assignments.
+async fn remaining_work(
+    client: &Client,
+    worker_id: u64,
+) -> Result<Option<v1::DescribeWorkerResponse>, Failure> {
     let worker = v1::WhichWorker {
         worker_id,
         ..Default::default()
@@ -184,7 +189,7 @@ async fn has_work(client: &Client, worker_id: u64) -> Result<Option<v1::Describe
     };
     match client.workers().describe_worker(request).await {
         Ok(described) => Ok((!described.assignments.is_empty()).then_some(described)),
-        // It has stopped, and what it had is taken back.
+        // The worker has stopped, and its assignments were revoked.
         Err(quorate_client::Error::Refused {
             reason: v1::Reason::WorkerNotFound,
             ..
@@ -193,11 +198,14 @@ async fn has_work(client: &Client, worker_id: u64) -> Result<Option<v1::Describe
     }
 }
 
-/// What keeps a worker from being empty, and who says why.
-fn not_empty(name: &str, has: &v1::DescribeWorkerResponse) -> String {
-    let first = has.assignments.first().and_then(|given| given.work);
+/// The error for a drain that timed out, with the command that shows why.
+fn drain_timeout_message(name: &str, remaining: &v1::DescribeWorkerResponse) -> String {
+    let first = remaining
+        .assignments
+        .first()
+        .and_then(|assignment| assignment.work);
     let first = Work::of(&first.unwrap_or_default());
-    let loads = has.worker.iter().flat_map(|worker| &worker.loads);
+    let loads = remaining.worker.iter().flat_map(|worker| &worker.loads);
     let others = match loads.map(|load| load.count).sum::<u64>() {
         0 | 1 => String::new(),
         all => format!(" and {} more", all - 1),
@@ -205,7 +213,7 @@ fn not_empty(name: &str, has: &v1::DescribeWorkerResponse) -> String {
     format!(
         "timed out: {name} still has {} of collection {}{others}; draining continues: `quorate explain \
          COLLECTION {}` shows what it is waiting for",
-        first.words(),
+        first.label(),
         first.collection_id,
         first.flag()
     )
@@ -285,7 +293,7 @@ impl Listed for View {
     }
 }
 
-impl Given {
+impl Assignment {
     fn of(assignment: &v1::WorkAssignment) -> Self {
         Self {
             work: Work::of(&assignment.work.unwrap_or_default()),
@@ -298,7 +306,7 @@ impl Given {
     }
 }
 
-impl Listed for Given {
+impl Listed for Assignment {
     const COLUMNS: &'static [Column] = &[
         left("KIND"),
         right("COLLECTION"),
@@ -358,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_for_people_and_as_json() {
+    fn worker_as_text_and_json() {
         let workers = [
             info(|_| ()),
             info(|info| info.draining = true),
@@ -386,8 +394,8 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_emptied_in_time_says_what_is_left() {
-        let given = |kind: v1::WorkKind| v1::WorkAssignment {
+    fn drain_timeout_names_a_remaining_assignment() {
+        let assignment = |kind: v1::WorkKind| v1::WorkAssignment {
             work: Some(v1::Work {
                 kind: kind.into(),
                 collection_id: 7,
@@ -397,25 +405,25 @@ mod tests {
             }),
             ..Default::default()
         };
-        let has = |kind, loads: usize| v1::DescribeWorkerResponse {
+        let remaining = |kind, loads: usize| v1::DescribeWorkerResponse {
             worker: Some(info(|info| info.loads.truncate(loads))),
-            assignments: vec![given(kind)],
+            assignments: vec![assignment(kind)],
             ..Default::default()
         };
         let cases = [
             (
-                has(v1::WorkKind::QueryChannel, 2),
+                remaining(v1::WorkKind::QueryChannel, 2),
                 "timed out: q1 still has query_channel 0 of replica 31 of collection 7 and 51 more; \
                  draining continues: `quorate explain COLLECTION --shard 0` shows what it is waiting for",
             ),
             (
-                has(v1::WorkKind::QuerySegment, 0),
+                remaining(v1::WorkKind::QuerySegment, 0),
                 "timed out: q1 still has query_segment 12 of replica 31 of collection 7; draining \
                  continues: `quorate explain COLLECTION --segment 12` shows what it is waiting for",
             ),
         ];
-        for (has, want) in cases {
-            assert_eq!(not_empty("q1", &has), want);
+        for (remaining, want) in cases {
+            assert_eq!(drain_timeout_message("q1", &remaining), want);
         }
     }
 }

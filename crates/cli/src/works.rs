@@ -1,7 +1,8 @@
-//! `quorate explain` and `quorate move`: why channels, segments and index tasks are where they are, and putting them elsewhere.
+//! `quorate explain` and `quorate move`: explain or change where channels, segments and index tasks are
+//! assigned.
 //!
-//! Promises: the reasons are the cluster's own, the same that its planner decides by. Left out on purpose: keeping a work for good
-//! where it was moved to; pause the balance for that.
+//! The reasons are the ones that the cluster's planner uses. A move is not permanent unless balancing is
+//! paused.
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::v1;
@@ -14,7 +15,7 @@ use crate::output::{Format, words, write};
 use crate::sessions::Kind;
 use crate::workers::{Work, named};
 
-/// Characters in a line of reasons.
+/// The width at which reasons are wrapped.
 const WIDTH: usize = 100;
 
 /// Arguments of `quorate explain`.
@@ -95,7 +96,7 @@ impl Which {
 }
 
 /// The command that explains a part of a collection.
-pub(crate) fn explaining(collection: &str, database: &str, part: &str) -> String {
+pub(crate) fn explain_command(collection: &str, database: &str, part: &str) -> String {
     let within = match database {
         "" | "default" => String::new(),
         _ => format!(" --database {database}"),
@@ -103,7 +104,7 @@ pub(crate) fn explaining(collection: &str, database: &str, part: &str) -> String
     format!("quorate explain {collection}{within} {part}")
 }
 
-/// A work and its reasons, as JSON.
+/// An assignment and the reasons for it, as JSON.
 #[derive(Debug, Serialize)]
 struct View {
     #[serde(flatten)]
@@ -128,11 +129,12 @@ impl View {
     fn show(&self) -> String {
         let reasons = wrapped(&plain(&self.sentences.join(" ")), WIDTH, 2);
         let standing = match self.standing.as_str() {
-            // The work is absent, and not what it is about; the reasons say that.
+            // "absent" would suggest that the segment is missing, although only its assignment is. The
+            // reasons explain that.
             "absent" => String::new(),
             standing => format!(": {standing}"),
         };
-        format!("{}{standing}\n  {reasons}\n", self.work.words())
+        format!("{}{standing}\n  {reasons}\n", self.work.label())
     }
 }
 
@@ -142,24 +144,24 @@ pub(crate) async fn explain(arguments: Explain) -> Result<(), Failure> {
     let output = arguments.connection.output();
     let which = arguments.which;
     let work = Some(which.to_proto());
-    let answer = client.workers().explain(v1::ExplainRequest { work }).await;
+    let response = client.workers().explain(v1::ExplainRequest { work }).await;
     client.close().await;
-    let answer = answer?;
-    let others = others(&which, &answer);
-    for explanation in answer.explanations {
+    let response = response?;
+    let waiting_hint = waiting_hint(&which, &response);
+    for explanation in response.explanations {
         let view = View::of(explanation);
         output.result(&view, || view.show())?;
     }
     if which.is_whole() && output.format == Format::Table {
-        write(&others)?;
+        write(&waiting_hint)?;
     }
     Ok(())
 }
 
-/// After a collection's channels, how to learn of the rest.
-fn others(which: &Which, answer: &v1::ExplainResponse) -> String {
-    let command = |part: &str| explaining(&which.collection, &which.database, part);
-    let line = match (&answer.first_waiting, answer.waiting) {
+/// The line after a collection's channels, which tells the user how to explain its segments and index tasks.
+fn waiting_hint(which: &Which, response: &v1::ExplainResponse) -> String {
+    let command = |part: &str| explain_command(&which.collection, &which.database, part);
+    let line = match (&response.first_waiting, response.waiting) {
         (Some(first), 1) => format!(
             "One segment or index task is waiting for a worker; for the reason, run: {}",
             command(&Work::of(first).flag())
@@ -182,11 +184,11 @@ pub(crate) async fn r#move(arguments: Move) -> Result<(), Failure> {
     let output = arguments.connection.output();
     let to = Some(named(&arguments.to, arguments.kind));
     let work = Some(arguments.which.to_proto());
-    let answer = client.workers().move_work(v1::MoveWorkRequest { work, to }).await;
+    let response = client.workers().move_work(v1::MoveWorkRequest { work, to }).await;
     client.close().await;
-    let answer = answer?;
-    let view = View::of(answer.explanation.unwrap_or_default());
-    if answer.moved {
+    let response = response?;
+    let view = View::of(response.explanation.unwrap_or_default());
+    if response.moved {
         output.result(&view, || view.show())
     } else {
         Err(Failure::Failed(format!(
@@ -202,7 +204,7 @@ mod tests {
     use crate::output::json_line;
 
     #[test]
-    fn reasons_for_people_and_as_json() {
+    fn reasons_as_text_and_json() {
         let explanation = v1::Explanation {
             work: Some(v1::Work {
                 kind: v1::WorkKind::DataChannel.into(),
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_a_collection_learns_what_else_waits() {
+    fn explaining_a_collection_mentions_waiting_segments_and_tasks() {
         let which = |database: &str| Which {
             collection: "books".to_owned(),
             database: database.to_owned(),
@@ -250,7 +252,7 @@ mod tests {
             replica: None,
             index: None,
         };
-        let answer = |waiting| v1::ExplainResponse {
+        let response = |waiting| v1::ExplainResponse {
             waiting,
             first_waiting: (waiting > 0).then(|| v1::Work {
                 kind: v1::WorkKind::IndexTask.into(),
@@ -280,7 +282,10 @@ mod tests {
             ),
         ];
         for (database, waiting, want) in cases {
-            assert_eq!(others(&which(database), &answer(waiting)), format!("\n{want}\n"));
+            assert_eq!(
+                waiting_hint(&which(database), &response(waiting)),
+                format!("\n{want}\n")
+            );
         }
     }
 }

@@ -13,9 +13,9 @@ use crate::credentials::Credentials;
 use crate::error::Error;
 use crate::login::Login;
 
-/// How long a call may take when nothing else is said.
+/// The default timeout of a call.
 const CALL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// Seeds of one client: more than any group has replicas.
+/// The most seeds that a client accepts; more than any cluster has replicas.
 const SEEDS_MAX: usize = 16;
 
 /// Configures and creates a [`Client`].
@@ -71,8 +71,8 @@ impl Builder {
         self
     }
 
-    /// Logs in as this etcd user when the cluster asks for a login, and again when the token expires. Without TLS, the
-    /// password is sent in the clear.
+    /// Logs in as this etcd user when the cluster asks for a login, and again when the token expires. Without
+    /// TLS, the password is sent in the clear.
     #[must_use]
     pub fn credentials(mut self, credentials: Credentials) -> Self {
         self.credentials = Some(credentials);
@@ -120,7 +120,7 @@ impl Builder {
         };
         let core = Core::start(self.seeds, network, self.credentials.map(Login::new));
         if let Some(tls) = tls {
-            core.keep_fresh(tls);
+            core.spawn_tls_reload(tls);
         }
         Ok(Client::new(core, self.deadline))
     }

@@ -1,4 +1,4 @@
-//! The group of replicas itself: how each is doing, and who should lead.
+//! The `Cluster` service: replica status, leadership transfer and membership changes.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::topology::Leader;
 
-/// A leader that did not answer to a wish for a transfer is asked again after this time.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// The delay before a transfer request that got no response is sent to the same leader again.
+const TRANSFER_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// The `Cluster` service. For topology updates, use [`Client::leader`] and [`Client::members`].
 #[derive(Debug, Clone)]
@@ -67,25 +67,27 @@ impl Cluster {
         let before = self.handle.ready().await?;
         let before = (before.term, before.node);
         loop {
-            let lost = match self.ask_for_transfer(options, to).await {
+            let lost = match self.request_transfer(options, to).await {
                 Err(
                     error @ Error::Unavailable {
                         outcome: Outcome::Unknown,
                         ..
                     },
                 ) => error,
-                answered => return answered,
+                result => return result,
             };
             let now = self.leader_since(before, to.is_some(), &options).await;
             match now {
                 Some(leader) if (leader.term, leader.node) > before => return Ok(leader),
-                Some(_) if Instant::now() + AGAIN_AFTER < options.deadline() => sleep(AGAIN_AFTER).await,
+                Some(_) if Instant::now() + TRANSFER_RETRY_AFTER < options.deadline() => {
+                    sleep(TRANSFER_RETRY_AFTER).await
+                }
                 _ => return Err(lost),
             }
         }
     }
 
-    async fn ask_for_transfer(&self, options: CallOptions, to: Option<NodeId>) -> Result<Leader, Error> {
+    async fn request_transfer(&self, options: CallOptions, to: Option<NodeId>) -> Result<Leader, Error> {
         let request = v1::TransferLeadershipRequest {
             to: to.map_or(0, |node| node.0),
         };
@@ -95,7 +97,7 @@ impl Cluster {
         let leader = hint.as_ref().and_then(Leader::from_hint);
         let leader =
             leader.ok_or_else(|| Error::protocol("the leadership transfer response names no leader"))?;
-        self.handle.core().topology.hinted(leader.clone());
+        self.handle.core().topology.on_hint(leader.clone());
         Ok(leader)
     }
 
@@ -153,17 +155,17 @@ impl Cluster {
         Ok(response.into_inner().members)
     }
 
-    /// Waits until another leads than `before`, or, if `anybody` will do, until somebody leads.
+    /// Waits for a leader newer than `before`, or for any leader if `accept_any` is set.
     async fn leader_since(
         &self,
         before: (Term, NodeId),
-        anybody: bool,
+        accept_any: bool,
         options: &CallOptions,
     ) -> Option<Leader> {
         let mut leaders = self.handle.leader();
-        let is_it = |leader: &Leader| anybody || (leader.term, leader.node) > before;
-        let leads = leaders.wait_for(|leader| leader.as_ref().is_some_and(is_it));
-        let leader = tokio::time::timeout_at(options.deadline(), leads)
+        let is_wanted = |leader: &Leader| accept_any || (leader.term, leader.node) > before;
+        let found = leaders.wait_for(|leader| leader.as_ref().is_some_and(is_wanted));
+        let leader = tokio::time::timeout_at(options.deadline(), found)
             .await
             .ok()?
             .ok()?;

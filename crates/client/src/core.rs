@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::call::Caller;
 use crate::login::Login;
 use crate::request_ids::RequestIds;
-use crate::topology::{Topology, closed, keep_links};
+use crate::topology::{Topology, closed, maintain_connections};
 
 /// The connections, request ids and background tasks of one client.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Starts looking for the cluster. Must be called in a tokio runtime.
+    /// Starts connecting to the cluster. Must be called inside a tokio runtime.
     pub(crate) fn start(seeds: Vec<String>, network: Arc<dyn Network>, login: Option<Login>) -> Arc<Self> {
         let topology = Arc::new(Topology::new(seeds, login));
         let caller = Caller {
@@ -37,13 +37,13 @@ impl Core {
             caller,
             tasks: Mutex::new(Some(JoinSet::new())),
         });
-        core.spawn(keep_links(Arc::clone(&topology), network));
-        core.spawn(async move { topology.inquire().await });
+        core.spawn(maintain_connections(Arc::clone(&topology), network));
+        core.spawn(async move { topology.probe_leader().await });
         core
     }
 
-    /// Keeps what TLS works with up to date.
-    pub(crate) fn keep_fresh(&self, tls: ClientTls) {
+    /// Reloads the TLS files when they change, until the client is closed.
+    pub(crate) fn spawn_tls_reload(&self, tls: ClientTls) {
         let mut views = self.topology.views();
         self.spawn(async move {
             tokio::select! {
@@ -53,7 +53,7 @@ impl Core {
         });
     }
 
-    /// Runs `task` until it ends. It has to end soon after the client was closed; after that, nothing is run any more.
+    /// Spawns `task`, which must end soon after the client is closed. Does nothing once the client is closed.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(tasks) = tasks.as_mut() {
@@ -62,7 +62,7 @@ impl Core {
         }
     }
 
-    /// Ends and joins all tasks. Calls under way end as unavailable.
+    /// Stops and joins all tasks. Calls in flight fail as unavailable.
     pub(crate) async fn close(&self) {
         self.topology.close();
         let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner).take();

@@ -4,20 +4,27 @@ use std::env::{self, VarError};
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::error::Error;
 
 const USER_VARIABLE: &str = "QUORATE_USER";
 const PASSWORD_FILE_VARIABLE: &str = "QUORATE_PASSWORD_FILE";
-/// A larger file is the wrong file.
+/// A larger file cannot be a password file.
 const PASSWORD_FILE_BYTES_MAX: u64 = 4096;
 
 /// The name and password of an etcd user, for [`Builder::credentials`](crate::Builder::credentials).
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 pub struct Credentials {
     pub(crate) name: String,
     pub(crate) password: String,
+    password_file: Option<PathBuf>,
+}
+
+impl PartialEq for Credentials {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, &self.password) == (&other.name, &other.password)
+    }
 }
 
 impl fmt::Debug for Credentials {
@@ -35,15 +42,17 @@ impl Credentials {
         Self {
             name: name.into(),
             password: password.into(),
+            password_file: None,
         }
     }
 
-    /// Parses `name:password`, or `name` together with a file that holds the password. The password may contain colons. A
-    /// byte order mark and line endings at the end of the file are not part of it.
+    /// Parses `name:password`, or `name` together with a file that holds the password. The password may
+    /// contain colons. A byte order mark and line endings at the end of the file are not part of it. A client
+    /// reads the file again when the cluster rejects the password.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the name or the password is missing, the password is given twice, or the file cannot be
-    /// read. The message never contains the password.
+    /// [`Error::Invalid`] if the name or the password is missing, the password is given twice, or the file
+    /// cannot be read. The message never contains the password.
     pub fn parse(user: &str, password_file: Option<&Path>) -> Result<Self, Error> {
         let (name, password) = match (user.split_once(':'), password_file) {
             (Some((name, password)), None) => (name, password.to_owned()),
@@ -61,10 +70,27 @@ impl Credentials {
         if name.is_empty() {
             return Err(Error::invalid("user", "the name is empty"));
         }
-        Ok(Self::new(name, password))
+        Ok(Self {
+            password_file: password_file.map(Path::to_owned),
+            ..Self::new(name, password)
+        })
     }
 
-    /// Reads `QUORATE_USER` and `QUORATE_PASSWORD_FILE` as the command line does. Returns `None` if neither is set.
+    /// Reads the password file again, and returns whether it holds another password.
+    pub(crate) fn reload(&mut self) -> bool {
+        // Opening a pipe for the second time would block.
+        let file = self.password_file.as_deref().filter(|file| file.is_file());
+        match file.map(read_password) {
+            Some(Ok(password)) if password != self.password => {
+                self.password = password;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Reads `QUORATE_USER` and `QUORATE_PASSWORD_FILE` as the command line does. Returns `None` if neither
+    /// is set.
     ///
     /// # Errors
     /// As [`Self::parse`], or [`Error::Invalid`] if only the file is set.

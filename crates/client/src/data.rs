@@ -33,8 +33,8 @@ impl Data {
             let (data, mut request) = (data.clone(), request.clone());
             async move {
                 request.page = Some(page);
-                let answer = data.list_segments(request).await?;
-                Ok((answer.segments, answer.next_token))
+                let response = data.list_segments(request).await?;
+                Ok((response.segments, response.next_token))
             }
         })
     }
@@ -53,8 +53,8 @@ impl Data {
                 page: Some(page),
             };
             async move {
-                let answer = data.list_channels(request).await?;
-                Ok((answer.channels, answer.next_token))
+                let response = data.list_channels(request).await?;
+                Ok((response.channels, response.next_token))
             }
         })
     }

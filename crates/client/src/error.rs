@@ -93,8 +93,8 @@ impl Error {
         }
     }
 
-    /// The same for one more caller of a request that several share. Only the cause stays behind.
-    pub(crate) fn again(&self) -> Self {
+    /// Copies the error, without its source, for another caller of a shared request.
+    pub(crate) fn duplicate(&self) -> Self {
         match self {
             Self::Refused {
                 reason,

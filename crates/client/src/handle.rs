@@ -13,11 +13,11 @@ use crate::error::{Error, Outcome};
 use crate::topology::Leader;
 use crate::write_request::Unary;
 
-/// Longer timeouts are cut to this, so that deadlines cannot overflow.
+/// Longer timeouts are capped at this, so that deadlines cannot overflow.
 const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Keeps a client open, and sets the timeout of calls. Background tasks hold only the [`Core`], so dropping the
-/// last handle stops them.
+/// Keeps a client open, and sets the timeout of calls. Background tasks hold only the [`Core`], so dropping
+/// the last handle stops them.
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
     owner: Arc<CloseOnDrop>,
@@ -58,7 +58,7 @@ impl Handle {
         let mut views = topology.views();
         let found = views.wait_for(|view| view.closed || view.leader.is_some());
         let found = match timeout(self.call_timeout, found).await {
-            Ok(Ok(view)) if !view.closed => view.believed.clone(),
+            Ok(Ok(view)) if !view.closed => view.cached_leader.clone(),
             Ok(_) => return Err(Error::closed(Outcome::NotExecuted)),
             Err(_) => None,
         };
@@ -94,7 +94,7 @@ impl Handle {
         A: prost::Message + Default + 'static,
     {
         let options = CallOptions::new(path, Target::Leader, Effect::None, self.call_timeout);
-        let answer: Response<A> = self.core().caller.call(options, &message).await?;
-        Ok(answer.into_inner())
+        let response: Response<A> = self.core().caller.call(options, &message).await?;
+        Ok(response.into_inner())
     }
 }

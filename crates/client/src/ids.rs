@@ -14,7 +14,7 @@ use crate::handle::Handle;
 use crate::range_batcher::{RangeBatcher, RangeSource};
 use crate::write_request::Unary;
 
-/// How long a request that callers share is tried. Each of them waits for as long as it likes.
+/// How long a shared request is retried. Each caller applies its own timeout.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The `Ids` service: allocates unique ids. Ids are not ordered; a later id may be smaller.
@@ -37,7 +37,7 @@ impl Ids {
     /// that were allocated are skipped and never reused.
     pub async fn allocate(&self, count: u64) -> Result<Range<u64>, Error> {
         let request = v1::AllocIdRequest { request: None, count };
-        given(&self.handle.write(request).await?, count)
+        allocated_range(&self.handle.write(request).await?, count)
     }
 
     /// Allocates `count` (1 to 1,000,000) consecutive ids from the leader's memory. Concurrent calls are
@@ -48,8 +48,8 @@ impl Ids {
     /// retrying is safe.
     pub async fn take(&self, count: u64) -> Result<Range<u64>, Error> {
         if !(1..=IDS_PER_REQUEST_MAX).contains(&count) {
-            let range = format!("must be from 1 to {IDS_PER_REQUEST_MAX}, but is {count}");
-            return Err(Error::invalid("count", range));
+            let message = format!("must be from 1 to {IDS_PER_REQUEST_MAX}, but is {count}");
+            return Err(Error::invalid("count", message));
         }
         let core = self.handle.core();
         let batcher = self
@@ -59,12 +59,12 @@ impl Ids {
     }
 }
 
-fn given(answer: &v1::AllocIdResponse, count: u64) -> Result<Range<u64>, Error> {
-    match answer.first.checked_add(answer.count) {
-        Some(end) if answer.count == count => Ok(answer.first..end),
+fn allocated_range(response: &v1::AllocIdResponse, count: u64) -> Result<Range<u64>, Error> {
+    match response.first.checked_add(response.count) {
+        Some(end) if response.count == count => Ok(response.first..end),
         _ => Err(Error::protocol(format!(
             "requested {count} ids, but the cluster returned {} starting at {}",
-            answer.count, answer.first
+            response.count, response.first
         ))),
     }
 }
@@ -84,6 +84,6 @@ impl RangeSource for IdSource {
         );
         let request = v1::AllocIdRequest { request: None, count };
         let call = self.0.caller.call(options, &request);
-        Ok(given(call.await?.get_ref(), count)?.start)
+        Ok(allocated_range(call.await?.get_ref(), count)?.start)
     }
 }

@@ -38,8 +38,8 @@ impl Indexes {
             let (indexes, mut request) = (indexes.clone(), request.clone());
             async move {
                 request.page = Some(page);
-                let answer = indexes.list_indexes(request).await?;
-                Ok((answer.indexes, answer.next_token))
+                let response = indexes.list_indexes(request).await?;
+                Ok((response.indexes, response.next_token))
             }
         })
     }
@@ -64,8 +64,8 @@ impl Indexes {
             let (indexes, mut request) = (indexes.clone(), request.clone());
             async move {
                 request.page = Some(page);
-                let answer = indexes.get_segment_index_state(request).await?;
-                Ok((answer.states, answer.next_token))
+                let response = indexes.get_segment_index_state(request).await?;
+                Ok((response.states, response.next_token))
             }
         })
     }

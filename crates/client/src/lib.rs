@@ -63,7 +63,7 @@ mod workers;
 mod write_request;
 mod writes;
 
-/// The examples for people compile.
+/// Compiles the examples in the README.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,7 +1,7 @@
 //! The client's token, and logging in for a new one.
 //!
-//! A client logs in only after a replica has asked for it. So credentials cost nothing while authentication is off, and
-//! calls that need no login work without a leader.
+//! A client logs in only after a replica has asked for it. So credentials cost nothing while authentication
+//! is off, and calls that need no login work without a leader.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const REJECTION_KEPT_FOR: Duration = Duration::from_secs(1);
 /// The login that all calls of a client share.
 #[derive(Debug)]
 pub(crate) struct Login {
-    credentials: Credentials,
+    credentials: Mutex<Credentials>,
     token: Mutex<Option<HeaderValue>>,
     /// The latest rejection. Locked during a login, so that concurrent calls share one.
     rejection: tokio::sync::Mutex<Option<(Instant, Status)>>,
@@ -31,7 +31,7 @@ pub(crate) struct Login {
 impl Login {
     pub(crate) fn new(credentials: Credentials) -> Self {
         Self {
-            credentials,
+            credentials: Mutex::new(credentials),
             token: Mutex::new(None),
             rejection: tokio::sync::Mutex::new(None),
         }
@@ -41,19 +41,21 @@ impl Login {
         self.stored_token().clone()
     }
 
-    pub(crate) fn request(&self) -> AuthenticateRequest {
+    fn request(&self) -> AuthenticateRequest {
+        let credentials = self.credentials();
         AuthenticateRequest {
-            name: self.credentials.name.clone(),
-            password: self.credentials.password.clone(),
+            name: credentials.name.clone(),
+            password: credentials.password.clone(),
         }
     }
 
-    /// Replaces the token `sent`, which a replica rejected, unless another call already has. Returns the status with which
-    /// the rejected attempt ends: one that makes every retry loop send it again, or a final one for a wrong password.
+    /// Replaces the token `sent`, which a replica rejected, unless another call already has. Returns the
+    /// status with which the rejected attempt ends: one that makes every retry loop send it again, or a final
+    /// one for a wrong password.
     pub(crate) async fn renew(
         &self,
         sent: Option<HeaderValue>,
-        authenticate: BoxFuture<'static, Result<String, Status>>,
+        authenticate: impl FnOnce(AuthenticateRequest) -> BoxFuture<'static, Result<String, Status>>,
     ) -> Status {
         let mut rejection = self.rejection.lock().await;
         if self.token() != sent {
@@ -64,7 +66,8 @@ impl Login {
         {
             return status.clone();
         }
-        match authenticate.await.map(|token| HeaderValue::from_str(&token)) {
+        let response = authenticate(self.request()).await;
+        match response.map(|token| HeaderValue::from_str(&token)) {
             Ok(Ok(mut token)) => {
                 token.set_sensitive(true);
                 *self.stored_token() = Some(token);
@@ -75,9 +78,13 @@ impl Login {
             Err(status)
                 if status.code() == Code::InvalidArgument || status.message().starts_with("auth: ") =>
             {
+                // The file is read only now, so it may change before the password in the cluster does.
+                if self.credentials().reload() {
+                    return send_again();
+                }
                 let message = format!(
                     "cannot log in as {:?}: wrong user name or password",
-                    self.credentials.name
+                    self.credentials().name
                 );
                 let status = status_with_detail(
                     Code::Unauthenticated,
@@ -89,6 +96,10 @@ impl Login {
             }
             Err(status) => try_elsewhere(status.message()),
         }
+    }
+
+    fn credentials(&self) -> MutexGuard<'_, Credentials> {
+        self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn stored_token(&self) -> MutexGuard<'_, Option<HeaderValue>> {

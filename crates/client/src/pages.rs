@@ -9,35 +9,35 @@ use quorate_api::v1;
 
 use crate::error::Error;
 
-/// Rows in a page of such a listing: the most that a replica gives.
-const ROWS: u32 = quorate_types::limits::PAGE_ROWS_MAX;
+/// The page size to request: the most that a replica returns.
+const PAGE_ROWS: u32 = quorate_types::limits::PAGE_ROWS_MAX;
 
-/// The rows of all pages; `fetch` gets one page and the token of the next.
+/// Streams the rows of all pages. `fetch` returns one page and the token of the next.
 pub(crate) fn rows<T, F, Fut>(fetch: F) -> impl Stream<Item = Result<T, Error>> + Send
 where
     T: Send,
     F: Fn(v1::Page) -> Fut + Send,
     Fut: Future<Output = Result<(Vec<T>, String), Error>> + Send,
 {
-    struct Place<T> {
+    struct Cursor<T> {
         rows: VecDeque<T>,
         // The token of the next page; `None` after the last.
         next: Option<String>,
     }
-    let start = Place {
+    let start = Cursor {
         rows: VecDeque::new(),
         next: Some(String::new()),
     };
-    stream::try_unfold((start, fetch), |(mut place, fetch)| async move {
+    stream::try_unfold((start, fetch), |(mut cursor, fetch)| async move {
         loop {
-            if let Some(row) = place.rows.pop_front() {
-                return Ok(Some((row, (place, fetch))));
+            if let Some(row) = cursor.rows.pop_front() {
+                return Ok(Some((row, (cursor, fetch))));
             }
-            let Some(token) = place.next.take() else {
+            let Some(token) = cursor.next.take() else {
                 return Ok(None);
             };
             let (rows, next) = fetch(v1::Page {
-                rows: ROWS,
+                rows: PAGE_ROWS,
                 token: token.clone(),
             })
             .await?;
@@ -46,8 +46,8 @@ where
                     "the listing does not advance: the server returned page token {token:?} again"
                 )));
             }
-            place.rows = rows.into();
-            place.next = Some(next).filter(|next| !next.is_empty());
+            cursor.rows = rows.into();
+            cursor.next = Some(next).filter(|next| !next.is_empty());
         }
     })
 }
@@ -62,8 +62,8 @@ mod tests {
         let fetch = |page: v1::Page| {
             let found = pages.iter().find(|(token, ..)| *token == page.token);
             let (_, rows, next) = found.expect("only tokens that were given");
-            let answer = Ok((rows.to_vec(), (*next).to_owned()));
-            async move { answer }
+            let response = Ok((rows.to_vec(), (*next).to_owned()));
+            async move { response }
         };
         rows(fetch).try_collect().await
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_listing_that_goes_in_circles_is_an_error() {
+    async fn a_listing_that_repeats_its_page_token_is_an_error() {
         let pages: &[(&str, &[u32], &str)] = &[("", &[1], "b"), ("b", &[2], "b")];
         assert!(matches!(listed(pages).await, Err(Error::Protocol { .. })));
     }

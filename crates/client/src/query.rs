@@ -23,7 +23,8 @@ impl Query {
     }
 }
 
-/// A listing of all pages: the request without its page, the method, and the field with the rows.
+/// Defines methods that stream all pages of a listing. Each line gives the request, the row type, the
+/// paginated method and the response field that holds the rows.
 macro_rules! listings {
     ($($(#[$doc:meta])* $name:ident($request:ident) -> $row:ident, $method:ident, $rows:ident;)*) => {
         impl Query {
@@ -38,8 +39,8 @@ macro_rules! listings {
                         let (query, mut request) = (query.clone(), request.clone());
                         async move {
                             request.page = Some(page);
-                            let answer = query.$method(request).await?;
-                            Ok((answer.$rows, answer.next_token))
+                            let response = query.$method(request).await?;
+                            Ok((response.$rows, response.next_token))
                         }
                     })
                 }

@@ -17,18 +17,18 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::topology::closed;
 
-/// Under way at once: who asks just after one has left need not wait until it is back. More would only divide the callers among
-/// smaller requests.
+/// With two requests in flight, a caller that just missed one need not wait for its response. More would only
+/// split the callers among smaller requests.
 const IN_FLIGHT_MAX: usize = 2;
-/// Callers that wait to be noticed; a further one waits before it asks.
+/// The capacity of the queue. Further callers wait for space.
 const QUEUED_MAX: usize = 16_384;
 
 /// Allocates ranges from the cluster, one request at a time.
 pub(crate) trait RangeSource: Send + 'static {
-    /// Most of them that one request takes.
+    /// The largest count that one request may ask for.
     const MAX: u64;
 
-    /// Gets `count` consecutive ones, however long it takes, and gives the first.
+    /// Allocates `count` consecutive numbers and returns the first. Callers apply their own timeouts.
     fn get(&mut self, count: u64) -> impl Future<Output = Result<u64, Error>> + Send;
 }
 
@@ -43,36 +43,36 @@ struct RangeRequest {
 }
 
 impl RangeBatcher {
-    /// `source` makes one for each request that may be under way.
+    /// Starts the batching task. It calls `source` once for each request that may be in flight.
     pub(crate) fn start<G: RangeSource>(core: &Arc<Core>, source: impl Fn() -> G) -> Self {
-        let (asks, asked) = mpsc::channel(QUEUED_MAX);
+        let (requests, queue) = mpsc::channel(QUEUED_MAX);
         let sources = std::iter::repeat_with(source).take(IN_FLIGHT_MAX).collect();
         let mut views = core.topology.views();
         core.spawn(async move {
             tokio::select! {
-                () = serve(sources, asked) => {}
+                () = serve(sources, queue) => {}
                 () = closed(&mut views) => {}
             }
         });
-        Self(asks)
+        Self(requests)
     }
 
-    /// Takes `count` consecutive numbers, which one request can take, within the call timeout.
+    /// Allocates `count` consecutive numbers within the call timeout. `count` must fit into one request.
     pub(crate) async fn take(&self, name: &str, count: u64, handle: &Handle) -> Result<Range<u64>, Error> {
-        let gone = || Error::closed(Outcome::NotExecuted);
+        let closed_error = || Error::closed(Outcome::NotExecuted);
         let (first, taken) = oneshot::channel();
         let taken = async {
             self.0
                 .send(RangeRequest { count, first })
                 .await
-                .map_err(|_| gone())?;
-            taken.await.map_err(|_| gone())?
+                .map_err(|_| closed_error())?;
+            taken.await.map_err(|_| closed_error())?
         };
         let first = match timeout_at(Instant::now() + handle.call_timeout(), taken).await {
             Ok(first) => first?,
             Err(_) => {
                 return Err(Error::Unavailable {
-                    // What was taken and not handed over is missed by nobody.
+                    // Numbers that were allocated but not delivered are simply skipped.
                     outcome: Outcome::NotExecuted,
                     why: format!(
                         "{name} got no response within {:?}; now {}",
@@ -92,63 +92,63 @@ impl RangeBatcher {
     }
 }
 
-/// Answers until nobody can ask any more.
-async fn serve<G: RangeSource>(mut idle: Vec<G>, mut asked: mpsc::Receiver<RangeRequest>) {
+/// Serves the queue until all its senders are dropped.
+async fn serve<G: RangeSource>(mut idle: Vec<G>, mut queue: mpsc::Receiver<RangeRequest>) {
     let mut in_flight = FuturesUnordered::new();
-    let mut asks: Vec<RangeRequest> = Vec::new();
+    let mut requests: Vec<RangeRequest> = Vec::new();
     loop {
         tokio::select! {
             Some(source) = in_flight.next() => idle.push(source),
-            noticed = asked.recv_many(&mut asks, QUEUED_MAX), if asks.is_empty() && !idle.is_empty() => {
-                if noticed == 0 {
+            received = queue.recv_many(&mut requests, QUEUED_MAX), if requests.is_empty() && !idle.is_empty() => {
+                if received == 0 {
                     return;
                 }
             }
         }
-        while asks.len() < QUEUED_MAX
-            && let Ok(ask) = asked.try_recv()
+        while requests.len() < QUEUED_MAX
+            && let Ok(request) = queue.try_recv()
         {
-            asks.push(ask);
+            requests.push(request);
         }
-        asks.retain(|ask| !ask.first.is_closed());
-        while !asks.is_empty()
+        requests.retain(|request| !request.first.is_closed());
+        while !requests.is_empty()
             && let Some(source) = idle.pop()
         {
-            let (served, count) = together(asks.iter().map(|ask| ask.count), G::MAX);
-            in_flight.push(ask(source, asks.drain(..served).collect(), count));
+            let (batched, count) = batch_size(requests.iter().map(|request| request.count), G::MAX);
+            in_flight.push(send_batch(source, requests.drain(..batched).collect(), count));
         }
     }
 }
 
-/// Makes one request for these, and gives the giver back.
-async fn ask<G: RangeSource>(mut source: G, asks: Vec<RangeRequest>, count: u64) -> G {
-    let mut got = source.get(count).await;
-    for ask in asks {
-        let first = match &mut got {
+/// Sends one request for a batch and splits the range among its callers. Returns the source for reuse.
+async fn send_batch<G: RangeSource>(mut source: G, requests: Vec<RangeRequest>, count: u64) -> G {
+    let mut result = source.get(count).await;
+    for request in requests {
+        let first = match &mut result {
             Ok(next) => {
                 let first = *next;
-                *next = next.saturating_add(ask.count);
+                *next = next.saturating_add(request.count);
                 Ok(first)
             }
-            Err(error) => Err(error.again()),
+            Err(error) => Err(error.duplicate()),
         };
-        // Who has given up does not listen.
-        let _ = ask.first.send(first);
+        // The caller may have timed out.
+        let _ = request.first.send(first);
     }
     source
 }
 
-/// How many of the asks fit into one request, and how many numbers they want. The first always fits.
-fn together(counts: impl Iterator<Item = u64>, max: u64) -> (usize, u64) {
-    let (mut served, mut all) = (0, 0_u64);
+/// Returns how many of the counts fit into one request, and their sum. The first always fits.
+fn batch_size(counts: impl Iterator<Item = u64>, max: u64) -> (usize, u64) {
+    let (mut batched, mut total) = (0, 0_u64);
     for count in counts {
-        let more = all.saturating_add(count);
-        if served > 0 && more > max {
+        let next_total = total.saturating_add(count);
+        if batched > 0 && next_total > max {
             break;
         }
-        (served, all) = (served + 1, more);
+        (batched, total) = (batched + 1, next_total);
     }
-    (served, all)
+    (batched, total)
 }
 
 #[cfg(test)]
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn asks_share_a_request_as_long_as_they_fit() {
+    fn callers_share_a_request_while_their_counts_fit() {
         let cases: [(&[u64], (usize, u64)); 6] = [
             (&[], (0, 0)),
             (&[1], (1, 1)),
@@ -166,61 +166,63 @@ mod tests {
             (&[9, 2, 1], (1, 9)),
         ];
         for (counts, want) in cases {
-            assert_eq!(together(counts.iter().copied(), 10), want, "{counts:?}");
+            assert_eq!(batch_size(counts.iter().copied(), 10), want, "{counts:?}");
         }
     }
 
-    /// Says what it is asked for, and answers when it is told.
-    struct Told {
-        questions: mpsc::UnboundedSender<(u64, oneshot::Sender<u64>)>,
+    /// Passes each request to the test, which responds to it.
+    struct ManualSource {
+        calls: mpsc::UnboundedSender<(u64, oneshot::Sender<u64>)>,
     }
 
-    impl RangeSource for Told {
+    impl RangeSource for ManualSource {
         const MAX: u64 = 10;
 
         async fn get(&mut self, count: u64) -> Result<u64, Error> {
-            let (answer, told) = oneshot::channel();
-            self.questions.send((count, answer)).expect("the test listens");
-            Ok(told.await.expect("the test answers"))
+            let (respond, response) = oneshot::channel();
+            self.calls.send((count, respond)).expect("the test is receiving");
+            Ok(response.await.expect("the test responds"))
         }
     }
 
     #[tokio::test]
-    async fn two_requests_are_under_way_and_who_comes_later_shares_the_next() {
-        let (questions, mut asked) = mpsc::unbounded_channel();
-        let told = || Told {
-            questions: questions.clone(),
-        };
-        let (asks, callers) = mpsc::channel(8);
-        let serving = tokio::spawn(serve(vec![told(), told()], callers));
+    async fn two_requests_are_in_flight_and_later_callers_share_the_next() {
+        let (calls, mut received) = mpsc::unbounded_channel();
+        let source = || ManualSource { calls: calls.clone() };
+        let (requests, callers) = mpsc::channel(8);
+        let serving = tokio::spawn(serve(vec![source(), source()], callers));
         let take = |count| {
             let (first, taken) = oneshot::channel();
-            asks.try_send(RangeRequest { count, first })
-                .expect("there is room");
+            requests
+                .try_send(RangeRequest { count, first })
+                .expect("the queue has space");
             taken
         };
         let first = take(1);
-        let (one, answer_first) = asked.recv().await.expect("a request");
+        let (one, respond_first) = received.recv().await.expect("a request");
         let second = take(2);
-        let (two, answer_second) = asked.recv().await.expect("another while the first is under way");
+        let (two, respond_second) = received
+            .recv()
+            .await
+            .expect("a second request while the first is in flight");
         assert_eq!((one, two), (1, 2));
         let (third, fourth, fifth) = (take(3), take(4), take(5));
-        // The later one may come back first.
-        answer_second.send(100).expect("it listens");
-        assert_eq!(second.await.expect("answered").expect("numbers"), 100);
-        let (both, answer_both) = asked.recv().await.expect("those that fit together");
+        // The second response may arrive first.
+        respond_second.send(100).expect("the source is waiting");
+        assert_eq!(second.await.expect("a result").expect("a range"), 100);
+        let (both, respond_both) = received.recv().await.expect("those that fit together");
         assert_eq!(both, 7);
-        assert!(asked.try_recv().is_err(), "two at most are under way");
-        answer_both.send(200).expect("it listens");
-        assert_eq!(third.await.expect("answered").expect("numbers"), 200);
-        assert_eq!(fourth.await.expect("answered").expect("numbers"), 203);
-        let (last, answer_last) = asked.recv().await.expect("the one that did not fit");
+        assert!(received.try_recv().is_err(), "at most two are in flight");
+        respond_both.send(200).expect("the source is waiting");
+        assert_eq!(third.await.expect("a result").expect("a range"), 200);
+        assert_eq!(fourth.await.expect("a result").expect("a range"), 203);
+        let (last, respond_last) = received.recv().await.expect("the one that did not fit");
         assert_eq!(last, 5);
-        answer_last.send(300).expect("it listens");
-        assert_eq!(fifth.await.expect("answered").expect("numbers"), 300);
-        answer_first.send(10).expect("it listens");
-        assert_eq!(first.await.expect("answered").expect("numbers"), 10);
-        drop(asks);
-        serving.await.expect("it ends when nobody can ask");
+        respond_last.send(300).expect("the source is waiting");
+        assert_eq!(fifth.await.expect("a result").expect("a range"), 300);
+        respond_first.send(10).expect("the source is waiting");
+        assert_eq!(first.await.expect("a result").expect("a range"), 10);
+        drop(requests);
+        serving.await.expect("the task ends when the queue is closed");
     }
 }

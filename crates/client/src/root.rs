@@ -28,10 +28,10 @@ impl Root {
         rows(move |page| {
             let root = root.clone();
             async move {
-                let answer = root
+                let response = root
                     .list_databases(v1::ListDatabasesRequest { page: Some(page) })
                     .await?;
-                Ok((answer.databases, answer.next_token))
+                Ok((response.databases, response.next_token))
             }
         })
     }
@@ -46,10 +46,10 @@ impl Root {
             let (root, database) = (root.clone(), database.clone());
             async move {
                 let page = Some(page);
-                let answer = root
+                let response = root
                     .list_collections(v1::ListCollectionsRequest { database, page })
                     .await?;
-                Ok((answer.collections, answer.next_token))
+                Ok((response.collections, response.next_token))
             }
         })
     }
@@ -70,8 +70,8 @@ impl Root {
             let (root, mut request) = (root.clone(), request.clone());
             async move {
                 request.page = Some(page);
-                let answer = root.list_partitions(request).await?;
-                Ok((answer.partitions, answer.next_token))
+                let response = root.list_partitions(request).await?;
+                Ok((response.partitions, response.next_token))
             }
         })
     }
@@ -93,8 +93,8 @@ impl Root {
             let (root, mut request) = (root.clone(), request.clone());
             async move {
                 request.page = Some(page);
-                let answer = root.list_aliases(request).await?;
-                Ok((answer.aliases, answer.next_token))
+                let response = root.list_aliases(request).await?;
+                Ok((response.aliases, response.next_token))
             }
         })
     }

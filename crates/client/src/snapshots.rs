@@ -6,8 +6,8 @@
 use futures_util::FutureExt;
 use quorate_api::v1;
 use quorate_api::v1::save_snapshot_response::Part;
-use tokio::time::timeout;
-use tonic::{Response, Streaming};
+use quorate_host::Traffic;
+use tonic::Streaming;
 
 use crate::call::{CallOptions, Effect, Target};
 use crate::error::{Error, Outcome};
@@ -23,10 +23,11 @@ pub struct Snapshots {
 /// A backup that is being downloaded.
 #[derive(Debug)]
 pub struct SnapshotDownload {
-    /// Held, so that the connection lives on.
+    /// Keeps the client and its connection open.
     handle: Handle,
     summary: v1::SnapshotSummary,
     stream: Streaming<v1::SaveSnapshotResponse>,
+    traffic: Traffic,
 }
 
 impl Snapshots {
@@ -34,8 +35,8 @@ impl Snapshots {
         Self { handle }
     }
 
-    /// Starts a backup of the current state. The client's deadline applies to the start and then to each
-    /// chunk separately.
+    /// Starts a backup of the current state. The client's deadline applies to the start. After that the
+    /// download fails only if it stalls for that long.
     ///
     /// # Errors
     /// See [`Error`].
@@ -46,26 +47,29 @@ impl Snapshots {
             Effect::None,
             self.handle.call_timeout(),
         );
-        let answer = self.handle.core().caller.call_with(options, |transport| {
+        let call = self.handle.core().caller.call_with(options, |transport| {
             let request = options.request(v1::SaveSnapshotRequest {});
             async move {
-                v1::snapshots_client::SnapshotsClient::new(transport)
+                let traffic = transport.traffic.clone();
+                let response = v1::snapshots_client::SnapshotsClient::new(transport)
                     .save(request)
-                    .await
+                    .await?;
+                Ok(response.map(|stream| (stream, traffic)))
             }
             .boxed()
         });
-        let answer: Response<Streaming<v1::SaveSnapshotResponse>> = answer.await?;
-        let mut saving = SnapshotDownload {
+        let (stream, traffic) = call.await?.into_inner();
+        let mut download = SnapshotDownload {
             handle: self.handle.clone(),
             summary: v1::SnapshotSummary::default(),
-            stream: answer.into_inner(),
+            stream,
+            traffic,
         };
-        match saving.part().await? {
-            Some(Part::Summary(summary)) => saving.summary = summary,
+        match download.part().await? {
+            Some(Part::Summary(summary)) => download.summary = summary,
             _ => return Err(Error::protocol("the backup stream did not start with a summary")),
         }
-        Ok(saving)
+        Ok(download)
     }
 }
 
@@ -95,16 +99,20 @@ impl SnapshotDownload {
             why: format!("the backup was interrupted: {why}"),
         };
         let call_timeout = self.handle.call_timeout();
-        match timeout(call_timeout, self.stream.message()).await {
-            Ok(Ok(Some(message))) => match message.part {
+        match self
+            .traffic
+            .unless_stalled(call_timeout, self.stream.message())
+            .await
+        {
+            Some(Ok(Some(message))) => match message.part {
                 Some(part) => Ok(Some(part)),
                 None => Err(Error::protocol(
                     "the backup stream contains a message that this client does not support",
                 )),
             },
-            Ok(Ok(None)) => Ok(None),
-            Ok(Err(status)) => Err(broken(describe_status(&status))),
-            Err(_) => Err(broken(format!("received no data for {call_timeout:?}"))),
+            Some(Ok(None)) => Ok(None),
+            Some(Err(status)) => Err(broken(describe_status(&status))),
+            None => Err(broken(format!("received no data for {call_timeout:?}"))),
         }
     }
 }

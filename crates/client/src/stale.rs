@@ -64,12 +64,12 @@ impl StaleRoot {
         A: prost::Message + Default + 'static,
     {
         let options = CallOptions::new(path, self.target, Effect::None, self.handle.call_timeout());
-        let answer: Response<A> = self.handle.core().caller.call(options, &message).await?;
-        let contact = answer.metadata().get("quorate-leader-contact-ms");
+        let response: Response<A> = self.handle.core().caller.call(options, &message).await?;
+        let contact = response.metadata().get("quorate-leader-contact-ms");
         let leader_contact_ms = contact.and_then(|ms| ms.to_str().ok()?.parse().ok());
         Ok(Stale {
             leader_contact: leader_contact_ms.map(Duration::from_millis),
-            answer: answer.into_inner(),
+            answer: response.into_inner(),
         })
     }
 }

@@ -47,8 +47,8 @@ impl Timestamps {
     /// is safe.
     pub async fn take(&self, count: u32) -> Result<Range<u64>, Error> {
         if !(1..=TIMESTAMPS_PER_REQUEST_MAX).contains(&count) {
-            let range = format!("must be from 1 to {TIMESTAMPS_PER_REQUEST_MAX}, but is {count}");
-            return Err(Error::invalid("count", range));
+            let message = format!("must be from 1 to {TIMESTAMPS_PER_REQUEST_MAX}, but is {count}");
+            return Err(Error::invalid("count", message));
         }
         let core = self.handle.core();
         let batcher = self
@@ -63,15 +63,15 @@ struct TimestampSource {
     core: Arc<Core>,
     router: Router,
     stream: Option<Stream>,
-    /// All that were taken here lie below.
+    /// Every timestamp that this source has returned is below this.
     floor: u64,
 }
 
 struct Stream {
-    /// The connection that it is on.
-    link: u64,
+    /// The connection that carries the stream.
+    connection_id: u64,
     requests: mpsc::Sender<v1::AllocTimestampRequest>,
-    answers: Streaming<v1::AllocTimestampResponse>,
+    responses: Streaming<v1::AllocTimestampResponse>,
 }
 
 impl TimestampSource {
@@ -84,12 +84,12 @@ impl TimestampSource {
         }
     }
 
-    /// Takes what was given, unless the cluster has gone back in time.
-    fn taken(&mut self, first: u64, count: u64) -> Result<u64, Error> {
+    /// Accepts an allocated range, unless the cluster's timestamps have gone backwards.
+    fn check_monotonic(&mut self, first: u64, count: u64) -> Result<u64, Error> {
         if first < self.floor {
             return Err(Error::protocol(format!(
-                "the cluster returned timestamp {first} after {}: was it restored from a backup? Restart \
-                 this handle to continue",
+                "the cluster returned timestamp {first} after {}: was it restored from a backup? Create \
+                 a new client to continue",
                 self.floor - 1
             )));
         }
@@ -97,13 +97,13 @@ impl TimestampSource {
         Ok(first)
     }
 
-    /// Decides what to do after the replica at `route` gave none.
+    /// Decides whether to retry after the request at `route` failed.
     async fn failed(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
         match Failure::of(status) {
             Failure::Redirected(hint) => self.router.redirected(route, hint, &self.core.topology),
-            Failure::Overloaded { retry_after } => self.router.rest(route, retry_after).await,
+            Failure::Overloaded { retry_after } => self.router.back_off(route, retry_after).await,
             Failure::Lost => self.router.failed(route),
-            Failure::Foreign(_) if !route.leads => self.router.failed(route),
+            Failure::Foreign(_) if !route.is_leader => self.router.failed(route),
             Failure::Final(error) | Failure::Foreign(error) => return Err(error),
             Failure::ClientUnknown | Failure::RequestForgotten => {
                 return Err(Error::protocol(
@@ -123,17 +123,20 @@ impl RangeSource for TimestampSource {
             let Some(route) = self.router.next().await else {
                 return Err(Error::closed(Outcome::NotExecuted));
             };
-            let asked = self.core.topology.awaiting(ask(&mut self.stream, &route, count));
-            match self.router.run_attempt(&route, asked).await {
+            let attempt = self
+                .core
+                .topology
+                .await_or_probe(request_range(&mut self.stream, &route, count));
+            match self.router.run_attempt(&route, attempt).await {
                 AttemptResult::Completed(Ok(first)) => {
-                    self.router.forgive();
-                    return self.taken(first, count);
+                    self.router.reset_backoff();
+                    return self.check_monotonic(first, count);
                 }
                 AttemptResult::Completed(Err(status)) => {
                     self.stream = None;
                     self.failed(&route, &status).await?;
                 }
-                // Its answer may still come, to a question that is not asked any more.
+                // Drop the stream: a late response on it would be taken for that of the next request.
                 AttemptResult::Superseded => self.stream = None,
                 AttemptResult::Closed => return Err(Error::closed(Outcome::NotExecuted)),
             }
@@ -141,15 +144,15 @@ impl RangeSource for TimestampSource {
     }
 }
 
-/// Asks on the stream that is open, or on a new one when that leads elsewhere.
-async fn ask(stream: &mut Option<Stream>, route: &Route, count: u64) -> Result<u64, Status> {
+/// Requests timestamps on the open stream, or on a new one if `route` uses another connection.
+async fn request_range(stream: &mut Option<Stream>, route: &Route, count: u64) -> Result<u64, Status> {
     let ended = || Status::unavailable("the timestamp stream was closed");
     let request = v1::AllocTimestampRequest {
         count: u32::try_from(count).unwrap_or(u32::MAX),
     };
     let stream = match stream {
-        Some(stream) if stream.link == route.link => {
-            // The one before has its answer, so there is room.
+        Some(stream) if stream.connection_id == route.connection_id => {
+            // The previous request has its response, so the queue has space.
             stream.requests.try_send(request).map_err(|_| ended())?;
             stream
         }
@@ -158,24 +161,24 @@ async fn ask(stream: &mut Option<Stream>, route: &Route, count: u64) -> Result<u
             requests.try_send(request).map_err(|_| ended())?;
             let mut client =
                 v1::timestamps_client::TimestampsClient::<Transport>::new(route.transport.clone());
-            let answers = client
+            let responses = client
                 .alloc_timestamp_stream(ReceiverStream::new(outgoing))
                 .await?
                 .into_inner();
             stream.insert(Stream {
-                link: route.link,
+                connection_id: route.connection_id,
                 requests,
-                answers,
+                responses,
             })
         }
     };
-    let answer = stream.answers.message().await?.ok_or_else(ended)?;
-    if u64::from(answer.count) != count {
-        let said = format!(
+    let response = stream.responses.message().await?.ok_or_else(ended)?;
+    if u64::from(response.count) != count {
+        let message = format!(
             "requested {count} timestamps, but the cluster returned {}",
-            answer.count
+            response.count
         );
-        return Err(Status::unknown(said));
+        return Err(Status::unknown(message));
     }
-    Ok(answer.first)
+    Ok(response.first)
 }

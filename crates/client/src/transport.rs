@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use http_body::Frame;
 use quorate_api::etcdserverpb::AuthenticateRequest;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_host::Traffic;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
@@ -20,7 +21,7 @@ use tonic::transport::Channel;
 
 use crate::login::Login;
 
-/// Largest answer that is read, bytes: a page of a listing with the largest rows.
+/// The largest response that the client accepts: a page of a listing with the largest rows.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const DETAILS: &str = "grpc-status-details-bin";
@@ -30,11 +31,16 @@ const DETAILS: &str = "grpc-status-details-bin";
 pub(crate) struct Transport {
     channel: Channel,
     login: Option<Arc<Login>>,
+    pub(crate) traffic: Traffic,
 }
 
 impl Transport {
-    pub(crate) fn new(channel: Channel, login: Option<Arc<Login>>) -> Self {
-        Self { channel, login }
+    pub(crate) fn new(channel: Channel, login: Option<Arc<Login>>, traffic: Traffic) -> Self {
+        Self {
+            channel,
+            login,
+            traffic,
+        }
     }
 }
 
@@ -60,7 +66,7 @@ impl Service<http::Request<Body>> for Transport {
         Box::pin(async move {
             let mut response = response.await?;
             if needs_login(response.headers()) {
-                let status = login.renew(token, authenticate(channel, login.request())).await;
+                let status = login.renew(token, |request| authenticate(channel, request)).await;
                 response = status.into_http();
             }
             Ok::<_, tonic::transport::Error>(check_response(response))
@@ -78,7 +84,7 @@ fn authenticate(
     request: AuthenticateRequest,
 ) -> BoxFuture<'static, Result<String, Status>> {
     Box::pin(async move {
-        let mut client = AuthClient::new(Transport::new(channel, None));
+        let mut client = AuthClient::new(Transport::new(channel, None, Traffic::default()));
         let response = client.authenticate(request).await;
         response.map(|response| response.into_inner().token)
     })
@@ -99,7 +105,7 @@ fn check(headers: &mut http::HeaderMap) {
     }
 }
 
-/// The body of an answer, with checked trailers.
+/// A response body whose trailers are checked.
 pub(crate) struct Checked(Body);
 
 impl HttpBody for Checked {
@@ -160,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_tonic_would_panic_on_is_dropped_and_the_rest_is_kept() {
+    fn details_that_would_make_tonic_panic_are_dropped_and_the_status_is_kept() {
         let cases: &[(&str, &str, bool)] = &[
             ("nothing", "", true),
             ("one byte", "AA", true),
@@ -185,7 +191,7 @@ mod tests {
             headers.insert("grpc-status", "14".parse().expect("a header value"));
             check(&mut headers);
             assert_eq!(headers.contains_key(DETAILS), *kept, "{name}");
-            // Whatever is kept, tonic reads without a panic.
+            // tonic reads the remaining headers without a panic.
             let status = Status::from_header_map(&headers).expect("a status");
             assert_eq!(status.code(), tonic::Code::Unavailable, "{name}");
         }

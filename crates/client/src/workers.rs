@@ -30,8 +30,8 @@ impl Workers {
             let workers = workers.clone();
             async move {
                 let page = Some(page);
-                let answer = workers.list_workers(v1::ListWorkersRequest { page }).await?;
-                Ok((answer.workers, answer.next_token))
+                let response = workers.list_workers(v1::ListWorkersRequest { page }).await?;
+                Ok((response.workers, response.next_token))
             }
         })
     }
@@ -46,10 +46,10 @@ impl Workers {
             let (workers, worker) = (workers.clone(), worker.clone());
             async move {
                 let (worker, page) = (Some(worker), Some(page));
-                let answer = workers
+                let response = workers
                     .describe_worker(v1::DescribeWorkerRequest { worker, page })
                     .await?;
-                Ok((answer.assignments, answer.next_token))
+                Ok((response.assignments, response.next_token))
             }
         })
     }

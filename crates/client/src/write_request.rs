@@ -16,7 +16,7 @@ pub trait Numbered: prost::Message + Clone + sealed::Write {
 pub(crate) mod sealed {
     use quorate_api::v1;
 
-    /// What only this crate needs of a write.
+    /// The part of a write that only this crate uses.
     pub trait Write: Sized + 'static {
         /// The method's name.
         const NAME: &'static str;
@@ -27,14 +27,17 @@ pub(crate) mod sealed {
     }
 }
 
-/// How a write travels by itself.
+/// A write that can be sent as a unary call.
 pub(crate) trait Unary: Numbered {
     /// The path of its gRPC method.
     const PATH: &'static str;
 }
 
-/// Puts a request id into a streamed write.
-pub(crate) fn renumbered(write: &v1::write_request::Write, id: v1::RequestId) -> v1::write_request::Write {
+/// Copies a streamed write and sets its request id.
+pub(crate) fn streamed_with_id(
+    write: &v1::write_request::Write,
+    id: v1::RequestId,
+) -> v1::write_request::Write {
     let mut write = write.clone();
     set_id(&mut write, id);
     write

@@ -1,7 +1,11 @@
-//! `Cluster`: who is a member, and changing that. What may be changed stands with the membership of the replica.
+//! The `Cluster` service: lists and changes the members. The replica's membership rules decide which changes
+//! are allowed.
 //!
-//! A change is made at the leader, wherever it is asked for; an answer lists the members after it. One at a time as etcd's
-//! clients change them, members may vote in even numbers for a while, which `quorate member` has to be forced to.
+//! Any replica accepts a change and forwards it to the leader. The response lists the members after the
+//! change. etcd's clients change one member at a time, so an even number of voters is allowed here, whereas
+//! `quorate member` must be forced to accept one.
+
+use std::sync::Once;
 
 use quorate_api::etcdserverpb::cluster_server;
 use quorate_api::etcdserverpb::{
@@ -10,30 +14,59 @@ use quorate_api::etcdserverpb::{
     MemberUpdateResponse, ResponseHeader,
 };
 use quorate_replica::MemberChange;
-use quorate_replica::machine::{Command, KvNeed, NewMember, Reply};
+use quorate_replica::machine::{Command, KvAuthRule, KvNeed, NewMember, Reply};
 use quorate_types::{NodeId, Revision};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::auth::{Credentials, Guard};
+use crate::auth::{Credentials, Denied, Guard};
 use crate::convert::Declined;
 use crate::convert::member::{self, Addition, Members, Scheme};
+use crate::gate::Gate;
 use crate::group::{self, Group};
 use crate::{deadline, error};
 
-/// What a call ends with.
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 pub(crate) struct Cluster<N> {
     pub(crate) node: N,
     pub(crate) guard: Guard,
-    /// Of the members' URLs.
+    /// The scheme of the members' URLs.
     pub(crate) scheme: Scheme,
+    pub(crate) list_access: ListAccess,
+}
+
+/// Decides which callers may list the members while authentication is on.
+pub(crate) struct ListAccess {
+    is_open: bool,
+    hint: Once,
+}
+
+impl ListAccess {
+    pub(crate) fn new(is_open: bool) -> Self {
+        let hint = Once::new();
+        Self { is_open, hint }
+    }
+
+    /// Applies the setting to the result of the login check.
+    fn allow(&self, checked: Result<(), Denied>) -> Result<(), Status> {
+        match checked {
+            Err(Denied::Token | Denied::Rule(_)) if self.is_open => return Ok(()),
+            Err(Denied::Rule(KvAuthRule::UserEmpty)) => self.hint.call_once(|| {
+                tracing::warn!(
+                    "rejected a member list request without a login. Patroni sends one before it logs in; to allow \
+                     that, set auth.open_member_list (QUORATE_AUTH_OPEN_MEMBER_LIST=true)"
+                );
+            }),
+            _ => {}
+        }
+        checked.map_err(error::denied)
+    }
 }
 
 impl<N: Group> Cluster<N> {
     /// The members as this replica knows them.
-    async fn known(&self) -> Result<Members, Status> {
+    async fn local_members(&self) -> Result<Members, Status> {
         let unavailable = |unavailable| error::unavailable(&unavailable);
         // In this order, a member that starts meanwhile is in at least one of the two.
         let pending = self.node.read_stale().map_err(unavailable)?.pending_members();
@@ -41,9 +74,14 @@ impl<N: Group> Cluster<N> {
         Ok(Members::new(started, pending))
     }
 
-    /// Checks the caller behind a read barrier, so [`Self::known`] is current afterwards.
-    async fn require(&self, shown: &Credentials, need: KvNeed<'_>, deadline: Instant) -> Result<(), Status> {
-        let required = self.guard.require(&self.node, shown, &need, deadline);
+    /// Checks the caller behind a read barrier, so [`Self::local_members`] is current afterwards.
+    async fn require(
+        &self,
+        credentials: &Credentials,
+        need: KvNeed<'_>,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        let required = self.guard.require(&self.node, credentials, &need, deadline);
         required.await.map_err(error::denied)
     }
 
@@ -63,13 +101,13 @@ impl<N: Group> Cluster<N> {
 
     /// Adds or moves an unstarted member. Returns its node id, and whether it existed before.
     async fn change_unstarted(&self, command: Command, deadline: Instant) -> Result<(NodeId, bool), Status> {
-        match group::decide_if_supported(&self.node, command, deadline).await? {
+        match group::propose_if_supported(&self.node, command, deadline).await? {
             Reply::PendingMemberChanged { node, existed } => Ok((node, existed)),
             _ => Err(Status::internal("unexpected result of a membership change")),
         }
     }
 
-    /// etcd leaves the revision out of these.
+    /// As in etcd, the header of these responses has no revision.
     fn header(&self) -> ResponseHeader {
         self.node.stamp().header(Revision(0))
     }
@@ -77,16 +115,20 @@ impl<N: Group> Cluster<N> {
 
 #[tonic::async_trait]
 impl<N: Group> cluster_server::Cluster for Cluster<N> {
-    async fn member_add(&self, request: Request<MemberAddRequest>) -> Answer<MemberAddResponse> {
-        let shown = Credentials::of(request.metadata());
+    async fn member_add(&self, request: Request<MemberAddRequest>) -> RpcResult<MemberAddResponse> {
+        let credentials = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
-        self.require(&shown, KvNeed::Root, deadline).await?;
-        let before = self.known().await?;
+        self.require(&credentials, KvNeed::Root, deadline).await?;
+        let before = self.local_members().await?;
         let addition = member::addition(addresses, request.is_learner, &before);
         let (node, members) = match addition.map_err(error::declined)? {
             Addition::Joined(node) => (node, before.listed(self.scheme)),
-            Addition::Promote(node) => (node, self.change(before, member::promotes(node), deadline).await?),
+            Addition::Promote(node) => (
+                node,
+                self.change(before, member::promote_change(node), deadline)
+                    .await?,
+            ),
             Addition::Unstarted(peer_address) => {
                 let command = Command::AddPendingMember(NewMember {
                     name: String::new(),
@@ -97,7 +139,7 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
                 if existed {
                     return Err(error::declined(Declined::PeerUrlTaken));
                 }
-                (node, self.known().await?.listed(self.scheme))
+                (node, self.local_members().await?.listed(self.scheme))
             }
         };
         Ok(Response::new(MemberAddResponse {
@@ -107,11 +149,11 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         }))
     }
 
-    async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> Answer<MemberRemoveResponse> {
-        let shown = Credentials::of(request.metadata());
+    async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> RpcResult<MemberRemoveResponse> {
+        let credentials = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        self.require(&shown, KvNeed::Root, deadline).await?;
-        let before = self.known().await?;
+        self.require(&credentials, KvNeed::Root, deadline).await?;
+        let before = self.local_members().await?;
         let change = member::removal(request.id, &before).map_err(error::declined)?;
         let members = self.change(before, change, deadline).await?;
         Ok(Response::new(MemberRemoveResponse {
@@ -120,11 +162,11 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         }))
     }
 
-    async fn member_update(&self, request: Request<MemberUpdateRequest>) -> Answer<MemberUpdateResponse> {
-        let shown = Credentials::of(request.metadata());
+    async fn member_update(&self, request: Request<MemberUpdateRequest>) -> RpcResult<MemberUpdateResponse> {
+        let credentials = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        self.require(&shown, KvNeed::Root, deadline).await?;
-        let before = self.known().await?;
+        self.require(&credentials, KvNeed::Root, deadline).await?;
+        let before = self.local_members().await?;
         let node = before.find(request.id).map_err(error::declined)?;
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
         let peer_address = member::free_address(addresses, Some(node), &before).map_err(error::declined)?;
@@ -134,7 +176,7 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
             if !existed {
                 return Err(error::declined(Declined::MemberNotFound));
             }
-            self.known().await?.listed(self.scheme)
+            self.local_members().await?.listed(self.scheme)
         } else {
             self.change(before, member::relocation(node, peer_address), deadline)
                 .await?
@@ -145,29 +187,38 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
         }))
     }
 
-    async fn member_list(&self, request: Request<MemberListRequest>) -> Answer<MemberListResponse> {
-        let shown = Credentials::of(request.metadata());
-        let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        if request.linearizable {
-            self.require(&shown, KvNeed::Known, deadline).await?;
-        } else {
+    async fn member_list(&self, request: Request<MemberListRequest>) -> RpcResult<MemberListResponse> {
+        let credentials = Credentials::of(request.metadata());
+        let deadline = deadline::of(request.metadata());
+        if request.get_ref().linearizable {
+            let required = async {
+                let checked = self
+                    .guard
+                    .require(&self.node, &credentials, &KvNeed::Known, deadline);
+                self.list_access.allow(checked.await)
+            };
+            Gate::of(&request).repeatable(required).await?;
+        } else if !self.list_access.is_open {
             let required = self
                 .guard
-                .require_local(&self.node, &shown, &KvNeed::Known, deadline);
-            required.await.map_err(error::denied)?;
+                .require_local(&self.node, &credentials, &KvNeed::Known, deadline);
+            self.list_access.allow(required.await)?;
         }
-        let members = self.known().await?.listed(self.scheme);
+        let members = self.local_members().await?.listed(self.scheme);
         Ok(Response::new(MemberListResponse {
             header: Some(self.header()),
             members,
         }))
     }
 
-    async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> Answer<MemberPromoteResponse> {
-        let shown = Credentials::of(request.metadata());
+    async fn member_promote(
+        &self,
+        request: Request<MemberPromoteRequest>,
+    ) -> RpcResult<MemberPromoteResponse> {
+        let credentials = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        self.require(&shown, KvNeed::Root, deadline).await?;
-        let before = self.known().await?;
+        self.require(&credentials, KvNeed::Root, deadline).await?;
+        let before = self.local_members().await?;
         let change = member::promotion(request.id, &before).map_err(error::declined)?;
         let members = self.change(before, change, deadline).await?;
         Ok(Response::new(MemberPromoteResponse {

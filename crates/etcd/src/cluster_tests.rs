@@ -1,4 +1,4 @@
-//! Calls on a group in memory: members r1 to r3 vote, r4 learns.
+//! Tests of the `Cluster` service on an in-memory cluster with the voters r1 to r3 and the learner r4.
 
 use quorate_api::etcdserverpb::cluster_server::Cluster as _;
 use quorate_replica::{MemberError, Unavailable};
@@ -6,19 +6,20 @@ use quorate_types::Term;
 use tonic::Code;
 
 use super::*;
-use crate::testing::{Memory, roster};
+use crate::testing::{TestNode, roster};
 
-fn service() -> Cluster<Memory> {
+fn service() -> Cluster<TestNode> {
     Cluster {
-        node: Memory::new(),
+        node: TestNode::new(),
         guard: Guard::new(),
         scheme: Scheme::Http,
+        list_access: ListAccess::new(false),
     }
 }
 
-/// What an error is to a client.
-fn told<T: std::fmt::Debug>(answer: Answer<T>) -> (Code, String) {
-    let status = answer.expect_err("an error");
+/// The code and message of a failed call.
+fn error_of<T: std::fmt::Debug>(response: RpcResult<T>) -> (Code, String) {
+    let status = response.expect_err("an error");
     (status.code(), status.message().to_owned())
 }
 
@@ -39,12 +40,12 @@ fn members(voters: &[u64], learners: &[u64]) -> Vec<Member> {
     member::listed(&roster(voters, learners), Scheme::Http)
 }
 
-async fn list(service: &Cluster<Memory>, linearizable: bool) -> Answer<MemberListResponse> {
+async fn list(service: &Cluster<TestNode>, linearizable: bool) -> RpcResult<MemberListResponse> {
     let request = MemberListRequest { linearizable };
     service.member_list(Request::new(request)).await
 }
 
-async fn add(service: &Cluster<Memory>, urls: &[&str], is_learner: bool) -> Answer<MemberAddResponse> {
+async fn add(service: &Cluster<TestNode>, urls: &[&str], is_learner: bool) -> RpcResult<MemberAddResponse> {
     let request = MemberAddRequest {
         peer_ur_ls: urls.iter().map(|url| (*url).to_owned()).collect(),
         is_learner,
@@ -52,18 +53,18 @@ async fn add(service: &Cluster<Memory>, urls: &[&str], is_learner: bool) -> Answ
     service.member_add(Request::new(request)).await
 }
 
-async fn remove(service: &Cluster<Memory>, id: u64) -> Answer<MemberRemoveResponse> {
+async fn remove(service: &Cluster<TestNode>, id: u64) -> RpcResult<MemberRemoveResponse> {
     service
         .member_remove(Request::new(MemberRemoveRequest { id }))
         .await
 }
 
-async fn promote(service: &Cluster<Memory>, id: u64) -> Answer<MemberPromoteResponse> {
+async fn promote(service: &Cluster<TestNode>, id: u64) -> RpcResult<MemberPromoteResponse> {
     let request = MemberPromoteRequest { id };
     service.member_promote(Request::new(request)).await
 }
 
-async fn update(service: &Cluster<Memory>, id: u64, urls: &[&str]) -> Answer<MemberUpdateResponse> {
+async fn update(service: &Cluster<TestNode>, id: u64, urls: &[&str]) -> RpcResult<MemberUpdateResponse> {
     let request = MemberUpdateRequest {
         id,
         peer_ur_ls: urls.iter().map(|url| (*url).to_owned()).collect(),
@@ -99,7 +100,7 @@ async fn members_are_listed_promoted_and_removed() {
 }
 
 #[tokio::test]
-async fn who_has_joined_is_added() {
+async fn adding_a_joined_learner_confirms_or_promotes_it() {
     let service = service();
     let confirmed = add(&service, &["http://r4:2380"], true).await.expect("a learner");
     let want = MemberAddResponse {
@@ -115,7 +116,7 @@ async fn who_has_joined_is_added() {
         members: members(&[1, 2, 3, 4], &[]),
     };
     assert_eq!(added.into_inner(), want);
-    let again = told(add(&service, &["http://r4:2380"], false).await);
+    let again = error_of(add(&service, &["http://r4:2380"], false).await);
     assert_eq!(
         again,
         error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists")
@@ -147,10 +148,10 @@ async fn a_member_is_listed_as_unstarted_until_it_joins() {
         );
 
         let taken = error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
-        assert_eq!(told(add(&service, &["http://new:2380"], true).await), taken);
-        assert_eq!(told(update(&service, 4, &["http://new:2380"]).await), taken);
-        assert_eq!(told(update(&service, 6, &["http://r1:2380"]).await), taken);
-        assert!(told(promote(&service, 6).await).1.ends_with(not_promoted));
+        assert_eq!(error_of(add(&service, &["http://new:2380"], true).await), taken);
+        assert_eq!(error_of(update(&service, 4, &["http://new:2380"]).await), taken);
+        assert_eq!(error_of(update(&service, 6, &["http://r1:2380"]).await), taken);
+        assert!(error_of(promote(&service, 6).await).1.ends_with(not_promoted));
         let moved = update(&service, 6, &["http://other:2380"]).await.expect("moved");
         assert_eq!(moved.into_inner().members[4].peer_ur_ls, ["http://other:2380"]);
         let removed = remove(&service, 6).await.expect("removed");
@@ -159,48 +160,48 @@ async fn a_member_is_listed_as_unstarted_until_it_joins() {
 }
 
 #[tokio::test]
-async fn what_fits_no_member_is_refused_in_etcds_words() {
+async fn invalid_member_requests_get_etcds_errors() {
     let service = service();
     let bad_urls = || error(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
     for urls in [&[][..], &["r4:2380"], &["http://r4:2380/x"]] {
-        assert_eq!(told(add(&service, urls, true).await), bad_urls(), "{urls:?}");
-        assert_eq!(told(update(&service, 4, urls).await), bad_urls(), "{urls:?}");
+        assert_eq!(error_of(add(&service, urls, true).await), bad_urls(), "{urls:?}");
+        assert_eq!(error_of(update(&service, 4, urls).await), bad_urls(), "{urls:?}");
     }
     let many = vec!["http://r4:2380/"; 100_000];
-    assert_eq!(told(add(&service, &many, true).await), bad_urls());
+    assert_eq!(error_of(add(&service, &many, true).await), bad_urls());
     let several = add(&service, &["http://new:2380", "http://other:2380"], true).await;
-    assert_eq!(told(several).0, Code::Unimplemented);
+    assert_eq!(error_of(several).0, Code::Unimplemented);
 
     let not_found = || error(Code::NotFound, "etcdserver: member not found");
     for id in [0, 5, u64::MAX] {
-        assert_eq!(told(remove(&service, id).await), not_found(), "{id}");
-        assert_eq!(told(promote(&service, id).await), not_found(), "{id}");
-        assert_eq!(told(update(&service, id, &[]).await), not_found(), "{id}");
+        assert_eq!(error_of(remove(&service, id).await), not_found(), "{id}");
+        assert_eq!(error_of(promote(&service, id).await), not_found(), "{id}");
+        assert_eq!(error_of(update(&service, id, &[]).await), not_found(), "{id}");
     }
     let voter = error(
         Code::FailedPrecondition,
         "etcdserver: can only promote a learner member",
     );
-    assert_eq!(told(promote(&service, 1).await), voter);
+    assert_eq!(error_of(promote(&service, 1).await), voter);
 
     let updated = update(&service, 4, &["http://r4:2380"])
         .await
         .expect("nothing to do");
     assert_eq!(updated.into_inner().members, members(&[1, 2, 3], &[4]));
     let taken = error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
-    assert_eq!(told(update(&service, 4, &["http://r1:2380"]).await), taken);
-    let (code, text) = told(update(&service, 4, &["http://new:2380", "http://other:2380"]).await);
+    assert_eq!(error_of(update(&service, 4, &["http://r1:2380"]).await), taken);
+    let (code, text) = error_of(update(&service, 4, &["http://new:2380", "http://other:2380"]).await);
     assert_eq!(code, Code::Unimplemented);
     assert!(text.contains("one peer URL"), "{text}");
     let listed = list(&service, true).await.expect("a list").into_inner();
-    assert_eq!(listed.members, members(&[1, 2, 3], &[4]), "nothing was done");
+    assert_eq!(listed.members, members(&[1, 2, 3], &[4]), "nothing changed");
 
     let moved = update(&service, 4, &["http://new:2380"]).await.expect("moved");
     assert_eq!(moved.into_inner().members[3].peer_ur_ls, ["http://new:2380"]);
 }
 
 #[tokio::test]
-async fn what_the_leader_refuses_is_told_in_etcds_words() {
+async fn the_leaders_rejections_get_etcds_errors() {
     let cases = [
         (
             MemberError::Behind {
@@ -224,28 +225,34 @@ async fn what_the_leader_refuses_is_told_in_etcds_words() {
             error(Code::Unavailable, "etcdserver: request timed out"),
         ),
     ];
-    for (refusal, want) in cases {
+    for (rejection, want) in cases {
         let service = service();
-        service.node.refuses(refusal);
-        assert_eq!(told(promote(&service, 4).await), want);
-        assert_eq!(told(remove(&service, 4).await), want);
-        assert_eq!(told(add(&service, &["http://r4:2380"], false).await), want);
+        service.node.reject_changes_with(rejection);
+        assert_eq!(error_of(promote(&service, 4).await), want);
+        assert_eq!(error_of(remove(&service, 4).await), want);
+        assert_eq!(error_of(add(&service, &["http://r4:2380"], false).await), want);
     }
 }
 
 #[tokio::test]
-async fn without_a_leader_only_a_list_as_it_is_known_is_given() {
+async fn without_a_leader_only_a_serializable_member_list_is_served() {
     let service = service();
-    service.node.breaks(Unavailable::NotLeader {
+    service.node.fail_with(Unavailable::NotLeader {
         term: Term(3),
         leader: None,
     });
     let no_leader = error(Code::Unavailable, "etcdserver: no leader");
-    assert_eq!(told(list(&service, true).await), no_leader);
-    assert_eq!(told(remove(&service, 4).await), no_leader);
-    assert_eq!(told(promote(&service, 4).await), no_leader);
-    assert_eq!(told(add(&service, &["http://r4:2380"], true).await), no_leader);
-    assert_eq!(told(update(&service, 4, &["http://r4:2380"]).await), no_leader);
+    assert_eq!(error_of(list(&service, true).await), no_leader);
+    assert_eq!(error_of(remove(&service, 4).await), no_leader);
+    assert_eq!(error_of(promote(&service, 4).await), no_leader);
+    assert_eq!(
+        error_of(add(&service, &["http://r4:2380"], true).await),
+        no_leader
+    );
+    assert_eq!(
+        error_of(update(&service, 4, &["http://r4:2380"]).await),
+        no_leader
+    );
     let listed = list(&service, false).await.expect("a list").into_inner();
     assert_eq!(listed.members.len(), 4);
 }

@@ -1,7 +1,8 @@
-//! Until when a call is worth working on.
+//! Computes the deadline of a request.
 //!
-//! Promises: a call is held for no longer than its caller waits, and no longer than etcd would hold it; its answer leaves a
-//! little before, so that the caller is told why rather than left to guess.
+//! A request is held no longer than its caller's timeout, and no longer than etcd would hold it. The deadline
+//! is slightly before the caller's, so that the caller receives an error with the reason instead of timing
+//! out.
 
 use std::time::Duration;
 
@@ -11,28 +12,31 @@ use tonic::metadata::MetadataMap;
 
 use crate::limits::RESPONSE_WAIT_MAX;
 
-/// However long the caller would wait: what etcd gives a request with its default timeouts.
-pub(crate) const PATIENCE_MAX: Duration = Duration::from_secs(7);
-/// The answer's way back gets a tenth of the time, at most this.
-const WAY_BACK_MAX: Duration = Duration::from_millis(100);
+/// The longest that a request is held, whatever its caller's timeout. etcd's default is the same.
+pub(crate) const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(7);
+/// A tenth of the caller's timeout, up to this much, is reserved for sending the response.
+const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The deadline of a call that arrives now.
 pub(crate) fn of(metadata: &MetadataMap) -> Instant {
-    Instant::now() + patience(timeout_of(metadata))
+    Instant::now() + request_timeout(timeout_of(metadata))
 }
 
-/// Until when a call that arrives now may wait for the response budget. Large responses take turns, so this can be later.
+/// The deadline for waiting for the response budget. Large responses queue for it, so this can be later than
+/// the request's deadline.
 pub(crate) fn for_response(metadata: &MetadataMap) -> Instant {
-    Instant::now() + wait(timeout_of(metadata), RESPONSE_WAIT_MAX)
+    Instant::now() + capped(timeout_of(metadata), RESPONSE_WAIT_MAX)
 }
 
-fn patience(waits: Option<Duration>) -> Duration {
-    wait(waits, PATIENCE_MAX)
+fn request_timeout(client_timeout: Option<Duration>) -> Duration {
+    capped(client_timeout, REQUEST_TIMEOUT_MAX)
 }
 
-fn wait(timeout: Option<Duration>, most: Duration) -> Duration {
-    timeout.map_or(most, |timeout| {
-        timeout.saturating_sub((timeout / 10).min(WAY_BACK_MAX)).min(most)
+fn capped(timeout: Option<Duration>, max: Duration) -> Duration {
+    timeout.map_or(max, |timeout| {
+        timeout
+            .saturating_sub((timeout / 10).min(RESPONSE_MARGIN_MAX))
+            .min(max)
     })
 }
 
@@ -41,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_held_for_as_long_as_the_caller_waits_and_no_longer_than_etcd_would() {
+    fn the_timeout_is_below_the_clients_and_at_most_etcds() {
         let ms = Duration::from_millis;
         let cases = [
             (None, ms(7_000)),
@@ -52,8 +56,8 @@ mod tests {
             (Some(ms(60_000)), ms(7_000)),
             (Some(Duration::MAX), ms(7_000)),
         ];
-        for (waits, want) in cases {
-            assert_eq!(patience(waits), want, "{waits:?}");
+        for (client_timeout, want) in cases {
+            assert_eq!(request_timeout(client_timeout), want, "{client_timeout:?}");
         }
     }
 }

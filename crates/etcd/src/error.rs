@@ -1,8 +1,8 @@
-//! The one table of errors: etcd's codes and texts, which its clients tell errors apart by.
+//! Maps every error to etcd's gRPC code and message. etcd's clients distinguish errors by their messages.
 //!
-//! Promises: every error that etcd has a text for has that text and its code; "no leader" and "too many requests" are only
-//! said when nothing was executed, "request timed out" leaves it open, as in etcd. Left out on purpose: details and trailers
-//! of `quorate/v1`, which etcd's clients do not know.
+//! Every error that etcd also has uses etcd's code and message. As in etcd, "no leader" and "too many
+//! requests" mean that nothing was executed, whereas after "request timed out" the outcome is unknown. The
+//! error details and trailers of `quorate/v1` are not attached, because etcd's clients do not know them.
 
 use http::Response;
 use quorate_replica::machine::{KvAlarmKind, KvAuthRule, Refusal};
@@ -13,10 +13,10 @@ use crate::auth::Denied;
 use crate::convert::{Declined, Invalid};
 use crate::watch::Full;
 
-/// What etcd's own texts begin with.
+/// The prefix of etcd's error messages.
 const ETCD: &str = "etcdserver: ";
 
-/// A request that is none.
+/// The error for a malformed request.
 pub(crate) fn invalid(invalid: Invalid) -> Status {
     let text = match invalid {
         Invalid::KeyMissing => "etcdserver: key is not provided",
@@ -25,7 +25,7 @@ pub(crate) fn invalid(invalid: Invalid) -> Status {
         Invalid::SortOption => "etcdserver: invalid sort option",
         Invalid::TooManyOps => "etcdserver: too many operations in txn request",
         Invalid::DuplicateKey => "etcdserver: duplicate key given in txn request",
-        // etcd has no words of its own for an operation that is none.
+        // etcd has no specific message for an empty operation.
         Invalid::OpMissing => "etcdserver: key not found",
         Invalid::TooLarge => "etcdserver: request is too large",
         Invalid::Compacted => return compacted(),
@@ -37,7 +37,7 @@ pub(crate) fn invalid(invalid: Invalid) -> Status {
     Status::invalid_argument(text)
 }
 
-/// A request that does not fit the group as it is, or that nobody carries out here.
+/// The error for a request that conflicts with the cluster's state, or is not supported.
 pub(crate) fn declined(declined: Declined) -> Status {
     let text = match declined {
         Declined::MemberNotFound => return Status::not_found("etcdserver: member not found"),
@@ -49,16 +49,16 @@ pub(crate) fn declined(declined: Declined) -> Status {
         Declined::LearnerNotReady => {
             "etcdserver: can only promote a learner member which is in sync with leader"
         }
-        // Not "no leader": etcd's clients would ask for ever, without a word.
+        // Not "no leader", which etcd's clients would silently retry forever.
         Declined::NoSnapshot => {
-            "etcdserver: nobody leads, so a snapshot might lack what was acknowledged; wait for a leader, or see quorate \
+            "etcdserver: the cluster has no current leader, so a snapshot might lack acknowledged writes; wait for a leader, or see quorate \
              recover when a majority is lost for good"
         }
         Declined::SeveralPeerUrls => {
             return Status::unimplemented("etcdserver: a member has one peer URL; give only one");
         }
         Declined::UnknownAlarm => return Status::invalid_argument("etcdserver: unknown alarm type"),
-        // etcd, too, passes these on as errors that it does not know.
+        // etcd also returns these with the code `Unknown`.
         Declined::TransferTooLong => {
             return Status::unknown("etcdserver: request timed out, leader transfer took too long");
         }
@@ -67,7 +67,7 @@ pub(crate) fn declined(declined: Declined) -> Status {
     Status::failed_precondition(text)
 }
 
-/// The members were not changed.
+/// The error for a failed membership change.
 pub(crate) fn member(error: &MemberError) -> Status {
     let text = match error {
         MemberError::NotMember(_) => return declined(Declined::MemberNotFound),
@@ -79,7 +79,7 @@ pub(crate) fn member(error: &MemberError) -> Status {
         MemberError::QuorumAtRisk { .. } | MemberError::LastVoter => {
             "etcdserver: re-configuration failed due to not enough started members"
         }
-        // etcd knows no such bounds.
+        // etcd has no equivalent errors.
         MemberError::TooMany { .. }
         | MemberError::Even { .. }
         | MemberError::RunsAlready { .. }
@@ -90,7 +90,7 @@ pub(crate) fn member(error: &MemberError) -> Status {
     Status::failed_precondition(text)
 }
 
-/// Leadership was not handed over.
+/// The error for a failed leadership transfer.
 pub(crate) fn transfer(error: TransferError) -> Status {
     match error {
         TransferError::NotLeader => declined(Declined::NotLeader),
@@ -101,9 +101,9 @@ pub(crate) fn transfer(error: TransferError) -> Status {
     }
 }
 
-/// The cluster's answer is no.
-pub(crate) fn refused(refusal: &Refusal) -> Status {
-    match refusal {
+/// The error for a request that the state machine rejected.
+pub(crate) fn rejected(rejection: &Refusal) -> Status {
+    match rejection {
         Refusal::KvCompacted { .. } => compacted(),
         Refusal::KvFutureRevision { .. } => {
             Status::out_of_range("etcdserver: mvcc: required revision is a future revision")
@@ -117,18 +117,18 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
         Refusal::KvAlarm {
             kind: KvAlarmKind::Corrupt,
         } => Status::data_loss("etcdserver: corrupt cluster"),
-        Refusal::KvAuth { rule: of } => rule(*of),
+        Refusal::KvAuth { rule: violated } => rule(*violated),
         // Some member runs a release without etcd's keys.
         Refusal::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
-        // Under the number of a forwarded write: whether it was executed is not known any more.
+        // The result for a forwarded write's request id was evicted, so the outcome is unknown.
         Refusal::ClientUnknown { .. } | Refusal::RequestForgotten { .. } => timed_out(),
         Refusal::ClientAnswersLimit | Refusal::ClientLimit | Refusal::KvLeaseLimit => too_many_requests(),
-        // Refusals of the catalog follow from none of etcd's requests. etcd, too, passes on what it does not know.
+        // No etcd request causes a catalog rejection. etcd also passes unknown errors through.
         other => Status::unknown(other.to_string()),
     }
 }
 
-/// Somebody may not, or users and roles stay as they are.
+/// The error for a denied permission, or for a rejected change to users or roles.
 pub(crate) fn rule(rule: KvAuthRule) -> Status {
     let (code, text) = match rule {
         KvAuthRule::RootUserNotFound => (Code::FailedPrecondition, "root user does not exist"),
@@ -153,17 +153,17 @@ pub(crate) fn rule(rule: KvAuthRule) -> Status {
     Status::new(code, format!("{ETCD}{text}"))
 }
 
-/// A call is refused for its caller.
+/// The error for a request that failed authorisation.
 pub(crate) fn denied(denied: Denied) -> Status {
     match denied {
         Denied::Token => Status::unauthenticated("etcdserver: invalid auth token"),
-        Denied::Rule(of) => rule(of),
+        Denied::Rule(violated) => rule(violated),
         Denied::Unavailable(why) => unavailable(&why),
     }
 }
 
-/// The same, where etcd passes it on as an error that it does not know: in some of its calls for operators.
-pub(crate) fn denied_bare(why: Denied) -> Status {
+/// Like [`denied`], for the maintenance calls in which etcd returns auth errors with the code `Unknown`.
+pub(crate) fn denied_as_unknown(why: Denied) -> Status {
     let text = match why {
         Denied::Token => "auth: invalid auth token",
         Denied::Rule(KvAuthRule::UserEmpty) => "auth: user name is empty",
@@ -173,12 +173,12 @@ pub(crate) fn denied_bare(why: Denied) -> Status {
     Status::unknown(text)
 }
 
-/// A name that there is not, or another password.
+/// The user does not exist, or the password is wrong.
 pub(crate) fn auth_failed() -> Status {
     Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
 }
 
-/// A password for a user that has none. etcd passes this on as an error that it does not know.
+/// A login as a user that has no password. etcd returns this with the code `Unknown`.
 pub(crate) fn no_password_user() -> Status {
     Status::unknown("auth: authentication failed, password was given for no password user")
 }
@@ -198,12 +198,12 @@ pub(crate) fn hashed_password_needs_upgrade() -> Status {
     )
 }
 
-/// There are no tokens.
+/// A login while authentication is off.
 pub(crate) fn auth_not_enabled() -> Status {
     Status::failed_precondition("etcdserver: authentication is not enabled")
 }
 
-/// There is no answer.
+/// The error for a request that the replica could not complete.
 pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
     match unavailable {
         Unavailable::NotLeader { leader: None, .. } => no_leader(),
@@ -215,12 +215,13 @@ pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
     }
 }
 
-/// Ends a stream whose watches were created without a leader. etcd's clients create them again, and are checked then.
+/// Ends a stream whose watches were created without a leader. etcd's clients create them again, and are
+/// checked then.
 pub(crate) fn watches_unauthorized() -> Status {
     Status::unavailable("etcdserver: authentication was enabled; create the watch again")
 }
 
-/// This replica stops; whatever goes on goes on elsewhere.
+/// This replica is stopping, so the client should continue at another.
 pub(crate) fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
@@ -230,37 +231,44 @@ pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
 
-/// A limit of this replica is reached; nothing was begun.
+/// etcd's Go client treats this exact message as proof that the request was never sent, and retries even a
+/// write. Never use it for a request that may have been applied.
+pub(crate) fn try_another_replica() -> Status {
+    Status::unavailable("there is no connection available")
+}
+
+/// A watch limit of this replica is reached.
 pub(crate) fn full(_: Full) -> Status {
     too_many_requests()
 }
 
-/// A lock or an election is not won.
+/// Why a lock or election request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lost {
-    /// The contestant's key is gone, most likely with its lease.
+pub(crate) enum ConcurrencyError {
+    /// The waiter's key was deleted, most likely with its lease.
     SessionExpired,
-    /// Somebody else leads, or nobody.
+    /// The caller is not the election's leader.
     NotLeader,
-    /// Nobody leads.
+    /// The election has no leader.
     NoLeader,
-    /// A request of a leader that does not show that it is one.
+    /// A `Proclaim` or `Resign` request has no leader key.
     LeaderMissing,
 }
 
-/// In etcd, locks and elections are a client of the server within it, whose errors get no code.
-pub(crate) fn lost(lost: Lost) -> Status {
-    Status::unknown(match lost {
-        Lost::SessionExpired => "mutex: session is expired",
-        Lost::NotLeader => "election: not leader",
-        Lost::NoLeader => "election: no leader",
-        Lost::LeaderMissing => "\"leader\" field must be provided",
+/// etcd implements locks and elections with an in-process client, whose errors have the code `Unknown`.
+pub(crate) fn concurrency(error: ConcurrencyError) -> Status {
+    Status::unknown(match error {
+        ConcurrencyError::SessionExpired => "mutex: session is expired",
+        ConcurrencyError::NotLeader => "election: not leader",
+        ConcurrencyError::NoLeader => "election: no leader",
+        ConcurrencyError::LeaderMissing => "\"leader\" field must be provided",
     })
 }
 
-/// What a service was told that is a client of another one here. As in etcd, a fault of the request or of its caller keeps its
-/// text and loses its code; what says that nobody answers keeps both, so that clients ask elsewhere.
-pub(crate) fn second_hand(status: Status) -> Status {
+/// Converts the error of an internal call that a lock or an election made. As in etcd, an error in the
+/// request or its credentials keeps its message and gets the code `Unknown`. An availability error keeps its
+/// code too, so that clients retry elsewhere.
+pub(crate) fn from_internal_call(status: Status) -> Status {
     match status.code() {
         Code::InvalidArgument
         | Code::NotFound
@@ -276,72 +284,74 @@ pub(crate) fn second_hand(status: Status) -> Status {
     }
 }
 
-/// The caller's time is over.
-pub(crate) fn too_late() -> Status {
+/// The caller's deadline has passed.
+pub(crate) fn deadline_exceeded() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
-/// Why there is no watch. The stream goes on without it.
+/// Why a watch was not created. Its stream stays open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum NoWatch {
-    /// It begins below all revisions.
+pub(crate) enum WatchRejection {
+    /// The start revision is negative.
     Compacted,
-    /// It is on no key.
+    /// The key range is empty.
     EmptyRange,
-    /// The client has chosen an id that another one has.
+    /// Another watch on the stream has the requested id.
     DuplicateId,
-    /// The stream has too many.
+    /// The stream has too many watches.
     TooManyOnStream,
-    /// The replica has too many, or they are on too many bytes of keys.
-    TooManyHere,
-    /// Whoever asks for it may not read these keys.
+    /// The replica has too many watches, or their keys are too large in total.
+    TooManyOnReplica,
+    /// The caller may not read these keys.
     Denied(Denied),
 }
 
-/// What a client is told instead of its watch. etcd has no limits, so no words for them; who may not is told the code, too.
-pub(crate) fn cancel_reason(no_watch: NoWatch) -> &'static str {
-    match no_watch {
-        NoWatch::Compacted => "etcdserver: mvcc: required revision has been compacted",
-        NoWatch::EmptyRange => "mvcc: watcher range is empty",
-        NoWatch::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
-        NoWatch::TooManyOnStream => "etcdserver: too many watches on the stream",
-        NoWatch::TooManyHere => "etcdserver: too many watches at the member",
-        NoWatch::Denied(Denied::Token) => {
+/// The `cancel_reason` for a rejected watch. etcd has no watch limits, so those messages are Quorate's own.
+/// Auth errors include the gRPC code.
+pub(crate) fn cancel_reason(rejection: WatchRejection) -> &'static str {
+    match rejection {
+        WatchRejection::Compacted => "etcdserver: mvcc: required revision has been compacted",
+        WatchRejection::EmptyRange => "mvcc: watcher range is empty",
+        WatchRejection::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
+        WatchRejection::TooManyOnStream => "etcdserver: too many watches on the stream",
+        WatchRejection::TooManyOnReplica => "etcdserver: too many watches at the member",
+        WatchRejection::Denied(Denied::Token) => {
             "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
         }
-        NoWatch::Denied(Denied::Rule(KvAuthRule::OldRevision)) => {
+        WatchRejection::Denied(Denied::Rule(KvAuthRule::OldRevision)) => {
             "rpc error: code = InvalidArgument desc = etcdserver: revision of auth store is old"
         }
-        NoWatch::Denied(Denied::Rule(KvAuthRule::UserEmpty)) => {
+        WatchRejection::Denied(Denied::Rule(KvAuthRule::UserEmpty)) => {
             "rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
         }
-        NoWatch::Denied(Denied::Rule(_) | Denied::Unavailable(_)) => {
+        WatchRejection::Denied(Denied::Rule(_) | Denied::Unavailable(_)) => {
             "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
         }
     }
 }
 
-/// A stream's next request cannot be read.
-pub(crate) fn unread(status: Status) -> Status {
-    unreadable(&status).unwrap_or(status)
+/// The error for a stream whose next request cannot be read.
+pub(crate) fn stream_read_error(status: Status) -> Status {
+    go_decode_error(&status).unwrap_or(status)
 }
 
-/// The machine answered something else than what was asked: replicas of different builds.
+/// The state machine's result does not match the command, which can happen between replicas of different
+/// builds.
 pub(crate) fn unexpected() -> Status {
     Status::unknown("etcdserver: the response type does not match the request")
 }
 
-/// Gives the words of gRPC in Go, which etcd's clients are used to, to what tonic answers by itself before one of our
-/// handlers is called: a request that is too large or that is no message.
-pub(crate) fn explained<B: Default>(response: Response<B>) -> Response<B> {
+/// tonic rejects an oversized or undecodable request before a handler runs. This rewrites those errors to the
+/// messages of gRPC for Go, which etcd's clients expect.
+pub(crate) fn with_go_decode_errors<B: Default>(response: Response<B>) -> Response<B> {
     let status = Status::from_header_map(response.headers());
-    match status.as_ref().and_then(unreadable) {
+    match status.as_ref().and_then(go_decode_error) {
         Some(status) => status.into_http(),
         None => response,
     }
 }
 
-fn unreadable(status: &Status) -> Option<Status> {
+fn go_decode_error(status: &Status) -> Option<Status> {
     let message = status.message();
     if message.starts_with(ETCD) {
         return None;
@@ -365,12 +375,12 @@ fn timed_out() -> Status {
     Status::unavailable("etcdserver: request timed out")
 }
 
-/// The keys take all the memory that they may.
+/// The storage quota is used up.
 pub(crate) fn no_space() -> Status {
     Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
 }
 
-/// A limit of this replica was met; nothing was executed.
+/// A limit of this replica was reached. Nothing was executed.
 pub(crate) fn too_many_requests() -> Status {
     Status::resource_exhausted("etcdserver: too many requests")
 }

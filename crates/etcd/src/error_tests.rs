@@ -1,18 +1,18 @@
-//! Every refusal, fault and end in etcd's words, as tables.
+//! Table tests of the mapping to etcd's error codes and messages.
 
 use quorate_replica::Leader;
 use quorate_types::{NodeId, Term};
 
 use super::*;
 
-fn table(cases: &[(Status, Code, &str)]) {
+fn assert_statuses(cases: &[(Status, Code, &str)]) {
     for (status, code, text) in cases {
         assert_eq!((status.code(), status.message()), (*code, *text));
     }
 }
 
 #[test]
-fn requests_that_are_none() {
+fn invalid_request_errors() {
     let cases = [
         (Invalid::KeyMissing, "etcdserver: key is not provided"),
         (Invalid::ValueProvided, "etcdserver: value is provided"),
@@ -38,54 +38,66 @@ fn requests_that_are_none() {
             "etcdserver: invalid downgrade target version",
         ),
     ];
-    for (what, text) in cases {
-        table(&[(invalid(what), Code::InvalidArgument, text)]);
+    for (reason, text) in cases {
+        assert_statuses(&[(invalid(reason), Code::InvalidArgument, text)]);
     }
     let text = "etcdserver: mvcc: required revision has been compacted";
-    table(&[(invalid(Invalid::Compacted), Code::OutOfRange, text)]);
+    assert_statuses(&[(invalid(Invalid::Compacted), Code::OutOfRange, text)]);
     let text = "etcdserver: too large lease TTL";
-    table(&[(invalid(Invalid::TtlTooLarge), Code::OutOfRange, text)]);
+    assert_statuses(&[(invalid(Invalid::TtlTooLarge), Code::OutOfRange, text)]);
 }
 
 #[test]
-fn what_locks_and_elections_say() {
+fn lock_and_election_errors() {
     let unknown = Code::Unknown;
-    table(&[
-        (lost(Lost::SessionExpired), unknown, "mutex: session is expired"),
-        (lost(Lost::NotLeader), unknown, "election: not leader"),
-        (lost(Lost::NoLeader), unknown, "election: no leader"),
+    assert_statuses(&[
         (
-            lost(Lost::LeaderMissing),
+            concurrency(ConcurrencyError::SessionExpired),
+            unknown,
+            "mutex: session is expired",
+        ),
+        (
+            concurrency(ConcurrencyError::NotLeader),
+            unknown,
+            "election: not leader",
+        ),
+        (
+            concurrency(ConcurrencyError::NoLeader),
+            unknown,
+            "election: no leader",
+        ),
+        (
+            concurrency(ConcurrencyError::LeaderMissing),
             unknown,
             "\"leader\" field must be provided",
         ),
         (
-            second_hand(refused(&Refusal::KvLeaseNotFound { lease: 7 })),
+            from_internal_call(rejected(&Refusal::KvLeaseNotFound { lease: 7 })),
             unknown,
             "etcdserver: requested lease not found",
         ),
         (
-            second_hand(invalid(Invalid::KeyMissing)),
+            from_internal_call(invalid(Invalid::KeyMissing)),
             unknown,
             "etcdserver: key is not provided",
         ),
         (
-            second_hand(rule(KvAuthRule::PermissionDenied)),
+            from_internal_call(rule(KvAuthRule::PermissionDenied)),
             unknown,
             "etcdserver: permission denied",
         ),
         (
-            second_hand(denied(Denied::Token)),
+            from_internal_call(denied(Denied::Token)),
             unknown,
             "etcdserver: invalid auth token",
         ),
         (
-            second_hand(no_leader()),
+            from_internal_call(no_leader()),
             Code::Unavailable,
             "etcdserver: no leader",
         ),
         (
-            second_hand(too_many_requests()),
+            from_internal_call(too_many_requests()),
             Code::ResourceExhausted,
             "etcdserver: too many requests",
         ),
@@ -93,7 +105,7 @@ fn what_locks_and_elections_say() {
 }
 
 #[test]
-fn what_is_declined() {
+fn declined_request_errors() {
     let precondition = Code::FailedPrecondition;
     let cases = [
         (
@@ -138,16 +150,16 @@ fn what_is_declined() {
             "etcdserver: unknown alarm type",
         ),
     ];
-    for (what, code, text) in cases {
-        table(&[(declined(what), code, text)]);
+    for (reason, code, text) in cases {
+        assert_statuses(&[(declined(reason), code, text)]);
     }
-    // What etcd has no words for says what to do, in one line.
-    for (what, code, hint) in [
+    // An error that etcd does not have is one line that says what to do.
+    for (reason, code, hint) in [
         (Declined::NoSnapshot, precondition, "quorate recover"),
         (Declined::SeveralPeerUrls, Code::Unimplemented, "give only one"),
     ] {
-        let status = declined(what);
-        assert_eq!(status.code(), code, "{what:?}");
+        let status = declined(reason);
+        assert_eq!(status.code(), code, "{reason:?}");
         let line = status.message();
         assert!(
             line.starts_with(ETCD) && line.contains(hint) && !line.contains("  "),
@@ -157,7 +169,7 @@ fn what_is_declined() {
 }
 
 #[test]
-fn changes_of_members_and_leaders() {
+fn membership_and_transfer_errors() {
     let precondition = Code::FailedPrecondition;
     let node = NodeId(4);
     let behind = MemberError::Behind {
@@ -172,7 +184,7 @@ fn changes_of_members_and_leaders() {
     };
     let not_enough = "etcdserver: re-configuration failed due to not enough started members";
     let too_long = "etcdserver: request timed out, leader transfer took too long";
-    table(&[
+    assert_statuses(&[
         (
             member(&MemberError::NotMember(node)),
             Code::NotFound,
@@ -236,40 +248,40 @@ fn changes_of_members_and_leaders() {
 }
 
 #[test]
-fn answers_of_no() {
-    table(&[
+fn state_machine_rejection_errors() {
+    assert_statuses(&[
         (
-            refused(&Refusal::KvCompacted { floor: 3 }),
+            rejected(&Refusal::KvCompacted { floor: 3 }),
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted",
         ),
         (
-            refused(&Refusal::KvFutureRevision { revision: 9 }),
+            rejected(&Refusal::KvFutureRevision { revision: 9 }),
             Code::OutOfRange,
             "etcdserver: mvcc: required revision is a future revision",
         ),
         (
-            refused(&Refusal::KvKeyNotFound),
+            rejected(&Refusal::KvKeyNotFound),
             Code::InvalidArgument,
             "etcdserver: key not found",
         ),
         (
-            refused(&Refusal::KvLeaseNotFound { lease: 7 }),
+            rejected(&Refusal::KvLeaseNotFound { lease: 7 }),
             Code::NotFound,
             "etcdserver: requested lease not found",
         ),
         (
-            refused(&Refusal::KvLeaseExists { lease: 7 }),
+            rejected(&Refusal::KvLeaseExists { lease: 7 }),
             Code::FailedPrecondition,
             "etcdserver: lease already exists",
         ),
         (
-            refused(&Refusal::KvLeaseLimit),
+            rejected(&Refusal::KvLeaseLimit),
             Code::ResourceExhausted,
             "etcdserver: too many requests",
         ),
         (
-            refused(&Refusal::RequestForgotten {
+            rejected(&Refusal::RequestForgotten {
                 sequence: 1,
                 floor: 2,
             }),
@@ -277,22 +289,22 @@ fn answers_of_no() {
             "etcdserver: request timed out",
         ),
         (
-            refused(&Refusal::ClientLimit),
+            rejected(&Refusal::ClientLimit),
             Code::ResourceExhausted,
             "etcdserver: too many requests",
         ),
     ]);
-    assert_eq!(refused(&Refusal::DatabaseLimit).code(), Code::Unknown);
+    assert_eq!(rejected(&Refusal::DatabaseLimit).code(), Code::Unknown);
 }
 
 #[test]
-fn no_answer() {
+fn availability_errors() {
     let term = Term(3);
     let leader = Some(Leader {
         node: NodeId(2),
         client_address: "b:2379".to_owned(),
     });
-    table(&[
+    assert_statuses(&[
         (
             unavailable(&Unavailable::NotLeader { term, leader: None }),
             Code::Unavailable,
@@ -332,7 +344,7 @@ fn no_answer() {
 }
 
 #[test]
-fn what_tonic_answers_itself_is_told_as_grpc_in_go_tells_it() {
+fn tonics_decode_errors_get_the_messages_of_grpc_for_go() {
     let cases = [
         (
             Status::out_of_range("found 3000000 bytes"),
@@ -348,14 +360,14 @@ fn what_tonic_answers_itself_is_told_as_grpc_in_go_tells_it() {
                 "grpc: failed to unmarshal the received message: wrong wire type",
             )),
         ),
-        (refused(&Refusal::KvCompacted { floor: 1 }), None),
+        (rejected(&Refusal::KvCompacted { floor: 1 }), None),
         (Status::unimplemented(""), None),
     ];
     for (status, want) in cases {
-        let told = unreadable(&status);
-        let told = told.as_ref().map(|status| (status.code(), status.message()));
-        assert_eq!(told, want, "{status:?}");
+        let converted = go_decode_error(&status);
+        let converted = converted.as_ref().map(|status| (status.code(), status.message()));
+        assert_eq!(converted, want, "{status:?}");
     }
-    let answered = explained(Response::new(String::from("an answer")));
-    assert_eq!(answered.body(), "an answer");
+    let response = with_go_decode_errors(Response::new(String::from("a response")));
+    assert_eq!(response.body(), "a response");
 }

@@ -1,6 +1,6 @@
-//! What the services of operators need of a replica beside [`Node`]: its group, how far it is, the whole state.
+//! The interface to a replica that the `Cluster` and `Maintenance` services need in addition to [`Node`].
 //!
-//! Promises: a few verbs, so that services are tested on a group in memory.
+//! It is a small trait, so that tests can run the services on an in-memory cluster.
 
 use std::future::Future;
 
@@ -17,34 +17,36 @@ use crate::node::{self, Node};
 /// Members, and whether each votes.
 pub type Roster = Vec<(Member, bool)>;
 
-/// See the module. Cheap to clone.
+/// A replica's membership, leadership transfer, status and snapshots. Cheap to clone.
 pub trait Group: Node {
-    /// The members that are decided as far as this replica knows; after a [`Node::read`], as of that read or later.
+    /// The committed membership that this replica knows. After a [`Node::read`], it is at least as new as
+    /// that read.
     fn roster(&self) -> impl Future<Output = Result<Roster, Unavailable>> + Send;
 
-    /// Changes members, wherever the leader is; gives the members after it, once they are decided.
+    /// Changes the membership through the leader. Returns the new members once the change is committed.
     fn change_members(
         &self,
         change: MemberChange,
         deadline: Instant,
     ) -> impl Future<Output = Result<Roster, MemberError>> + Send;
 
-    /// Hands leadership over and waits until another leads; gives who does.
+    /// Transfers leadership, and waits until another replica leads. Returns the new leader.
     fn hand_over(
         &self,
         to: NodeId,
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<NodeId>, TransferError>> + Send;
 
-    /// How far this replica is.
+    /// This replica's Raft status.
     fn progress(&self) -> Progress;
 
-    /// The whole state, at least as new as everything that was acknowledged before.
+    /// A snapshot of the whole state that includes every write acknowledged before this call.
     fn state_file(&self, deadline: Instant) -> impl Future<Output = Result<StateFile, Unavailable>> + Send;
 }
 
-/// Proposes a command of a recent feature level, unless a member of an earlier release would stop at it. Call it behind a read barrier.
-pub(crate) async fn decide_if_supported<N: Node>(
+/// Proposes a command that needs a recent feature level. Rejects it instead if a member of an earlier release
+/// could not apply it. Call this after a read barrier.
+pub(crate) async fn propose_if_supported<N: Node>(
     node: &N,
     command: Command,
     deadline: Instant,
@@ -52,32 +54,32 @@ pub(crate) async fn decide_if_supported<N: Node>(
     let supported = node.read_stale().map(|image| image.supports(&command));
     supported
         .map_err(|unavailable| error::unavailable(&unavailable))?
-        .map_err(|refusal| error::refused(&refusal))?;
-    node::decide(node, command, deadline).await
+        .map_err(|rejection| error::rejected(&rejection))?;
+    node::propose(node, command, deadline).await
 }
 
-/// How far a replica is, as it knows by itself.
+/// A replica's local view of its Raft status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Who leads; `None` while nobody is known to.
+    /// The leader, if one is known.
     pub leader: Option<NodeId>,
-    /// It is this replica.
+    /// Whether this replica is the leader.
     pub leads: bool,
-    /// It receives the log and has no vote.
+    /// Whether this replica is a learner.
     pub is_learner: bool,
     /// The last entry that it knows to be committed.
     pub committed: Option<Index>,
     /// The last entry that it has applied.
     pub applied: Option<Index>,
-    /// Why it has stopped.
+    /// The fault that stopped this replica, if any.
     pub fault: Option<String>,
 }
 
-/// The state as a file.
+/// A snapshot of the whole state, in chunks.
 pub struct StateFile {
-    /// How large it is.
+    /// The total size.
     pub bytes: u64,
-    /// It, piece by piece. Each takes a while to make, so hand out others' turns between them.
+    /// The contents. Each chunk takes time to encode, so yield to other tasks between chunks.
     pub chunks: Box<dyn Iterator<Item = Bytes> + Send>,
 }
 
@@ -91,8 +93,8 @@ impl Group for Replica {
     }
 
     async fn hand_over(&self, to: NodeId, deadline: Instant) -> Result<Option<NodeId>, TransferError> {
-        let now = Replica::hand_over(self, Some(to), deadline).await?;
-        Ok(now.leader.map(|leader| leader.node))
+        let leadership = Replica::hand_over(self, Some(to), deadline).await?;
+        Ok(leadership.leader.map(|leader| leader.node))
     }
 
     fn progress(&self) -> Progress {

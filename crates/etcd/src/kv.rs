@@ -1,4 +1,4 @@
-//! `KV`: keys and their values. What the calls mean stands with the transactions of the machine.
+//! The `KV` service. The state machine's transactions define what each call does.
 //!
 //! A transaction that only reads is served like a range, without an entry in the log.
 
@@ -15,13 +15,13 @@ use tonic::{Request, Response, Status};
 use crate::auth::{Credentials, Guard};
 use crate::convert::request::{self as convert, Limits};
 use crate::convert::{Invalid, answer};
+use crate::gate::Gate;
 use crate::limits::SHORT_READ_KEYS;
-use crate::node::{Node, Stamp, decide};
+use crate::node::{Node, Stamp, propose};
 use crate::response::{Built, Delivery, Encoded, Responder, applied_without_response};
 use crate::{deadline, error};
 
-/// What a call ends with.
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 pub(crate) struct Kv<N> {
     pub(crate) node: N,
@@ -30,11 +30,12 @@ pub(crate) struct Kv<N> {
     pub(crate) responder: Responder,
 }
 
-/// The caller of a request, and how long it waits.
+/// The credentials, deadlines and gate of a request.
 struct Call {
     credentials: Credentials,
     deadline: Instant,
     response_deadline: Instant,
+    gate: Gate,
 }
 
 impl Call {
@@ -43,6 +44,7 @@ impl Call {
             credentials: Credentials::of(request.metadata()),
             deadline: deadline::of(request.metadata()),
             response_deadline: deadline::for_response(request.metadata()),
+            gate: Gate::of(request),
         }
     }
 }
@@ -58,7 +60,7 @@ impl<N: Node> Kv<N> {
         }
     }
 
-    /// The state to read: this replica's own, or one that includes everything acknowledged.
+    /// The state to read: the local one for a serializable read, and otherwise one behind a read barrier.
     async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<Image, Status> {
         let image = match is_serializable {
             true => self
@@ -71,20 +73,25 @@ impl<N: Node> Kv<N> {
         image.map_err(|unavailable| error::unavailable(&unavailable))
     }
 
-    /// The same, if the caller may read it.
+    /// Like [`Self::image`], and checks that the caller may read the state.
     async fn permitted_image(
         &self,
         call: &Call,
         is_serializable: bool,
         need: &KvNeed<'_>,
     ) -> Result<Image, Status> {
-        let image = self.image(is_serializable, call.deadline).await?;
+        let image = self.image(is_serializable, call.deadline);
+        // A serializable read must work without a leader, so it bypasses the gate.
+        let image = match is_serializable {
+            true => image.await?,
+            false => call.gate.repeatable(image).await?,
+        };
         self.guard
             .read(&self.node, image, &call.credentials, need, call.deadline)
             .await
     }
 
-    /// Returns the present revision too.
+    /// Also returns the current revision.
     async fn read_range(
         &self,
         call: &Call,
@@ -98,7 +105,11 @@ impl<N: Node> Kv<N> {
         };
         let image = self.permitted_image(call, is_serializable, &need).await?;
         let revision = image.kv_revision();
-        let read = |image: &Image| image.kv_range(&range).map_err(|refusal| error::refused(&refusal));
+        let read = |image: &Image| {
+            image
+                .kv_range(&range)
+                .map_err(|rejection| error::rejected(&rejection))
+        };
         if image.kv_range_is_short(&range, SHORT_READ_KEYS) {
             return Ok((revision, Built::short(read(&image)?)));
         }
@@ -119,7 +130,11 @@ impl<N: Node> Kv<N> {
         let image = self
             .permitted_image(call, is_serializable, &KvNeed::Txn(txn))
             .await?;
-        let read = |image: &Image| image.kv_read_txn(txn).map_err(|refusal| error::refused(&refusal));
+        let read = |image: &Image| {
+            image
+                .kv_read_txn(txn)
+                .map_err(|rejection| error::rejected(&rejection))
+        };
         if image.kv_txn_is_short(txn, SHORT_READ_KEYS) {
             return Ok(Built::short(read(&image)?));
         }
@@ -136,15 +151,15 @@ impl<N: Node> Kv<N> {
         command: Command,
         whole: fn(&Stamp, KvReply) -> Option<M>,
         encoded: fn(&Stamp, KvReply) -> Option<Encoded>,
-    ) -> Answer<M> {
+    ) -> RpcResult<M> {
         let txn = match &command {
             Command::Kv(txn) if txn.returns_rows() => Some(txn.clone()),
             _ => None,
         };
-        let decided = self
+        let result = self
             .guard
-            .decide(&self.node, &call.credentials, command, call.deadline);
-        let Reply::Kv(reply) = decided.await? else {
+            .propose(&self.node, &call.credentials, command, call.deadline);
+        let Reply::Kv(reply) = result.await? else {
             return Err(error::unexpected());
         };
         let (stamp, revision) = (self.node.stamp(), reply.revision);
@@ -192,7 +207,7 @@ fn encoded_txn(stamp: &Stamp, reply: KvReply) -> Option<Encoded> {
 impl<N: Node> kv_server::Kv for Kv<N> {
     type RangeStreamStream = Delivery<RangeStreamResponse>;
 
-    async fn range(&self, request: Request<RangeRequest>) -> Answer<RangeResponse> {
+    async fn range(&self, request: Request<RangeRequest>) -> RpcResult<RangeResponse> {
         let call = Call::of(&request);
         let (revision, built) = self.read_range(&call, request.into_inner()).await?;
         let header = self.node.stamp().header(revision);
@@ -203,7 +218,7 @@ impl<N: Node> kv_server::Kv for Kv<N> {
             .await
     }
 
-    async fn range_stream(&self, request: Request<RangeRequest>) -> Answer<Self::RangeStreamStream> {
+    async fn range_stream(&self, request: Request<RangeRequest>) -> RpcResult<Self::RangeStreamStream> {
         let call = Call::of(&request);
         let (revision, built) = self.read_range(&call, request.into_inner()).await?;
         let header = self.node.stamp().header(revision);
@@ -211,19 +226,19 @@ impl<N: Node> kv_server::Kv for Kv<N> {
         messages.await.map(Response::new)
     }
 
-    async fn put(&self, request: Request<PutRequest>) -> Answer<PutResponse> {
+    async fn put(&self, request: Request<PutRequest>) -> RpcResult<PutResponse> {
         let call = Call::of(&request);
         let command = convert::put(request.into_inner(), self.limits).map_err(error::invalid)?;
         self.write(&call, command, answer::put, Encoded::single).await
     }
 
-    async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> Answer<DeleteRangeResponse> {
+    async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> RpcResult<DeleteRangeResponse> {
         let call = Call::of(&request);
         let command = convert::delete(request.into_inner(), self.limits).map_err(error::invalid)?;
         self.write(&call, command, answer::delete, Encoded::single).await
     }
 
-    async fn txn(&self, request: Request<TxnRequest>) -> Answer<TxnResponse> {
+    async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<TxnResponse> {
         let call = Call::of(&request);
         let is_serializable = convert::is_serializable(request.get_ref());
         match convert::txn(request.into_inner(), self.limits).map_err(error::invalid)? {
@@ -238,18 +253,33 @@ impl<N: Node> kv_server::Kv for Kv<N> {
                     .respond(built, call.response_deadline, whole, encoded)
                     .await
             }
-            command => self.write(&call, command, whole_txn, encoded_txn).await,
+            command => {
+                call.gate.admit().await?;
+                self.write(&call, command, whole_txn, encoded_txn).await
+            }
         }
     }
 
-    async fn compact(&self, request: Request<CompactionRequest>) -> Answer<CompactionResponse> {
+    async fn compact(&self, request: Request<CompactionRequest>) -> RpcResult<CompactionResponse> {
         let deadline = deadline::of(request.metadata());
-        let shown = Credentials::of(request.metadata());
-        let required = self.guard.require(&self.node, &shown, &KvNeed::Root, deadline);
+        let credentials = Credentials::of(request.metadata());
+        let required = self
+            .guard
+            .require(&self.node, &credentials, &KvNeed::Root, deadline);
         required.await.map_err(error::denied)?;
         let command = convert::compaction(request.into_inner()).map_err(error::invalid)?;
-        decide(&self.node, command, deadline).await?;
-        // The head has the keyspace's revision, and this replica has applied what it answers.
+        match credentials.has_request_id() {
+            true => {
+                Box::pin(
+                    self.guard
+                        .propose_proxied(&self.node, &credentials, command, deadline),
+                )
+                .await?
+            }
+            false => propose(&self.node, command, deadline).await?,
+        };
+        // The header needs the current revision. This replica has applied the compaction, so its local state
+        // is enough.
         let image = self.image(true, deadline).await?;
         let header = self.node.stamp().header(image.kv_revision());
         Ok(Response::new(answer::compaction(header)))

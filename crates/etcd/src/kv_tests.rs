@@ -1,4 +1,4 @@
-//! Calls on a machine in memory.
+//! Tests of the `KV` service on an in-memory node.
 
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
@@ -9,11 +9,11 @@ use tonic::Code;
 
 use super::*;
 use crate::testing::{
-    Memory, bytes, delete, delete_request, get, get_request, is_absent, put, put_request, txn,
+    TestNode, bytes, delete, delete_request, get, get_request, is_absent, put, put_request, txn,
 };
 
-fn service() -> Kv<Memory> {
-    Kv::new(Memory::new(), Guard::new())
+fn service() -> Kv<TestNode> {
+    Kv::new(TestNode::new(), Guard::new())
 }
 
 fn header(revision: i64) -> Option<ResponseHeader> {
@@ -25,9 +25,9 @@ fn header(revision: i64) -> Option<ResponseHeader> {
     })
 }
 
-/// What an error is to a client.
-fn told<T: std::fmt::Debug>(answer: Answer<T>) -> (Code, String) {
-    let status = answer.expect_err("an error");
+/// The code and message of a failed call.
+fn error_of<T: std::fmt::Debug>(response: RpcResult<T>) -> (Code, String) {
+    let status = response.expect_err("an error");
     (status.code(), status.message().to_owned())
 }
 
@@ -35,12 +35,12 @@ fn error(code: Code, text: &str) -> (Code, String) {
     (code, text.to_owned())
 }
 
-async fn wrote(kv: &Kv<Memory>, key: &str, value: &str) -> PutResponse {
-    let answer = kv.put(Request::new(put_request(key, value))).await;
-    answer.expect("a put").into_inner()
+async fn put_value(kv: &Kv<TestNode>, key: &str, value: &str) -> PutResponse {
+    let response = kv.put(Request::new(put_request(key, value))).await;
+    response.expect("a put").into_inner()
 }
 
-async fn read(kv: &Kv<Memory>, request: RangeRequest) -> RangeResponse {
+async fn read(kv: &Kv<TestNode>, request: RangeRequest) -> RangeResponse {
     kv.range(Request::new(request))
         .await
         .expect("a range")
@@ -48,16 +48,16 @@ async fn read(kv: &Kv<Memory>, request: RangeRequest) -> RangeResponse {
 }
 
 #[tokio::test]
-async fn what_is_put_is_read_and_deleted() {
+async fn put_range_and_delete_round_trip() {
     let kv = service();
     assert_eq!(read(&kv, get_request("a")).await.header, header(1));
-    assert_eq!(wrote(&kv, "a", "1").await.header, header(2));
+    assert_eq!(put_value(&kv, "a", "1").await.header, header(2));
     let mut request = put_request("a", "2");
     request.prev_kv = true;
-    let answer = kv.put(Request::new(request)).await.expect("a put").into_inner();
-    assert_eq!(answer.header, header(3));
-    assert_eq!(answer.prev_kv.map(|kv| kv.value), Some(bytes("1")));
-    wrote(&kv, "b", "1").await;
+    let response = kv.put(Request::new(request)).await.expect("a put").into_inner();
+    assert_eq!(response.header, header(3));
+    assert_eq!(response.prev_kv.map(|kv| kv.value), Some(bytes("1")));
+    put_value(&kv, "b", "1").await;
 
     let mut request = get_request("a");
     request.range_end = bytes("\0");
@@ -87,15 +87,15 @@ async fn what_is_put_is_read_and_deleted() {
 
     let mut request = delete_request("a", "z");
     request.prev_kv = true;
-    let answer = kv.delete_range(Request::new(request)).await;
-    let answer = answer.expect("a delete").into_inner();
+    let response = kv.delete_range(Request::new(request)).await;
+    let response = response.expect("a delete").into_inner();
     assert_eq!(
-        (answer.header, answer.deleted, answer.prev_kvs.len()),
+        (response.header, response.deleted, response.prev_kvs.len()),
         (header(5), 2, 2)
     );
-    let answer = kv.delete_range(Request::new(delete_request("a", ""))).await;
-    let answer = answer.expect("a delete of nothing").into_inner();
-    assert_eq!((answer.header, answer.deleted), (header(5), 0));
+    let response = kv.delete_range(Request::new(delete_request("a", ""))).await;
+    let response = response.expect("a delete of nothing").into_inner();
+    assert_eq!((response.header, response.deleted), (header(5), 0));
 }
 
 #[tokio::test]
@@ -137,21 +137,21 @@ async fn a_transaction_takes_one_branch_at_one_revision() {
 }
 
 #[tokio::test]
-async fn reads_alone_make_no_revision() {
+async fn a_read_only_transaction_creates_no_revision() {
     let kv = service();
     let request = TxnRequest {
         success: vec![get("a")],
         ..TxnRequest::default()
     };
-    let answer = kv.txn(Request::new(request)).await.expect("a txn").into_inner();
-    assert_eq!((answer.header, answer.responses.len()), (header(1), 1));
+    let response = kv.txn(Request::new(request)).await.expect("a txn").into_inner();
+    assert_eq!((response.header, response.responses.len()), (header(1), 1));
 }
 
 #[tokio::test]
-async fn compactions_forget_and_say_so() {
+async fn compacted_and_future_revisions_are_rejected() {
     let kv = service();
     for value in ["1", "2", "3"] {
-        wrote(&kv, "a", value).await;
+        put_value(&kv, "a", value).await;
     }
     let compact = async |revision| {
         let request = CompactionRequest {
@@ -172,30 +172,30 @@ async fn compactions_forget_and_say_so() {
             "etcdserver: mvcc: required revision is a future revision",
         )
     };
-    assert_eq!(told(compact(5).await), future());
-    let answer = compact(3).await.expect("a compaction").into_inner();
-    assert_eq!(answer.header, header(4));
-    assert_eq!(told(compact(3).await), compacted());
-    assert_eq!(told(compact(-1).await), compacted());
+    assert_eq!(error_of(compact(5).await), future());
+    let response = compact(3).await.expect("a compaction").into_inner();
+    assert_eq!(response.header, header(4));
+    assert_eq!(error_of(compact(3).await), compacted());
+    assert_eq!(error_of(compact(-1).await), compacted());
     let at = |revision| {
         let mut request = get_request("a");
         request.revision = revision;
         Request::new(request)
     };
-    assert_eq!(told(kv.range(at(2)).await), compacted());
-    assert_eq!(told(kv.range(at(5)).await), future());
+    assert_eq!(error_of(kv.range(at(2)).await), compacted());
+    assert_eq!(error_of(kv.range(at(5)).await), future());
     assert!(kv.range(at(3)).await.is_ok());
 }
 
 #[tokio::test]
-async fn faults_of_requests_are_told_in_etcds_words() {
+async fn invalid_kv_requests_get_etcds_errors() {
     let kv = service();
     let bad = |text| error(Code::InvalidArgument, text);
     let key = || bad("etcdserver: key is not provided");
-    assert_eq!(told(kv.range(Request::new(get_request(""))).await), key());
-    assert_eq!(told(kv.put(Request::new(put_request("", "v"))).await), key());
+    assert_eq!(error_of(kv.range(Request::new(get_request(""))).await), key());
+    assert_eq!(error_of(kv.put(Request::new(put_request("", "v"))).await), key());
     assert_eq!(
-        told(kv.delete_range(Request::new(delete_request("", ""))).await),
+        error_of(kv.delete_range(Request::new(delete_request("", ""))).await),
         key()
     );
     let twice = TxnRequest {
@@ -203,33 +203,39 @@ async fn faults_of_requests_are_told_in_etcds_words() {
         ..TxnRequest::default()
     };
     let duplicate = bad("etcdserver: duplicate key given in txn request");
-    assert_eq!(told(kv.txn(Request::new(twice)).await), duplicate);
+    assert_eq!(error_of(kv.txn(Request::new(twice)).await), duplicate);
     let mut request = put_request("absent", "");
     request.ignore_value = true;
     let absent = bad("etcdserver: key not found");
-    assert_eq!(told(kv.put(Request::new(request)).await), absent);
+    assert_eq!(error_of(kv.put(Request::new(request)).await), absent);
     let mut request = put_request("a", "v");
     request.lease = 5;
     let lease = error(Code::NotFound, "etcdserver: requested lease not found");
-    assert_eq!(told(kv.put(Request::new(request)).await), lease);
+    assert_eq!(error_of(kv.put(Request::new(request)).await), lease);
     assert_eq!(
         read(&kv, get_request("a")).await.header,
         header(1),
-        "nothing was done"
+        "nothing changed"
     );
 }
 
 #[tokio::test]
-async fn without_a_leader_only_serializable_reads_are_answered() {
+async fn without_a_leader_only_serializable_reads_are_served() {
     let kv = service();
-    wrote(&kv, "a", "1").await;
-    kv.node.breaks(Unavailable::NotLeader {
+    put_value(&kv, "a", "1").await;
+    kv.node.fail_with(Unavailable::NotLeader {
         term: Term(3),
         leader: None,
     });
     let no_leader = error(Code::Unavailable, "etcdserver: no leader");
-    assert_eq!(told(kv.put(Request::new(put_request("a", "2"))).await), no_leader);
-    assert_eq!(told(kv.range(Request::new(get_request("a"))).await), no_leader);
+    assert_eq!(
+        error_of(kv.put(Request::new(put_request("a", "2"))).await),
+        no_leader
+    );
+    assert_eq!(
+        error_of(kv.range(Request::new(get_request("a"))).await),
+        no_leader
+    );
     let mut request = get_request("a");
     request.serializable = true;
     assert_eq!(read(&kv, request).await.count, 1);
@@ -237,18 +243,18 @@ async fn without_a_leader_only_serializable_reads_are_answered() {
 
 #[tokio::test]
 async fn a_cluster_with_members_of_an_earlier_release_is_not_capable() {
-    let kv = Kv::new(Memory::of_the_first_level(), Guard::new());
-    let refused = told(kv.put(Request::new(put_request("a", "1"))).await);
+    let kv = Kv::new(TestNode::at_first_feature_level(), Guard::new());
+    let rejected = error_of(kv.put(Request::new(put_request("a", "1"))).await);
     assert_eq!(
-        refused,
+        rejected,
         error(Code::FailedPrecondition, "etcdserver: not capable")
     );
 }
 
 #[tokio::test]
-async fn a_transaction_that_only_reads_is_no_entry_of_the_log() {
+async fn a_read_only_transaction_does_not_enter_the_log() {
     let kv = service();
-    wrote(&kv, "a", "1").await;
+    put_value(&kv, "a", "1").await;
     let position = kv.node.image().position();
     let request = |success| TxnRequest {
         compare: vec![is_absent("b")],

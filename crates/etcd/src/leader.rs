@@ -1,7 +1,7 @@
 //! The `hasleader` header, with which a client asks for a member that has a leader.
 //!
-//! A watch or keepalive stream with this header ends once the replica has lost the leader ([`Node::leader_lost`]), so
-//! that the client tries another member. A failover ends no stream.
+//! A watch or keepalive stream with this header ends once the replica has lost the leader
+//! ([`Node::leader_lost`]), so that the client tries another member. A failover ends no stream.
 //!
 //! [`Node::leader_lost`]: crate::Node::leader_lost
 
@@ -12,7 +12,12 @@ use tonic::metadata::MetadataMap;
 
 /// Whether the client wants a member that has a leader.
 pub(crate) fn is_required(metadata: &MetadataMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value == "true")
+    is_in(metadata.as_ref())
+}
+
+/// Whether the header is among these.
+pub(crate) fn is_in(headers: &http::HeaderMap) -> bool {
+    headers.get("hasleader").is_some_and(|value| value == "true")
 }
 
 /// Waits until the leader is lost. Never returns for `None`, a stream that does not require a leader.
@@ -30,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_true_means_that_a_leader_is_wanted() {
+    fn only_the_value_true_requires_a_leader() {
         let cases = [
             (None, false),
             (Some("true"), true),

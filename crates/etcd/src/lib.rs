@@ -1,14 +1,16 @@
-//! The etcd v3 API over a replica, so that etcd's clients run on Quorate by changing one address.
+//! The etcd v3 API on top of a replica. An etcd client needs only a new address to use Quorate.
 //!
-//! Promises: messages, checks, their order, codes, texts and headers are etcd's, because its clients tell errors apart by
-//! their texts; every replica answers every call, since etcd's clients know no redirect; a request is checked before it is
-//! proposed. Left out on purpose: what a transaction does (`quorate-machine`), consensus and forwarding
-//! (`quorate-replica`), listeners and TLS (`quorate-server`, `quorate-tls`).
+//! Messages, checks and their order, error codes, error messages and headers are etcd's, because its clients
+//! distinguish errors by their messages. Every replica serves every request, because those clients do not
+//! follow redirects. A request is validated before it is proposed. Other crates execute transactions
+//! (`quorate-machine`), replicate and forward them (`quorate-replica`), and provide listeners and TLS
+//! (`quorate-server`, `quorate-tls`).
 //!
-//! Where things are: `kv`, `watch`, `lease`, `lock`, `election`, `auth`, `cluster` and `maintenance` are the services, `contest` is
-//! what locks and elections have in common, `convert` takes messages apart and puts
-//! them together, `error` is the one table of errors, `node` and `group` are what the services need of a replica, `deadline`
-//! says how long a call is held.
+//! - `kv`, `watch`, `lease`, `lock`, `election`, `auth`, `cluster` and `maintenance` are the services.
+//! - `contest` is the wait queue that locks and elections share.
+//! - `convert` converts requests and responses, and `error` maps errors to etcd's.
+//! - `node` and `group` are the services' interface to a replica.
+//! - `deadline` decides how long a request is held, and `gate` when its client is sent to another replica.
 //!
 //! The differences from etcd are listed in docs/etcd-compatibility.md.
 
@@ -19,6 +21,7 @@ mod convert;
 mod deadline;
 mod election;
 mod error;
+mod gate;
 mod group;
 mod kv;
 mod leader;
@@ -27,6 +30,7 @@ pub mod limits;
 mod lock;
 mod maintenance;
 mod node;
+pub mod proxy;
 mod response;
 mod startup;
 #[cfg(test)]
@@ -59,17 +63,19 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
-/// What an operator may choose; as in etcd by default.
+/// The configurable settings of the etcd API. The defaults match etcd's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// What becomes of leases.
+    /// The lease policy.
     pub leases: LeasePolicy,
-    /// Takes the place of [`limits::TXN_OPS_MAX`] for what clients send to this replica.
+    /// Overrides [`limits::TXN_OPS_MAX`] for the requests that clients send to this replica.
     pub txn_ops_max: usize,
-    /// Takes the place of [`limits::REQUEST_BYTES_MAX`], up to [`limits::REQUEST_BYTES_CEILING`].
+    /// Overrides [`limits::REQUEST_BYTES_MAX`], up to [`limits::REQUEST_BYTES_CEILING`].
     pub request_bytes_max: usize,
-    /// Takes the place of [`limits::WATCH_PROGRESS_EVERY`].
+    /// Overrides [`limits::WATCH_PROGRESS_EVERY`].
     pub watch_progress_every: Duration,
+    /// `MemberList` needs no login.
+    pub open_member_list: bool,
 }
 
 impl Settings {
@@ -91,30 +97,32 @@ impl Default for Settings {
             txn_ops_max: limits::TXN_OPS_MAX,
             request_bytes_max: limits::REQUEST_BYTES_MAX,
             watch_progress_every: limits::WATCH_PROGRESS_EVERY,
+            open_member_list: false,
         }
     }
 }
 
-/// All services, over `node`, whose group has URLs of this scheme. Streams end with `ending`, and so
-/// do the tasks that they lean on, which are left to `tasks`. Passwords are hashed on blocking threads of `hashing`. Must be
-/// called in a tokio runtime.
+/// Builds the routes of all etcd services on `node`. Member URLs are listed with `scheme`. Background tasks
+/// are spawned on `tasks`; they and all streams end when `shutdown` is cancelled. Passwords are hashed on
+/// blocking threads of `hashing`. Must be called in a tokio runtime.
 pub fn routes(
     node: Replica,
     scheme: Scheme,
     settings: &Settings,
     tokens: &TokenChecker,
     hashing: &Handle,
-    ending: &CancellationToken,
+    shutdown: &CancellationToken,
     tasks: &TaskTracker,
 ) -> Routes {
     let (request_bytes, bytes_max) = (settings.request_bytes(), settings.message_bytes_max());
     let guard = tokens.guard.clone();
-    let watch = watch::Watch::new(node.clone(), guard.clone(), ending.clone());
+    let watch = watch::Watch::new(node.clone(), guard.clone(), shutdown.clone());
     let watch = Arc::new(watch.with_progress_every(settings.watch_progress_every));
-    tasks.spawn(watch.work());
-    let lease = lease::Lease::new(node.clone(), guard.clone(), ending.clone(), &settings.leases);
+    tasks.spawn(watch.background_task());
+    node.set_kv_watch_counter(watch.counter());
+    let lease = lease::Lease::new(node.clone(), guard.clone(), shutdown.clone(), &settings.leases);
     let lease = Arc::new(lease);
-    tasks.spawn(lease.work());
+    tasks.spawn(lease.background_task());
     let kv = kv::Kv {
         node: node.clone(),
         guard: guard.clone(),
@@ -124,24 +132,25 @@ pub fn routes(
         },
         responder: response::Responder::chunked(node.space().quota_bytes),
     };
-    let contests = contest::Contests::new(
-        // Their transactions are our own, and no limit of the operator's is to refuse them.
+    let queues = contest::WaitQueues::new(
+        // Locks and elections build their own transactions, so the configured request limits do not apply.
         kv::Kv::new(node.clone(), guard.clone()),
         Arc::clone(&lease),
         Arc::clone(&watch),
-        ending.clone(),
+        shutdown.clone(),
         tasks.clone(),
     );
-    let contests = Arc::new(contests);
+    let queues = Arc::new(queues);
     let cluster = cluster::Cluster {
         node: node.clone(),
         guard: guard.clone(),
         scheme,
+        list_access: cluster::ListAccess::new(settings.open_member_list),
     };
     let maintenance = maintenance::Maintenance::new(node.clone(), guard.clone());
     let auth = auth::Auth::new(node.clone(), guard.clone(), tasks.clone(), hashing.clone());
-    let lock = lock::Lock(Arc::clone(&contests));
-    let election = election::Election(contests);
+    let lock = lock::Lock(Arc::clone(&queues));
+    let election = election::Election(queues);
     let routes = Routes::new(KvServer::new(kv).max_decoding_message_size(bytes_max))
         .add_service(AuthServer::new(auth).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::from_arc(watch).max_decoding_message_size(bytes_max))
@@ -150,15 +159,22 @@ pub fn routes(
         .add_service(ElectionServer::new(election).max_decoding_message_size(bytes_max))
         .add_service(ClusterServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(MaintenanceServer::new(maintenance).max_decoding_message_size(bytes_max));
-    let startup = Arc::new(startup::Startup {
+    let routes = proxy::with_routes(routes, node.clone(), guard);
+    let contact = node.contact();
+    let startup = startup::Startup {
         replica: node,
-        ending: ending.clone(),
-    });
+        shutdown: shutdown.clone(),
+    };
+    let shared = Arc::new((startup, contact));
     let around_calls = middleware::from_fn(move |request: http::Request<Body>, next: Next| {
-        let startup = Arc::clone(&startup);
+        let shared = Arc::clone(&shared);
         async move {
+            let (startup, contact) = &*shared;
             startup.wait(request.headers()).await;
-            response::with_chunks(error::explained(next.run(request).await))
+            match gate::around(contact, request, |request| next.run(request)).await {
+                Ok(response) => response::with_chunks(error::with_go_decode_errors(response)),
+                Err(status) => status.into_http(),
+            }
         }
     });
     Routes::from(routes.into_axum_router().layer(around_calls))

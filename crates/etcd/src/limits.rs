@@ -1,29 +1,32 @@
-//! Limits that etcd's clients meet, as etcd has them by default.
+//! The limits of the etcd API. Where etcd has the same limit, the value is etcd's default.
 
 use std::time::Duration;
 
 use quorate_replica::machine::KV_NESTING_MAX;
 use quorate_types::limits::COMMAND_BYTES_MAX;
 
-/// The default limit on a request that writes, bytes, encoded. [`crate::Settings`] can override it.
+/// The default limit on the encoded size of a write request. [`crate::Settings`] can override it.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// The highest value of that setting, and the highest that etcd recommends. It stays below the limits of the log and of peers.
+/// The highest value of that setting, and the highest that etcd recommends. It stays below the limits of the
+/// log and of peers.
 pub const REQUEST_BYTES_CEILING: usize = 10 << 20;
-/// A message may exceed the request limit by this much and still be read, so that it is rejected with etcd's own error.
+/// A message may exceed the request limit by this much and still be read, so that it is rejected with etcd's
+/// own error.
 pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 /// Largest message that is read by default, and the size at which a watch response is fragmented on request.
 pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + MESSAGE_OVERHEAD_BYTES;
 /// The default limit on each of a transaction's compares, success operations and failure operations. A nested
 /// transaction may use what the longest of the three lists leaves over. [`crate::Settings`] can override it.
 pub const TXN_OPS_MAX: usize = 128;
-/// Transactions within transactions, the outermost counted. Replicas decode commands and answers with a bound on how deep
-/// messages nest, and a command that was logged but cannot be read would stop them; this stays far below it.
+/// The maximum nesting depth of transactions, counting the outermost. Replicas limit the nesting of the
+/// commands and results that they decode, and an undecodable log entry would stop them. This stays far below
+/// that limit.
 pub const TXN_DEPTH_MAX: usize = KV_NESTING_MAX;
-/// Hashes of all keys that are computed at once; a further one is refused. Each takes the processor for as long as the keys
-/// are many.
+/// The maximum number of concurrent `HashKV` requests; more are rejected. Each takes CPU time in proportion
+/// to the number of keys.
 pub const HASHES_MAX: usize = 2;
-/// Snapshots that are sent at once; a further one is refused. Each holds on to a state of its moment, so a client that stops
-/// reading costs memory until it goes.
+/// The maximum number of snapshots being sent at once; more are rejected. Each holds an image of the state,
+/// so a client that stops reading uses memory until it disconnects.
 pub const SNAPSHOTS_MAX: usize = 2;
 
 /// A read that visits more keys runs off the runtime's threads.
@@ -42,68 +45,72 @@ pub const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 pub const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// While others wait for the budget, a client must read its response at this rate.
 pub const RESPONSE_BYTES_PER_SECOND_MIN: usize = 1 << 20;
-/// It loses its response when it falls this far behind that rate.
+/// A response is cancelled when its client falls this far behind that rate.
 pub const RESPONSE_LAG_MAX: Duration = Duration::from_secs(5);
-/// A client that reads nothing for this long loses its response even if no other waits.
+/// A response is cancelled when its client reads nothing for this long, even if no other response waits.
 pub const RESPONSE_IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Passwords that are derived from at once; others wait. Each takes a processor for about a tenth of a second.
+/// The maximum number of passwords being hashed at once; others wait. Each takes about 100 ms of CPU time.
 pub const PASSWORDS_AT_ONCE: usize = 2;
-/// Passwords that wait for that; a further one is refused as too many requests.
+/// The maximum number of passwords waiting to be hashed; more are rejected with "too many requests".
 pub const PASSWORDS_WAITING_MAX: usize = 256;
 /// Correct passwords that a replica remembers, so that repeated logins skip the slow hash.
 pub const PASSWORDS_VERIFIED_MAX: usize = 16_384;
 /// The default lifetime of a token, from its issue or its last use at a replica, as in etcd.
 pub const TOKEN_TTL: Duration = Duration::from_secs(300);
-/// Tokens of which a replica remembers when they were used; what is above it is good for one lifetime from when it was given.
+/// The maximum number of tokens whose last use a replica tracks. Any other token expires one TTL after it was
+/// issued.
 pub const TOKENS_SEEN_MAX: usize = 65_536;
 
-/// Shortest time to live of a lease, seconds; what is asked for below it gets it. One and a half of etcd's default election
-/// timeout, rounded up.
+/// The minimum lease TTL, in seconds; a shorter one is raised to it. This is 1.5 times etcd's default
+/// election timeout, rounded up.
 pub const LEASE_TTL_S_MIN: u64 = 2;
-/// Keepalives of one stream that wait for their answer; more are not read until some have it.
+/// The maximum number of keepalives in flight on one stream. At the limit, the stream is not read.
 pub const KEEPALIVES_IN_FLIGHT_MAX: usize = 1_024;
-/// Leases that are bound to connections at one replica, where the lease policy asks for it; a further one is not bound, and lives
-/// until its time to live is up.
+/// The maximum number of leases that the lease policy binds to connections at one replica. Further leases
+/// expire only by TTL.
 pub const LEASES_BOUND_MAX: usize = 65_536;
-/// News of keepers of leases that wait at one replica to be told to the leader; further ones are lost, and such leases live until
-/// their time to live is up.
+/// The maximum number of reports about lease holders that one replica queues for the leader. Further reports
+/// are dropped, and their leases expire only by TTL.
 pub const KEEPER_NEWS_MAX: usize = 2 * LEASES_BOUND_MAX;
-/// News that are told at once.
+/// The maximum number of those reports in flight.
 pub const KEEPER_NEWS_IN_FLIGHT_MAX: usize = 4_096;
-/// Streams of watches at one replica; a further one is refused as too many requests.
+/// The maximum number of watch streams at one replica; more are rejected with "too many requests".
 pub const WATCH_STREAMS_MAX: usize = 65_536;
-/// Watches on one stream; a further one is not created, and told so.
+/// The maximum number of watches on one stream; more are rejected with a cancel reason.
 pub const WATCHES_PER_STREAM_MAX: usize = 65_536;
-/// Watches at one replica; a further one is not created, and told so.
+/// The maximum number of watches at one replica; more are rejected with a cancel reason.
 pub const WATCHES_MAX: usize = 262_144;
-/// Bytes of the keys that the watches at one replica are on; a watch above it is not created, and told so.
+/// The maximum total size of the watched keys at one replica; a watch that exceeds it is rejected with a
+/// cancel reason.
 pub const WATCH_KEY_BYTES_MAX: usize = 64 << 20;
-/// Revisions that wait for one stream to read them; above it, the stream reads them in the history later.
+/// The maximum number of revisions queued for one stream. After an overflow, the stream catches up from the
+/// history.
 pub const WATCH_QUEUE_SETS: usize = 128;
-/// Bytes that these revisions may have, unless it is a single one.
+/// The maximum total size of those revisions. A single revision may exceed it.
 pub const WATCH_QUEUE_BYTES: usize = 1 << 20;
-/// Revisions that one response to a watch of the past has at most.
+/// The maximum number of revisions in one response to a watch that is catching up.
 pub const WATCH_RESPONSE_REVISIONS: usize = 1_000;
-/// Bytes of keys and values above which such a response takes no further revision.
+/// No further revision is added to such a response once its keys and values reach this size.
 pub const WATCH_RESPONSE_BYTES: usize = 1 << 20;
-/// The default interval of progress notifications for idle watches that ask for them; each stream adds up to a tenth at random.
+/// The default interval of progress notifications for idle watches that ask for them; each stream adds up to
+/// a tenth at random.
 pub const WATCH_PROGRESS_EVERY: Duration = Duration::from_secs(600);
 
-/// Calls at one replica that wait for a lock or for leadership, or observe an election; a further one is refused as too many
-/// requests.
+/// The maximum number of lock waiters, election candidates and observers at one replica; more are rejected
+/// with "too many requests".
 pub const CONTESTANTS_MAX: usize = 16_384;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// prost's bound on nested messages. A transaction costs two in a request, in a command and in an answer, which have
-    /// at most four around it.
+    /// prost's limit on nested messages. Each transaction level takes two in a request, a command or a
+    /// result, and at most four more enclose the outermost.
     const NESTED_MESSAGES_MAX: usize = 100;
     const _: () = assert!(4 + 2 * TXN_DEPTH_MAX + 2 < NESTED_MESSAGES_MAX);
     const _: () =
         assert!(REQUEST_BYTES_CEILING + MESSAGE_OVERHEAD_BYTES < quorate_types::limits::PROPOSAL_BYTES_MAX);
-    // Responses that were gathered stay below what is split.
+    // A catch-up response is closed before it reaches the size at which responses are fragmented.
     const _: () = assert!(WATCH_RESPONSE_BYTES < MESSAGE_BYTES_MAX);
 }

@@ -1,6 +1,7 @@
-//! `Lock`: whoever has waited for longest holds the lock, for as long as its key is there.
+//! The `Lock` service. The waiter with the oldest key holds the lock for as long as that key exists.
 //!
-//! Promises: what `contest` promises; letting go is deleting the key, as etcd does, whoever asks for it.
+//! Waiters queue as described in `contest`. As in etcd, `Unlock` deletes the key without checking that the
+//! caller holds the lock.
 
 use std::sync::Arc;
 
@@ -8,29 +9,28 @@ use quorate_api::v3lockpb::lock_server;
 use quorate_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use tonic::{Request, Response, Status};
 
-use crate::contest::{Contests, Entry};
+use crate::contest::{WaitQueues, Waiter};
 use crate::node::Node;
 
-/// What a call ends with.
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
-pub(crate) struct Lock<N>(pub(crate) Arc<Contests<N>>);
+pub(crate) struct Lock<N>(pub(crate) Arc<WaitQueues<N>>);
 
 #[tonic::async_trait]
 impl<N: Node> lock_server::Lock for Lock<N> {
-    async fn lock(&self, request: Request<LockRequest>) -> Answer<LockResponse> {
-        let (call, _, LockRequest { name, lease }) = request.into_parts();
-        let says = None;
-        let won = self.0.enter(call, Entry { name, lease, says }).await?;
+    async fn lock(&self, request: Request<LockRequest>) -> RpcResult<LockResponse> {
+        let (metadata, _, LockRequest { name, lease }) = request.into_parts();
+        let value = None;
+        let acquired = self.0.acquire(metadata, Waiter { name, lease, value }).await?;
         Ok(Response::new(LockResponse {
-            header: Some(won.header),
-            key: won.place.key,
+            header: Some(acquired.header),
+            key: acquired.place.key,
         }))
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Answer<UnlockResponse> {
-        let (call, _, UnlockRequest { key }) = request.into_parts();
-        let header = self.0.delete(&call, key).await?.header;
+    async fn unlock(&self, request: Request<UnlockRequest>) -> RpcResult<UnlockResponse> {
+        let (metadata, _, UnlockRequest { key }) = request.into_parts();
+        let header = self.0.delete(&metadata, key).await?.header;
         Ok(Response::new(UnlockResponse { header }))
     }
 }

@@ -1,9 +1,9 @@
-//! `Maintenance`: what operators ask of a replica.
+//! The `Maintenance` service: status, alarms, hashes, snapshots and leadership transfer.
 //!
-//! Promises: a hash and a snapshot are made in short steps, between which others get their turn; of each, few are made at
-//! once, and more are refused as too many. A snapshot includes everything that was acknowledged before, at whatever replica.
-//! Left out on purpose: keeping a snapshot going when the replica stops. It ends with its connection, and etcdctl throws away
-//! what it has.
+//! Key hashes and snapshots are computed in short steps that yield to other tasks. Only a few run at once,
+//! and more are rejected with "too many requests". At any replica, a snapshot includes every write that was
+//! acknowledged before the request. If the replica stops, the snapshot ends with its connection, and etcdctl
+//! discards the partial file.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,8 +31,7 @@ use crate::group::{self, Group, StateFile};
 use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
 use crate::{deadline, error};
 
-/// What a call ends with.
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 pub(crate) struct Maintenance<N> {
     node: N,
@@ -53,31 +52,33 @@ impl<N: Group> Maintenance<N> {
 
     /// Checks the caller against the current state.
     async fn require(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
-        let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
-        self.guard.require(&self.node, &shown, &need, deadline).await
+        let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
+        self.guard
+            .require(&self.node, &credentials, &need, deadline)
+            .await
     }
 
     /// Checks the caller against the local state.
     async fn require_local(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
-        let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
+        let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard
-            .require_local(&self.node, &shown, &need, deadline)
+            .require_local(&self.node, &credentials, &need, deadline)
             .await
     }
 
-    /// This replica's state, if the caller is root. Without authentication it needs no leader, so that an operator can
-    /// compare replicas after a loss of quorum.
+    /// This replica's state, if the caller is root. Without authentication it needs no leader, so that an
+    /// operator can compare replicas after a loss of quorum.
     async fn image_for_root(&self, metadata: &MetadataMap) -> Result<Image, Status> {
-        let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
+        let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         let recent = self.guard.recent(&self.node, deadline).await;
         let image = recent
             .map_err(|unavailable| error::unavailable(&unavailable))?
             .image;
         let admitted = self
             .guard
-            .admit(&self.node, image, &shown, &KvNeed::Root, deadline)
+            .admit(&self.node, image, &credentials, &KvNeed::Root, deadline)
             .await;
-        admitted.map(|(image, _)| image).map_err(error::denied_bare)
+        admitted.map(|(image, _)| image).map_err(error::denied_as_unknown)
     }
 
     fn active_alarms(&self, image: &Image) -> Vec<KvAlarm> {
@@ -96,13 +97,13 @@ impl<N: Group> Maintenance<N> {
             return Ok(None);
         }
         let command = Command::SetKvAlarm { alarm, active };
-        let reply = group::decide_if_supported(&self.node, command, deadline).await?;
+        let reply = group::propose_if_supported(&self.node, command, deadline).await?;
         let (kind, member) = (alarm.kind, alarm.member);
         tracing::warn!(%kind, member, "a client {} an alarm", if active { "raised" } else { "cleared" });
         Ok((active || reply == Reply::KvAlarmSet { was_active: true }).then_some(alarm))
     }
 
-    /// The state that this replica has.
+    /// This replica's local state.
     fn image(&self) -> Result<Image, Status> {
         let image = self.node.read_stale();
         image.map_err(|unavailable| error::unavailable(&unavailable))
@@ -111,7 +112,7 @@ impl<N: Group> Maintenance<N> {
 
 #[tonic::async_trait]
 impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Answer<AlarmResponse> {
+    async fn alarm(&self, request: Request<AlarmRequest>) -> RpcResult<AlarmResponse> {
         let need = match request.get_ref().action() {
             AlarmAction::Get => KvNeed::Known,
             AlarmAction::Activate | AlarmAction::Deactivate => KvNeed::Root,
@@ -142,7 +143,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         Ok(Response::new(AlarmResponse { header, alarms }))
     }
 
-    async fn status(&self, request: Request<StatusRequest>) -> Answer<StatusResponse> {
+    async fn status(&self, request: Request<StatusRequest>) -> RpcResult<StatusResponse> {
         let required = self.require_local(request.metadata(), KvNeed::Known).await;
         required.map_err(error::denied)?;
         let image = self.image()?;
@@ -152,13 +153,13 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         Ok(Response::new(status))
     }
 
-    async fn defragment(&self, request: Request<DefragmentRequest>) -> Answer<DefragmentResponse> {
+    async fn defragment(&self, request: Request<DefragmentRequest>) -> RpcResult<DefragmentResponse> {
         self.image_for_root(request.metadata()).await?;
         tracing::info!("ignoring a defragment request: the state is in memory and its files do not fragment");
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
-    async fn hash(&self, request: Request<HashRequest>) -> Answer<HashResponse> {
+    async fn hash(&self, request: Request<HashRequest>) -> RpcResult<HashResponse> {
         let image = self.image_for_root(request.metadata()).await?;
         let [.., a, b, c, d] = image.content_digest().to_be_bytes();
         Ok(Response::new(HashResponse {
@@ -167,19 +168,19 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         }))
     }
 
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Answer<HashKvResponse> {
+    async fn hash_kv(&self, request: Request<HashKvRequest>) -> RpcResult<HashKvResponse> {
         let image = self.image_for_root(request.metadata()).await?;
         let hash = image.kv_hash(unsigned(request.get_ref().revision));
-        let hash = hash.map_err(|refusal| error::refused(&refusal))?;
-        let _turn = self
+        let hash = hash.map_err(|rejection| error::rejected(&rejection))?;
+        let _permit = self
             .hashes
             .try_acquire()
             .map_err(|_| error::too_many_requests())?;
         let (compacted, revision) = (hash.compacted(), hash.revision());
         Ok(Response::new(HashKvResponse {
-            hash: finished(hash).await,
+            hash: compute_hash(hash).await,
             header: Some(self.node.stamp().header(image.kv_revision())),
-            // As etcd says it while nothing was compacted.
+            // etcd reports -1 before the first compaction.
             compact_revision: if compacted.0 == 0 { -1 } else { signed(compacted.0) },
             hash_revision: signed(revision.0),
         }))
@@ -187,25 +188,32 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
-    async fn snapshot(&self, request: Request<SnapshotRequest>) -> Answer<Self::SnapshotStream> {
+    async fn snapshot(&self, request: Request<SnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
         let deadline = deadline::of(request.metadata());
         let required = self.require(request.metadata(), KvNeed::Root).await;
-        required.map_err(no_snapshot)?;
-        let turn = Arc::clone(&self.snapshots).try_acquire_owned();
-        let turn = turn.map_err(|_| error::too_many_requests())?;
+        required.map_err(snapshot_error)?;
+        let permit = Arc::clone(&self.snapshots).try_acquire_owned();
+        let permit = permit.map_err(|_| error::too_many_requests())?;
         let file = self.node.state_file(deadline).await;
-        let file = file.map_err(Denied::Unavailable).map_err(no_snapshot)?;
-        // Authentication may have been enabled since the first check, and the file would then hold the token secret.
+        let file = file.map_err(Denied::Unavailable).map_err(snapshot_error)?;
+        // Authentication may have been enabled since the first check, and the file would then hold the token
+        // secret.
         let required = self.require_local(request.metadata(), KvNeed::Root).await;
-        required.map_err(no_snapshot)?;
-        let pieces = stream::unfold(Sending { file, _turn: turn }, |mut sending| async move {
-            let piece = sending.next().await?;
-            Some((Ok(piece), sending))
-        });
-        Ok(Response::new(Box::pin(pieces)))
+        required.map_err(snapshot_error)?;
+        let chunks = stream::unfold(
+            SnapshotTransfer {
+                file,
+                _permit: permit,
+            },
+            |mut transfer| async move {
+                let chunk = transfer.next().await?;
+                Some((Ok(chunk), transfer))
+            },
+        );
+        Ok(Response::new(Box::pin(chunks)))
     }
 
-    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Answer<MoveLeaderResponse> {
+    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> RpcResult<MoveLeaderResponse> {
         let required = self.require(request.metadata(), KvNeed::Root).await;
         required.map_err(error::denied)?;
         let (deadline, to) = (
@@ -215,15 +223,16 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         if !self.node.progress().leads {
             return Err(error::declined(Declined::NotLeader));
         }
-        let leads = self.node.hand_over(to, deadline).await.map_err(error::transfer)?;
-        // When it does not take over at once, others are asked: to be without a leader would be worse.
-        if leads != Some(to) {
+        let new_leader = self.node.hand_over(to, deadline).await.map_err(error::transfer)?;
+        // If the target does not take over promptly, leadership goes to another voter, which is better than
+        // having no leader.
+        if new_leader != Some(to) {
             return Err(error::declined(Declined::TransferTooLong));
         }
         Ok(Response::new(MoveLeaderResponse { header: None }))
     }
 
-    async fn downgrade(&self, request: Request<DowngradeRequest>) -> Answer<DowngradeResponse> {
+    async fn downgrade(&self, request: Request<DowngradeRequest>) -> RpcResult<DowngradeResponse> {
         let required = self.require(request.metadata(), KvNeed::Root).await;
         required.map_err(error::denied)?;
         let declined = convert::downgrade(request.get_ref()).map_err(error::invalid)?;
@@ -231,33 +240,33 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
     }
 }
 
-fn no_snapshot(why: Denied) -> Status {
+fn snapshot_error(why: Denied) -> Status {
     match why {
         Denied::Unavailable(Unavailable::NotLeader { leader: None, .. }) => {
             error::declined(Declined::NoSnapshot)
         }
-        other => error::denied_bare(other),
+        other => error::denied_as_unknown(other),
     }
 }
 
-/// A hash, step by step.
-async fn finished(mut hash: KvHash) -> u32 {
+/// Computes a hash in steps, and yields to other tasks between them.
+async fn compute_hash(mut hash: KvHash) -> u32 {
     loop {
-        if let Some(whole) = hash.step() {
-            return whole;
+        if let Some(result) = hash.step() {
+            return result;
         }
         yield_now().await;
     }
 }
 
-/// One snapshot on its way.
-struct Sending {
+/// A snapshot that is being sent.
+struct SnapshotTransfer {
     file: StateFile,
-    _turn: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Sending {
-    /// The next piece; `None` after the last.
+impl SnapshotTransfer {
+    /// The next chunk, or `None` after the last.
     async fn next(&mut self) -> Option<SnapshotResponse> {
         yield_now().await;
         let blob = self.file.chunks.next()?;

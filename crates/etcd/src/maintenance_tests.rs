@@ -1,4 +1,4 @@
-//! Calls on a machine in memory, at a replica that leads three voters.
+//! Tests of the `Maintenance` service on an in-memory node that leads three voters.
 
 use futures_util::TryStreamExt;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
@@ -14,13 +14,13 @@ use tonic::Code;
 use super::*;
 use crate::kv::Kv;
 use crate::lease::{Lease, LeasePolicy};
-use crate::testing::{Memory, delete, delete_request, get_request, is_absent, put, put_request, txn};
+use crate::testing::{TestNode, delete, delete_request, get_request, is_absent, put, put_request, txn};
 
-fn services() -> (Kv<Memory>, Maintenance<Memory>) {
-    let memory = Memory::new();
+fn services() -> (Kv<TestNode>, Maintenance<TestNode>) {
+    let node = TestNode::new();
     (
-        Kv::new(memory.clone(), Guard::new()),
-        Maintenance::new(memory, Guard::new()),
+        Kv::new(node.clone(), Guard::new()),
+        Maintenance::new(node, Guard::new()),
     )
 }
 
@@ -33,9 +33,9 @@ fn header(revision: i64) -> Option<ResponseHeader> {
     })
 }
 
-/// What an error is to a client.
-fn told<T>(answer: Answer<T>) -> (Code, String) {
-    let status = answer.err().expect("an error");
+/// The code and message of a failed call.
+fn error_of<T>(response: RpcResult<T>) -> (Code, String) {
+    let status = response.err().expect("an error");
     (status.code(), status.message().to_owned())
 }
 
@@ -43,18 +43,18 @@ fn error(code: Code, text: &str) -> (Code, String) {
     (code, text.to_owned())
 }
 
-async fn write(kv: &Kv<Memory>, keys: &[&str]) {
+async fn write(kv: &Kv<TestNode>, keys: &[&str]) {
     for key in keys {
         kv.put(Request::new(put_request(key, "v"))).await.expect("a put");
     }
 }
 
-async fn hash_kv(service: &Maintenance<Memory>, revision: i64) -> Answer<HashKvResponse> {
+async fn hash_kv(service: &Maintenance<TestNode>, revision: i64) -> RpcResult<HashKvResponse> {
     service.hash_kv(Request::new(HashKvRequest { revision })).await
 }
 
 #[tokio::test]
-async fn a_status_says_how_the_replica_is() {
+async fn status_reports_the_replicas_state() {
     let (kv, service) = services();
     write(&kv, &["a", "b"]).await;
     let status = service.status(Request::new(StatusRequest {})).await;
@@ -68,8 +68,8 @@ async fn a_status_says_how_the_replica_is() {
         "{status:?}"
     );
 
-    service.node.led_by(None);
-    service.node.breaks(Unavailable::NotLeader {
+    service.node.set_leader(None);
+    service.node.fail_with(Unavailable::NotLeader {
         term: Term(3),
         leader: None,
     });
@@ -82,10 +82,10 @@ async fn a_status_says_how_the_replica_is() {
 }
 
 #[tokio::test]
-async fn without_room_nothing_grows_and_a_compaction_makes_some() {
+async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
     let (kv, service) = services();
     write(&kv, &["a", "a", "b", "c"]).await;
-    service.node.leaves_room(1);
+    service.node.set_free_quota(1);
     let alarms = async || {
         let alarms = service.alarm(Request::new(AlarmRequest::default())).await;
         alarms.expect("listed").into_inner().alarms
@@ -97,7 +97,7 @@ async fn without_room_nothing_grows_and_a_compaction_makes_some() {
         Code::ResourceExhausted,
         "etcdserver: mvcc: database space exceeded",
     );
-    assert_eq!(told(kv.put(Request::new(put_request("d", "v"))).await), full);
+    assert_eq!(error_of(kv.put(Request::new(put_request("d", "v"))).await), full);
     let either = |success, failure| {
         kv.txn(Request::new(TxnRequest {
             compare: vec![is_absent("a")],
@@ -106,12 +106,12 @@ async fn without_room_nothing_grows_and_a_compaction_makes_some() {
         }))
     };
     assert_eq!(
-        told(either(vec![put("d")], vec![]).await),
+        error_of(either(vec![put("d")], vec![]).await),
         full,
         "whichever branch is taken"
     );
     let nested = txn(&[], vec![put("d")], vec![]);
-    assert_eq!(told(either(vec![], vec![nested]).await), full);
+    assert_eq!(error_of(either(vec![], vec![nested]).await), full);
     let lease = Lease::new(
         service.node.clone(),
         Guard::new(),
@@ -119,7 +119,7 @@ async fn without_room_nothing_grows_and_a_compaction_makes_some() {
         &LeasePolicy::default(),
     );
     let grant = LeaseGrantRequest { ttl: 60, id: 7 };
-    assert_eq!(told(lease.lease_grant(Request::new(grant)).await), full);
+    assert_eq!(error_of(lease.lease_grant(Request::new(grant)).await), full);
     let no_space = AlarmMember {
         member_id: 2,
         alarm: AlarmType::Nospace.into(),
@@ -134,7 +134,7 @@ async fn without_room_nothing_grows_and_a_compaction_makes_some() {
         .expect("deleted")
         .into_inner()
         .header
-        .expect("a head")
+        .expect("the response has a header")
         .revision;
     let compact = CompactionRequest {
         revision,
@@ -150,18 +150,18 @@ async fn keys_are_hashed_up_to_a_revision() {
     let ((kv, one), (other_kv, other)) = (services(), services());
     write(&kv, &["a", "b", "a"]).await;
     write(&other_kv, &["a", "b"]).await;
-    let hash = |answer: Answer<HashKvResponse>| answer.expect("a hash").into_inner();
+    let hash = |response: RpcResult<HashKvResponse>| response.expect("a hash").into_inner();
     let third = hash(hash_kv(&one, 3).await);
     assert_eq!(
         (third.header, third.hash_revision, third.compact_revision),
         (header(4), 3, -1)
     );
-    let present = hash(hash_kv(&other, 0).await);
-    assert_eq!((present.hash, present.hash_revision), (third.hash, 3));
+    let current = hash(hash_kv(&other, 0).await);
+    assert_eq!((current.hash, current.hash_revision), (third.hash, 3));
     assert_eq!(
         hash(hash_kv(&other, -1).await).hash_revision,
         3,
-        "the present one"
+        "the current revision"
     );
     let fourth = hash(hash_kv(&one, 0).await);
     assert_eq!(fourth.hash_revision, 4);
@@ -175,7 +175,7 @@ async fn keys_are_hashed_up_to_a_revision() {
     let again = hash(hash_kv(&one, 3).await);
     assert_eq!((again.hash, again.compact_revision), (third.hash, 3));
     assert_eq!(
-        told(hash_kv(&one, 2).await),
+        error_of(hash_kv(&one, 2).await),
         error(
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted"
@@ -183,7 +183,7 @@ async fn keys_are_hashed_up_to_a_revision() {
     );
     for future in [5, i64::MAX] {
         assert_eq!(
-            told(hash_kv(&one, future).await),
+            error_of(hash_kv(&one, future).await),
             error(
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision"
@@ -193,11 +193,11 @@ async fn keys_are_hashed_up_to_a_revision() {
 }
 
 #[tokio::test]
-async fn everything_is_hashed_too() {
+async fn hash_depends_only_on_the_state() {
     let ((kv, one), (other_kv, other)) = (services(), services());
-    let hash = async |service: &Maintenance<Memory>| {
-        let answer = service.hash(Request::new(HashRequest {})).await;
-        answer.expect("a hash").into_inner()
+    let hash = async |service: &Maintenance<TestNode>| {
+        let response = service.hash(Request::new(HashRequest {})).await;
+        response.expect("a hash").into_inner()
     };
     assert_eq!(hash(&one).await, hash(&other).await);
     write(&kv, &["a"]).await;
@@ -208,73 +208,73 @@ async fn everything_is_hashed_too() {
 }
 
 #[tokio::test]
-async fn no_more_is_made_at_once_than_is_good() {
+async fn concurrent_hashes_and_snapshots_are_limited() {
     let (_, service) = services();
     let busy = error(Code::ResourceExhausted, "etcdserver: too many requests");
-    let turns = service.hashes.try_acquire_many(2).expect("free");
-    assert_eq!(told(hash_kv(&service, 0).await), busy);
-    drop(turns);
+    let permits = service.hashes.try_acquire_many(2).expect("free");
+    assert_eq!(error_of(hash_kv(&service, 0).await), busy);
+    drop(permits);
     assert!(hash_kv(&service, 0).await.is_ok());
 
     let snapshot = async || service.snapshot(Request::new(SnapshotRequest {})).await;
     let (first, second) = (snapshot().await, snapshot().await);
     assert!(first.is_ok() && second.is_ok());
-    assert_eq!(told(snapshot().await), busy);
+    assert_eq!(error_of(snapshot().await), busy);
     drop(first);
-    assert!(snapshot().await.is_ok(), "who goes makes room");
+    assert!(snapshot().await.is_ok(), "a dropped stream releases its permit");
 }
 
 #[tokio::test]
-async fn a_snapshot_comes_in_pieces_that_say_how_much_is_left() {
+async fn snapshot_chunks_report_the_remaining_bytes() {
     let (_, service) = services();
-    let pieces = service.snapshot(Request::new(SnapshotRequest {})).await;
-    let pieces: Vec<_> = pieces
+    let chunks = service.snapshot(Request::new(SnapshotRequest {})).await;
+    let chunks: Vec<_> = chunks
         .expect("a snapshot")
         .into_inner()
         .try_collect()
         .await
         .expect("whole");
-    let seen: Vec<_> = pieces
+    let seen: Vec<_> = chunks
         .iter()
-        .map(|piece| (&piece.blob[..], piece.remaining_bytes))
+        .map(|chunk| (&chunk.blob[..], chunk.remaining_bytes))
         .collect();
     assert_eq!(seen, [(&b"piece"[..], 7), (b"by", 5), (b"piece", 0)]);
 
-    service.node.breaks(Unavailable::NotLeader {
+    service.node.fail_with(Unavailable::NotLeader {
         term: Term(3),
         leader: None,
     });
-    let (code, text) = told(service.snapshot(Request::new(SnapshotRequest {})).await);
-    assert_eq!(code, Code::FailedPrecondition, "not one that is asked again");
-    assert!(text.contains("nobody leads"), "{text}");
-    service.node.breaks(Unavailable::Stopped);
-    let refused = told(service.snapshot(Request::new(SnapshotRequest {})).await);
-    assert_eq!(refused, error(Code::Unavailable, "etcdserver: server stopped"));
+    let (code, text) = error_of(service.snapshot(Request::new(SnapshotRequest {})).await);
+    assert_eq!(code, Code::FailedPrecondition, "clients do not retry this code");
+    assert!(text.contains("no current leader"), "{text}");
+    service.node.fail_with(Unavailable::Stopped);
+    let rejected = error_of(service.snapshot(Request::new(SnapshotRequest {})).await);
+    assert_eq!(rejected, error(Code::Unavailable, "etcdserver: server stopped"));
 }
 
 #[tokio::test]
-async fn only_the_leader_moves_the_lead_and_only_to_voters() {
-    let move_to = async |service: &Maintenance<Memory>, target_id| {
+async fn only_the_leader_transfers_leadership_and_only_to_voters() {
+    let move_to = async |service: &Maintenance<TestNode>, target_id| {
         let request = MoveLeaderRequest { target_id };
         service.move_leader(Request::new(request)).await
     };
     let (_, service) = services();
     let bad = error(Code::FailedPrecondition, "etcdserver: bad leader transferee");
     for target in [0, 4, 5, u64::MAX] {
-        assert_eq!(told(move_to(&service, target).await), bad, "{target}");
+        assert_eq!(error_of(move_to(&service, target).await), bad, "{target}");
     }
     let moved = move_to(&service, 3).await.expect("moved").into_inner();
     assert_eq!(moved, MoveLeaderResponse { header: None });
     let not_leader = error(Code::FailedPrecondition, "etcdserver: not leader");
-    assert_eq!(told(move_to(&service, 2).await), not_leader);
+    assert_eq!(error_of(move_to(&service, 2).await), not_leader);
 
     let (_, service) = services();
-    service.node.usurped_by(1);
+    service.node.divert_transfers_to(1);
     let too_long = error(
         Code::Unknown,
         "etcdserver: request timed out, leader transfer took too long",
     );
-    assert_eq!(told(move_to(&service, 3).await), too_long);
+    assert_eq!(error_of(move_to(&service, 3).await), too_long);
 }
 
 #[tokio::test]
@@ -291,7 +291,7 @@ async fn defragment_does_nothing_and_downgrade_is_rejected() {
             action,
             version: version.to_owned(),
         };
-        told(service.downgrade(Request::new(request)).await)
+        error_of(service.downgrade(Request::new(request)).await)
     };
     let (validate, cancel) = (0, 2);
     assert_eq!(
@@ -306,15 +306,19 @@ async fn defragment_does_nothing_and_downgrade_is_rejected() {
         error(Code::FailedPrecondition, "etcdserver: no inflight downgrade job")
     );
 
-    service.node.breaks(Unavailable::NotLeader {
+    service.node.fail_with(Unavailable::NotLeader {
         term: Term(3),
         leader: None,
     });
-    let cut_off = told(alarm_call(&service, AlarmAction::Get, 0).await);
+    let cut_off = error_of(alarm_call(&service, AlarmAction::Get, 0).await);
     assert_eq!(cut_off, error(Code::Unavailable, "etcdserver: no leader"));
 }
 
-async fn alarm_call(service: &Maintenance<Memory>, action: AlarmAction, alarm: i32) -> Answer<AlarmResponse> {
+async fn alarm_call(
+    service: &Maintenance<TestNode>,
+    action: AlarmAction,
+    alarm: i32,
+) -> RpcResult<AlarmResponse> {
     let request = AlarmRequest {
         action: action.into(),
         member_id: 7,
@@ -358,23 +362,23 @@ async fn an_alarm_is_listed_and_blocks_puts_until_it_is_cleared() {
         );
     }
     assert_eq!(
-        told(alarm_call(&service, Activate, unknown).await).0,
+        error_of(alarm_call(&service, Activate, unknown).await).0,
         Code::InvalidArgument
     );
 }
 
 #[tokio::test]
 async fn no_alarm_enters_the_log_while_a_member_runs_an_earlier_release() {
-    let memory = Memory::of_the_first_level();
-    let service = Maintenance::new(memory.clone(), Guard::new());
-    let position = memory.image().position();
+    let node = TestNode::at_first_feature_level();
+    let service = Maintenance::new(node.clone(), Guard::new());
+    let position = node.image().position();
     let raised = alarm_call(&service, AlarmAction::Activate, 1).await;
     assert_eq!(
-        told(raised),
+        error_of(raised),
         error(Code::FailedPrecondition, "etcdserver: not capable")
     );
     alarm_call(&service, AlarmAction::Deactivate, 1)
         .await
         .expect("nothing to clear");
-    assert_eq!(memory.image().position(), position);
+    assert_eq!(node.image().position(), position);
 }

@@ -1,12 +1,11 @@
-//! What the services need of a replica.
+//! The services' interface to a replica.
 //!
-//! Promises: a few verbs, so that services are tested on a state in memory; a header's term and ids are of the replica that
-//! answers.
+//! It is a small trait, so that tests can run the services on an in-memory state machine.
 
 use std::future::Future;
 
 use quorate_api::etcdserverpb::ResponseHeader;
-use quorate_replica::machine::{Command, Image, Outcome, Reply};
+use quorate_replica::machine::{Command, Image, Outcome, Reply, RequestId};
 use quorate_replica::{KeeperNews, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
 use quorate_types::{ClusterId, NodeId, Revision, Term};
 use tokio::sync::watch;
@@ -16,32 +15,43 @@ use tonic::Status;
 use crate::convert::signed;
 use crate::error;
 
-/// See the module. Cheap to clone.
+/// The replica operations that the etcd services use. Cheap to clone.
 pub trait Node: Clone + Send + Sync + 'static {
-    /// Proposes a command, wherever the leader is, and waits for what the cluster decides and until it can be read here. A large
-    /// result comes without its rows; see [`Image::complete`].
+    /// Proposes a command through the leader, and waits until this replica has applied it. A large result
+    /// comes without its rows; see [`Image::complete`].
     fn propose(
         &self,
         command: Command,
         deadline: Instant,
     ) -> impl Future<Output = Result<Outcome, Unavailable>> + Send;
 
+    /// Like [`Self::propose`], with a proxy's request id. Proposals with the same id are executed at most
+    /// once, across all replicas.
+    fn propose_proxied(
+        &self,
+        command: Command,
+        request: RequestId,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Outcome, Unavailable>> + Send;
+
     /// A state that includes everything acknowledged anywhere before this call.
     fn read(&self, deadline: Instant) -> impl Future<Output = Result<Image, Unavailable>> + Send;
 
-    /// Whatever state this replica has.
+    /// The local state, which may be stale.
     fn read_stale(&self) -> Result<Image, Unavailable>;
 
-    /// Whether etcd's authentication is on in that state. It is asked at every call, so it takes next to nothing.
+    /// Whether etcd's authentication is on in the local state. Every request checks this, so it must be
+    /// cheap.
     fn auth_is_on(&self) -> bool;
 
-    /// Whether that state is known to lack committed entries, as on a replica that is joining.
+    /// Whether the local state is known to lack committed entries, as on a replica that is joining.
     fn is_behind(&self) -> bool;
 
-    /// The room for keys in that state. It is asked at every write, so it takes next to nothing.
+    /// The quota and its usage in the local state. Every write checks this, so it must be cheap.
     fn space(&self) -> KvSpace;
 
-    /// Renews a lease, wherever the leader is; `None` when there is no such lease. The client's connection is a number, or 0.
+    /// Renews a lease at the leader. Returns `None` if the lease does not exist. `connection` is the id of
+    /// the client's connection, or 0.
     fn renew_lease(
         &self,
         connection: u64,
@@ -49,49 +59,49 @@ pub trait Node: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<KvLeaseTime>, Unavailable>> + Send;
 
-    /// Tells whoever leads what happened on a connection that keeps leases.
+    /// Reports an event on a lease holder's connection to the leader.
     fn keeper_news(
         &self,
         news: KeeperNews,
         deadline: Instant,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
-    /// Counts leases whose keepers' connections broke in a burst.
+    /// Counts leases that were not revoked early, although their holders' connections broke.
     fn count_spared_leases(&self, leases: usize);
 
-    /// How long a lease has, as the leader knows it; `None` when there is no such lease.
+    /// A lease's remaining time, according to the leader. Returns `None` if the lease does not exist.
     fn lease_time(
         &self,
         lease: i64,
         deadline: Instant,
     ) -> impl Future<Output = Result<Option<KvLeaseTime>, Unavailable>> + Send;
 
-    /// The revision of etcd's keys, now and from now on, each announced once a state that has it can be read. It waits until
-    /// there is one.
+    /// Subscribes to the revision of etcd's keys. A revision is announced once it can be read. Waits until
+    /// the state is loaded.
     fn kv_revisions(&self) -> impl Future<Output = watch::Receiver<Revision>> + Send;
 
-    /// Who leads, now and from now on.
+    /// Subscribes to leadership changes.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
     /// Whether this replica has been unable to reach a working leader for longer than a failover takes.
     fn leader_lost(&self) -> watch::Receiver<bool>;
 
-    /// What this replica puts into the head of its answers.
+    /// The ids and the term for this replica's response headers.
     fn stamp(&self) -> Stamp;
 }
 
-/// Proposes, if there is room for it, and waits for what the cluster decides.
-pub(crate) async fn decide<N: Node>(node: &N, command: Command, deadline: Instant) -> Result<Reply, Status> {
+/// Proposes a command and waits for its result. Rejects a command that adds data while the quota is used up.
+pub(crate) async fn propose<N: Node>(node: &N, command: Command, deadline: Instant) -> Result<Reply, Status> {
     if command.grows_kv() && node.space().is_full() {
         return Err(error::no_space());
     }
-    let decided = node.propose(command, deadline).await;
-    decided
+    let result = node.propose(command, deadline).await;
+    result
         .map_err(|unavailable| error::unavailable(&unavailable))?
-        .map_err(|refusal| error::refused(&refusal))
+        .map_err(|rejection| error::rejected(&rejection))
 }
 
-/// Who answers, and when.
+/// The fields of a response header that identify the responding replica and its term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     /// The cluster.
@@ -103,7 +113,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The head of an answer at `revision`.
+    /// The header of a response at `revision`.
     pub(crate) fn header(&self, revision: Revision) -> ResponseHeader {
         // etcd's ids have 64 bits and are never 0, which its clients take for "unknown".
         #[allow(clippy::cast_possible_truncation)]
@@ -121,6 +131,15 @@ impl Node for Replica {
     async fn propose(&self, command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
         let (outcome, _) = self.propose_anywhere_bounded(command, deadline).await?;
         Ok(outcome)
+    }
+
+    async fn propose_proxied(
+        &self,
+        command: Command,
+        request: RequestId,
+        deadline: Instant,
+    ) -> Result<Outcome, Unavailable> {
+        Replica::propose_proxied(self, &command, request, deadline).await
     }
 
     async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
@@ -152,8 +171,8 @@ impl Node for Replica {
         self.renew_kv_lease_by(connection, lease, deadline).await
     }
 
-    async fn keeper_news(&self, news: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
-        Replica::keeper_news(self, news, deadline).await
+    async fn keeper_news(&self, report: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
+        Replica::keeper_news(self, report, deadline).await
     }
 
     fn count_spared_leases(&self, leases: usize) {
@@ -188,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_says_who_answers() {
+    fn a_header_identifies_the_responding_replica() {
         let cases = [
             (0x0123_4567_89ab_cdef_0fed_cba9_8765_4321, 0x0fed_cba9_8765_4321),
             (u128::MAX, u64::MAX),

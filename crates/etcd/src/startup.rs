@@ -1,6 +1,7 @@
 //! Holds calls while a restarted replica loads its state.
 //!
-//! The client port is open by then, so gRPC clients already send it their share of calls, and they never retry a failed write.
+//! The client port is open by then, so gRPC clients already send it their share of calls, and they never
+//! retry a failed write.
 
 use quorate_replica::Replica;
 use tokio::time::timeout_at;
@@ -11,7 +12,7 @@ use crate::deadline;
 
 pub(crate) struct Startup {
     pub(crate) replica: Replica,
-    pub(crate) ending: CancellationToken,
+    pub(crate) shutdown: CancellationToken,
 }
 
 impl Startup {
@@ -22,7 +23,7 @@ impl Startup {
             // The revisions can be subscribed to once the state is loaded.
             let loaded = timeout_at(deadline, self.replica.kv_revisions());
             // Boxed, to keep every other call's future small.
-            Box::pin(self.ending.run_until_cancelled(loaded)).await;
+            Box::pin(self.shutdown.run_until_cancelled(loaded)).await;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What tests are made of: operations in a few words, and a machine in memory in the place of a replica.
+//! Test helpers: request builders, and an in-memory node that stands in for a replica.
 
 mod contest;
 mod group;
@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use quorate_replica::machine::{Command, FEATURE_LEVEL_MAX, Image, Machine, Outcome};
+use quorate_replica::machine::{Command, FEATURE_LEVEL_MAX, Image, Machine, Outcome, RequestId};
 use quorate_replica::{KeeperNews, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
 use quorate_types::{ClusterId, Index, NodeId, Revision, Term};
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::convert::request::{self as convert, Limits};
 use crate::node::{Node, Stamp};
 
-pub(crate) use contest::Served;
+pub(crate) use contest::Fixture;
 pub(crate) use group::roster;
 
 pub(crate) fn bytes(text: &str) -> Bytes {
@@ -70,7 +70,7 @@ pub(crate) fn delete(key: &str, range_end: &str) -> RequestOp {
     op(Request::RequestDeleteRange(delete_request(key, range_end)))
 }
 
-/// A nested transaction whose compares are those keys' being absent.
+/// A nested transaction that succeeds if all keys in `absent` are missing.
 pub(crate) fn txn(absent: &[&str], success: Vec<RequestOp>, failure: Vec<RequestOp>) -> RequestOp {
     op(Request::RequestTxn(TxnRequest {
         compare: absent.iter().map(|key| is_absent(key)).collect(),
@@ -79,7 +79,7 @@ pub(crate) fn txn(absent: &[&str], success: Vec<RequestOp>, failure: Vec<Request
     }))
 }
 
-/// As Milvus asks whether a key is absent.
+/// The compare with which Milvus checks that a key is absent.
 pub(crate) fn is_absent(key: &str) -> Compare {
     Compare {
         key: bytes(key),
@@ -88,17 +88,14 @@ pub(crate) fn is_absent(key: &str) -> Compare {
     }
 }
 
-/// The command of a write of one key.
 pub(crate) fn put_command(key: &str, value: &str) -> Command {
     convert::put(put_request(key, value), Limits::DEFAULT).expect("a put")
 }
 
-/// The command of a deletion.
 pub(crate) fn delete_command(key: &str, range_end: &str) -> Command {
     convert::delete(delete_request(key, range_end), Limits::DEFAULT).expect("a deletion")
 }
 
-/// The command of a transaction of these operations.
 pub(crate) fn txn_command(success: Vec<RequestOp>) -> Command {
     let request = TxnRequest {
         success,
@@ -107,9 +104,9 @@ pub(crate) fn txn_command(success: Vec<RequestOp>) -> Command {
     convert::txn(request, Limits::DEFAULT).expect("a transaction")
 }
 
-/// A group of one, without a log.
+/// A single in-memory state machine, without Raft or a log.
 #[derive(Clone)]
-pub(crate) struct Memory {
+pub(crate) struct TestNode {
     inner: Arc<Mutex<Inner>>,
     revision: watch::Sender<Revision>,
     leadership: watch::Sender<Leadership>,
@@ -119,35 +116,34 @@ pub(crate) struct Memory {
 struct Inner {
     machine: Machine,
     next: Index,
-    /// What is said instead of an answer.
-    out_of_order: Option<Unavailable>,
+    /// The error that requests fail with, if one is injected.
+    failure: Option<Unavailable>,
     /// The local state, while it lags: until the next read barrier.
     lagging: Option<Image>,
     is_behind: bool,
-    /// What the leader was told.
+    /// The reports about lease holders that the leader has received.
     keeper_news: Vec<KeeperNews>,
     spared_leases: usize,
     kv_quota_bytes: u64,
     group: group::State,
 }
 
-impl Memory {
+impl TestNode {
     /// At the highest feature level.
     pub(crate) fn new() -> Self {
-        let memory = Self::of_the_first_level();
+        let node = Self::at_first_feature_level();
         let level = FEATURE_LEVEL_MAX;
-        memory
-            .apply(&Command::RaiseFeatureLevel { level })
-            .expect("a machine that works")
+        node.apply(&Command::RaiseFeatureLevel { level })
+            .expect("the node is available")
             .expect("the next level");
-        memory
+        node
     }
 
-    pub(crate) fn of_the_first_level() -> Self {
+    pub(crate) fn at_first_feature_level() -> Self {
         let inner = Inner {
             machine: Machine::genesis(),
             next: Index(0),
-            out_of_order: None,
+            failure: None,
             lagging: None,
             is_behind: false,
             keeper_news: Vec::new(),
@@ -155,78 +151,78 @@ impl Memory {
             kv_quota_bytes: u64::MAX,
             group: group::State::default(),
         };
-        let memory = Self {
+        let node = Self {
             inner: Arc::new(Mutex::new(inner)),
             revision: watch::Sender::default(),
             leadership: watch::Sender::default(),
             leader_lost: watch::Sender::default(),
         };
-        memory.leads(true);
-        memory
+        node.set_has_leader(true);
+        node
     }
 
-    /// Whether there is a leader.
-    pub(crate) fn leads(&self, leads: bool) {
+    /// Sets whether there is a leader.
+    pub(crate) fn set_has_leader(&self, has_leader: bool) {
         let leader = || Leader {
             node: NodeId(2),
             client_address: "b:2379".to_owned(),
         };
         self.leadership.send_replace(Leadership {
             term: Term(3),
-            leader: leads.then(leader),
-            is_me: leads,
-            serving: leads,
+            leader: has_leader.then(leader),
+            is_me: has_leader,
+            serving: has_leader,
         });
     }
 
     /// No leader has been reachable for longer than a failover takes.
-    pub(crate) fn loses_leader(&self) {
-        self.leads(false);
+    pub(crate) fn lose_leader(&self) {
+        self.set_has_leader(false);
         self.leader_lost.send_replace(true);
     }
 
-    /// In the next term.
-    pub(crate) fn leads_again(&self) {
+    /// Elects a leader in the next term.
+    pub(crate) fn start_next_term(&self) {
         let Term(term) = self.leadership.borrow().term;
-        self.leads(true);
+        self.set_has_leader(true);
         self.leadership.send_modify(|now| now.term = Term(term + 1));
     }
 
-    /// The state now.
+    /// The current state.
     pub(crate) fn image(&self) -> Image {
         self.with(|inner| inner.machine.image())
     }
 
-    /// A machine out of a snapshot of this one.
+    /// A new node that is restored from a snapshot of this one.
     pub(crate) fn restored(&self) -> Self {
         let records = self.image().snapshot_records().map(Ok::<_, Infallible>);
-        let machine = Machine::restore(records).expect("a snapshot that can be read");
+        let machine = Machine::restore(records).expect("the snapshot decodes");
         let next = self.with(|inner| inner.next);
-        let restored = Self::of_the_first_level();
+        let restored = Self::at_first_feature_level();
         restored.with(|inner| (inner.machine, inner.next) = (machine, next));
         restored.revision.send_replace(restored.image().kv_revision());
         restored
     }
 
-    /// Executes commands that are not refused, and announces them.
-    pub(crate) fn wrote(&self, commands: impl IntoIterator<Item = Command>) {
+    /// Executes commands that must succeed, and announces the new revision.
+    pub(crate) fn apply_all(&self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
-            let outcome = self.execute(&command).expect("a machine that works");
-            outcome.expect("a command that is not refused");
+            let outcome = self.execute(&command).expect("the node is available");
+            outcome.expect("the command is accepted");
         }
         self.announce();
     }
 
     /// Writes keys, each in a revision of its own.
     pub(crate) fn put(&self, keys: &[(&str, &str)]) {
-        self.wrote(keys.iter().map(|(key, value)| put_command(key, value)));
+        self.apply_all(keys.iter().map(|(key, value)| put_command(key, value)));
     }
 
     pub(crate) fn compact(&self, revision: u64) {
-        self.wrote([Command::CompactKv { revision }]);
+        self.apply_all([Command::CompactKv { revision }]);
     }
 
-    /// Executes a command, and announces it.
+    /// Executes a command, and announces the new revision.
     pub(crate) fn apply(&self, command: &Command) -> Result<Outcome, Unavailable> {
         let outcome = self.execute(command);
         self.announce();
@@ -237,12 +233,13 @@ impl Memory {
         self.revision.send_replace(self.image().kv_revision());
     }
 
-    pub(crate) fn breaks(&self, unavailable: Unavailable) {
-        self.with(|inner| inner.out_of_order = Some(unavailable));
+    pub(crate) fn fail_with(&self, unavailable: Unavailable) {
+        self.with(|inner| inner.failure = Some(unavailable));
     }
 
-    /// Keeps the local state as it is until the next read barrier. `is_known` if the replica can tell that it lags.
-    pub(crate) fn lags(&self, is_known: bool) {
+    /// Keeps the local state as it is until the next read barrier. `is_known` if the replica can tell that it
+    /// lags.
+    pub(crate) fn start_lagging(&self, is_known: bool) {
         let image = self.image();
         self.with(|inner| (inner.lagging, inner.is_behind) = (Some(image), is_known));
     }
@@ -252,18 +249,18 @@ impl Memory {
             .unwrap_or_else(|| self.image())
     }
 
-    /// Nothing is wrong any more.
-    pub(crate) fn works(&self) {
-        self.with(|inner| inner.out_of_order = None);
+    /// Removes the injected error.
+    pub(crate) fn recover(&self) {
+        self.with(|inner| inner.failure = None);
     }
 
-    /// What the leader was told of keepers of leases, and how many leases were spared.
+    /// The reports that the leader has received, and the number of spared leases.
     pub(crate) fn keeper_news(&self) -> (Vec<KeeperNews>, usize) {
         self.with(|inner| (inner.keeper_news.clone(), inner.spared_leases))
     }
 
-    /// Keys may take so much more than they do.
-    pub(crate) fn leaves_room(&self, bytes: u64) {
+    /// Sets the quota to the current usage plus `bytes`.
+    pub(crate) fn set_free_quota(&self, bytes: u64) {
         let taken = self.image().kv_bytes();
         self.with(|inner| inner.kv_quota_bytes = taken + bytes);
     }
@@ -272,9 +269,9 @@ impl Memory {
         act(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Nothing runs out here.
+    /// A lease's remaining time. Leases never expire here.
     fn time(&self, lease: i64) -> Result<Option<KvLeaseTime>, Unavailable> {
-        self.with(|inner| match &inner.out_of_order {
+        self.with(|inner| match &inner.failure {
             Some(unavailable) => Err(unavailable.clone()),
             None => Ok(inner.machine.image().kv_lease(lease).map(|lease| KvLeaseTime {
                 ttl_s: lease.ttl_s,
@@ -283,27 +280,45 @@ impl Memory {
         })
     }
 
-    /// The same without announcing it.
+    /// Executes a command without announcing the new revision.
     pub(crate) fn execute(&self, command: &Command) -> Result<Outcome, Unavailable> {
+        self.execute_with(command, None)
+    }
+
+    fn execute_with(&self, command: &Command, request: Option<RequestId>) -> Result<Outcome, Unavailable> {
         self.with(|inner| {
-            if let Some(unavailable) = &inner.out_of_order {
+            if let Some(unavailable) = &inner.failure {
                 return Err(unavailable.clone());
             }
-            let entry = command.encode(1, None);
+            let entry = command.encode(1, request);
             let applied = inner.machine.apply(inner.next, &entry);
             inner.next = Index(inner.next.0 + 1);
-            Ok(applied.expect("an entry that can be read").outcome)
+            Ok(applied.expect("the entry decodes").outcome)
         })
     }
 }
 
-impl Node for Memory {
+impl Node for TestNode {
     async fn propose(&self, command: Command, _: Instant) -> Result<Outcome, Unavailable> {
         self.apply(&command)
     }
 
+    async fn propose_proxied(
+        &self,
+        command: Command,
+        id: RequestId,
+        _: Instant,
+    ) -> Result<Outcome, Unavailable> {
+        if let Err(rejection) = self.execute(&Command::RegisterClient { client: id.client })? {
+            return Ok(Err(rejection));
+        }
+        let outcome = self.execute_with(&command, Some(id));
+        self.announce();
+        outcome
+    }
+
     async fn read(&self, _: Instant) -> Result<Image, Unavailable> {
-        self.with(|inner| match &inner.out_of_order {
+        self.with(|inner| match &inner.failure {
             Some(unavailable) => Err(unavailable.clone()),
             None => {
                 (inner.lagging, inner.is_behind) = (None, false);
@@ -319,11 +334,11 @@ impl Node for Memory {
         self.time(lease)
     }
 
-    async fn keeper_news(&self, news: KeeperNews, _: Instant) -> Result<(), Unavailable> {
-        self.with(|inner| match &inner.out_of_order {
+    async fn keeper_news(&self, report: KeeperNews, _: Instant) -> Result<(), Unavailable> {
+        self.with(|inner| match &inner.failure {
             Some(unavailable) => Err(unavailable.clone()),
             None => {
-                inner.keeper_news.push(news);
+                inner.keeper_news.push(report);
                 Ok(())
             }
         })

@@ -1,7 +1,7 @@
-//! The envelope of everything durable: one byte that says which format follows, then the message.
+//! The envelope of every stored value: one format byte, followed by the message.
 //!
-//! Promises: a format that this build does not know is refused by name, not misread. Left out on purpose: lengths and
-//! checksums. Whoever stores or sends an envelope frames it.
+//! A format that this build does not know is rejected with an error that names it. The envelope has no length
+//! or checksum; the code that stores or sends it adds those.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -9,13 +9,13 @@ use prost::Message;
 /// The format that this build writes: protobuf (or, for openraft's small values, bincode) of version 1.
 pub const VERSION: u8 = 1;
 
-/// Why bytes are not an envelope with the wanted message.
+/// Why bytes cannot be decoded as an envelope with the expected message.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// There is not even the version.
+    /// The input is empty, so it has no format byte.
     #[error("a stored value is empty")]
     Empty,
-    /// Another format, of a later build or of something else.
+    /// The format byte is unknown. A later build may have written it.
     #[error(
         "a stored value has format {found}, but this build reads format {VERSION}; a newer release may have \
          written it"
@@ -24,29 +24,27 @@ pub enum OpenError {
         /// The byte found.
         found: u8,
     },
-    /// The version fits, the message does not: it is truncated or damaged.
+    /// The format is known, but the protobuf message is truncated or damaged.
     #[error("a stored message is truncated or damaged")]
     Message(#[source] prost::DecodeError),
-    /// The version fits, the small value does not: it is truncated, damaged, or too long.
+    /// The format is known, but the bincode value is truncated, damaged or too long.
     #[error("a stored value is truncated, damaged or too long")]
     Value(#[source] bincode::Error),
-    /// A small value was read whole, but it is none that a build writes.
+    /// A bincode value was decoded, but its contents are invalid.
     #[error("a stored value is not valid")]
     Invalid(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// The message in its envelope.
+/// Encodes a message in an envelope.
 #[must_use]
 pub fn seal(message: &impl Message) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + message.encoded_len());
     out.put_u8(VERSION);
-    message
-        .encode(&mut out)
-        .expect("a buffer that grows has room for a message");
+    message.encode(&mut out).expect("the buffer grows as needed");
     out.freeze()
 }
 
-/// The message of an envelope.
+/// Decodes the message in an envelope.
 ///
 /// # Errors
 /// [`OpenError`] says whether the envelope is empty, of another format, or damaged.
@@ -69,7 +67,7 @@ mod tests {
     use crate::v1;
 
     #[test]
-    fn what_is_sealed_opens() {
+    fn a_sealed_message_round_trips() {
         let row = v1::IdRow { id: 300 };
         let sealed = seal(&row);
         assert_eq!(&sealed[..], &[1, 8, 0xac, 2]);
@@ -77,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_envelope_says_why() {
+    fn a_malformed_envelope_gets_a_specific_error() {
         let cases: &[(&[u8], &str)] = &[
             (&[], "a stored value is empty"),
             (

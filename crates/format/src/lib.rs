@@ -1,15 +1,15 @@
-//! What Quorate writes down: the messages of `proto/quorate/format/v1`, openraft's small values, and the envelope around
-//! both.
+//! Quorate's stored formats: the messages of `proto/quorate/format/v1`, Raft's metadata, and the envelope
+//! around both.
 //!
-//! Promises: equal values have equal bytes; what a build wrote, every later build reads (`tests/format/pinned` holds the
-//! bytes); bytes that are no such value are an error that says why, never a panic. Left out on purpose: meaning, which is
-//! `quorate-machine`'s, and files and checksums, which are `quorate-store`'s. The API never imports this crate, so that
-//! a request cannot become a log entry by accident.
+//! Equal values encode to equal bytes. Every later build reads what an earlier one wrote;
+//! `tests/format/pinned` holds the bytes. Malformed bytes cause a descriptive error, never a panic.
+//! `quorate-machine` interprets the values, and `quorate-store` adds files and checksums. The API crates
+//! never import this one, so that a request cannot become a log entry by accident.
 
 pub mod envelope;
 pub mod raft;
 
-/// The durable messages of package `quorate.format.v1`. What each field means stands in the protos.
+/// The stored messages of package `quorate.format.v1`. The protos document each field.
 #[allow(missing_docs, clippy::all, clippy::pedantic, unreachable_pub)]
 pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/quorate.format.v1.rs"));

@@ -1,11 +1,11 @@
-//! openraft's small values, in our own shapes: vote, log position, membership.
+//! The stored form of Raft's metadata: the vote, log positions and the membership.
 //!
-//! Promises: the bytes hang on the private mirror structs here and on nothing else, so that neither a new openraft nor a
-//! new field in `quorate-types` can change what is on disk unnoticed. Decoding is bounded by [`SMALL_BYTES_MAX`]. Left out
-//! on purpose: openraft itself; whoever uses it converts.
+//! The bytes depend only on the private structs in this module, so neither a new openraft nor a new field in
+//! `quorate-types` can silently change what is on disk. Callers convert to and from openraft's types.
+//! Decoding is bounded by [`SMALL_BYTES_MAX`].
 //!
-//! Layout: bincode 1.3 with fixed-width little-endian integers. bincode writes no field names, hence: fields are never
-//! reordered, and a change of shape is a new format byte.
+//! The layout is bincode 1.3 with fixed-width little-endian integers. bincode writes no field names, so
+//! fields must never be reordered, and any change to a struct needs a new format byte.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::envelope::{OpenError, VERSION, body};
 
-/// Longest small value, bytes, without its envelope; far above a membership of any size that Raft is good for.
+/// The maximum size of an encoded value without its envelope. It is far above the size of any practical
+/// membership.
 pub const SMALL_BYTES_MAX: u64 = 65_536;
 
 /// A replica's vote.
@@ -24,13 +25,13 @@ pub const SMALL_BYTES_MAX: u64 = 65_536;
 pub struct Vote {
     /// The term it voted in.
     pub term: Term,
-    /// Whom it voted for.
+    /// The node that it voted for.
     pub node: NodeId,
-    /// A quorum granted it: that node leads the term.
+    /// Whether a quorum granted the vote, so that the node leads the term.
     pub committed: bool,
 }
 
-/// Who takes part: voters and learners.
+/// The voters and learners of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
     /// The sets of voters; two while the membership changes.
@@ -50,15 +51,15 @@ impl Membership {
     }
 }
 
-/// A small value that is written down.
+/// A small piece of Raft metadata that can be stored.
 pub trait Small: Sized {
-    /// The value in its envelope.
+    /// Encodes the value in an envelope.
     ///
     /// # Panics
     /// When it is longer than [`SMALL_BYTES_MAX`], which no membership of replicas reaches.
     fn seal(&self) -> Bytes;
 
-    /// The value of an envelope.
+    /// Decodes the value in an envelope.
     ///
     /// # Errors
     /// [`OpenError`] says what is wrong with the bytes.
@@ -168,7 +169,7 @@ impl From<&Member> for WireMember {
 
 impl WireMember {
     fn into_member(self) -> Result<Member, OpenError> {
-        // openraft puts the default node where it was told an id and nothing else; that one has no name.
+        // openraft inserts a default node when it knows only an id, and that node has no name.
         let name = if self.name.is_empty() {
             MemberName::default()
         } else {

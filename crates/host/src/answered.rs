@@ -1,9 +1,11 @@
-//! Why a dialled connection failed: TLS that answers where plain HTTP/2 was spoken, and errors that hyper keeps to itself.
+//! Explains why an outgoing connection failed.
 //!
-//! Promises: such a connection fails with words that say so; all others are untouched. Nothing that HTTP/2 begins with
-//! can be taken for it: the first byte of a server's settings is the high byte of a length, which is zero. A read's error
-//! is kept as the [`Mishap`]: hyper tells it to nobody when it comes before the first request was sent, which then ends
-//! with a bare "connection closed".
+//! If a TLS server responds to a plaintext HTTP/2 client, the read fails with an error that says so. HTTP/2
+//! cannot be mistaken for a TLS alert, because the first byte of a server's SETTINGS frame is the high byte
+//! of a length, which is zero.
+//!
+//! Every read error is also recorded in a [`Mishap`]. hyper discards an error that occurs before the first
+//! request is sent, and fails that request with only "connection closed".
 
 use std::io;
 use std::pin::Pin;
@@ -14,72 +16,72 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::network::Stream;
 
-/// First byte of the alert that a TLS server answers anything else with.
+/// The first byte of the alert with which a TLS server responds to plaintext.
 const TLS_ALERT: u8 = 0x15;
 
-/// What ended a channel's connection at last, for people.
+/// The last read error of a channel's connections, for use in error messages.
 #[derive(Debug, Clone, Default)]
 pub struct Mishap(Arc<Mutex<Option<String>>>);
 
 impl Mishap {
-    /// `words` about a failed call, and the mishap behind it if they do not tell it already.
+    /// Appends the recorded error to the `message` of a failed call, unless the message already contains it.
     #[must_use]
-    pub fn explain(&self, words: String) -> String {
+    pub fn explain(&self, message: String) -> String {
         match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(why) if !words.contains(why.as_str()) => format!("{words}: {why}"),
-            Some(_) | None => words,
+            Some(cause) if !message.contains(cause.as_str()) => format!("{message}: {cause}"),
+            Some(_) | None => message,
         }
     }
 
-    fn happened(&self, error: &io::Error) {
+    fn record(&self, error: &io::Error) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
     }
 }
 
-/// A dialled connection.
-pub(crate) struct Answered {
+/// An outgoing connection that detects a TLS server and records read errors.
+pub(crate) struct Diagnosed {
     stream: Stream,
-    heard: bool,
+    has_read: bool,
     mishap: Mishap,
 }
 
-impl Answered {
-    pub(crate) fn by(stream: Stream, mishap: Mishap) -> Self {
+impl Diagnosed {
+    pub(crate) fn new(stream: Stream, mishap: Mishap) -> Self {
         Self {
             stream,
-            heard: false,
+            has_read: false,
             mishap,
         }
     }
 
-    fn poll_heard(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read_checked(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         if let Some(first) = buffer.filled().get(before)
-            && !std::mem::replace(&mut self.heard, true)
+            && !std::mem::replace(&mut self.has_read, true)
             && *first == TLS_ALERT
         {
             buffer.set_filled(before);
-            let words = "the server uses TLS but this client does not; give the CA certificate that signed the \
+            let message = "the server uses TLS but this client does not; give the CA certificate that signed the \
                  server's certificate";
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, words)));
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, message)));
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncRead for Answered {
+impl AsyncRead for Diagnosed {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let heard = ready!(self.poll_heard(cx, buffer));
-        Poll::Ready(heard.inspect_err(|error| self.mishap.happened(error)))
+        let result = ready!(self.poll_read_checked(cx, buffer));
+        Poll::Ready(result.inspect_err(|error| self.mishap.record(error)))
     }
 }
 
-impl AsyncWrite for Answered {
+impl AsyncWrite for Diagnosed {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -112,7 +114,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_alert_is_told_and_anything_else_is_handed_on() {
+    async fn a_tls_alert_becomes_an_error_and_other_data_passes_through() {
         let cases: &[(&str, &[&[u8]], Option<&[u8]>)] = &[
             ("nothing", &[], Some(b"")),
             (
@@ -128,28 +130,36 @@ mod tests {
                 Some(&[0, 0x15, 3]),
             ),
         ];
-        for (case, pieces, want) in cases {
+        for (case, chunks, want) in cases {
             let (near, mut far) = duplex(64);
             let mishap = Mishap::default();
-            let mut near = Answered::by(Stream::new(near), mishap.clone());
+            let mut near = Diagnosed::new(Stream::new(near), mishap.clone());
             let reading = async {
                 let mut all = Vec::new();
                 near.read_to_end(&mut all).await.map(|_| all)
             };
-            let saying = async {
-                for piece in *pieces {
+            let writing = async {
+                for chunk in *chunks {
                     // The reader may have given up.
-                    let _ = far.write_all(piece).await;
+                    let _ = far.write_all(chunk).await;
                     tokio::task::yield_now().await;
                 }
                 drop(far);
             };
-            let (read, ()) = tokio::join!(reading, saying);
+            let (read, ()) = tokio::join!(reading, writing);
             assert_eq!(read.ok().as_deref(), *want, "{case}");
-            let told = mishap.explain("closed".to_owned());
-            let why = "closed: the server uses TLS but this client does not";
-            assert_eq!(told.starts_with(why), want.is_none(), "{case}: {told}");
-            assert_eq!(mishap.explain(told.clone()), told, "{case}: once is enough");
+            let explained = mishap.explain("closed".to_owned());
+            let cause = "closed: the server uses TLS but this client does not";
+            assert_eq!(
+                explained.starts_with(cause),
+                want.is_none(),
+                "{case}: {explained}"
+            );
+            assert_eq!(
+                mishap.explain(explained.clone()),
+                explained,
+                "{case}: the cause is appended only once"
+            );
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-/// The common name of the other side's verified certificate. It is in the extensions of every request on a client connection.
+/// The common name of the other side's verified certificate. It is in the extensions of every request on a
+/// client connection.
 ///
 /// The handshake runs when a connection is first read, so clones share the name that it sets then.
 #[derive(Debug, Clone, Default)]

@@ -1,5 +1,5 @@
-//! The time of day, which proposers stamp on log entries, and a machine-wide clock for timelines. Every timeout lives
-//! on tokio's clock instead.
+//! The wall clock, with which proposers stamp log entries, and a machine-wide monotonic clock for timelines.
+//! Timeouts use tokio's clock instead.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,61 +1,66 @@
-//! A client's connection, as the requests on it know it.
+//! A handle to a client's connection, for the handlers of its requests.
 //!
-//! Promises: whoever asks is told once how the connection ended, also when it had ended before; an owner that goes away without a
-//! word has closed it. Left out on purpose: what is spoken on it, and how its end is recognised, which is its owner's business.
+//! Each subscriber is notified once of how the connection ended, even if it subscribes afterwards. The server
+//! that owns the connection detects the end. If it drops the connection without reporting one, that counts as
+//! [`Ended::Closed`].
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::entropy;
 
 /// How a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
-    /// By the client, or by what stands between: it was closed or reset from outside.
+    /// The client, or something on the path to it, closed or reset the connection.
     Broken,
-    /// Nothing was heard of the client for too long.
+    /// The client sent nothing for too long.
     Silent,
-    /// By us: we stop, or do not like what we are sent.
+    /// The server closed the connection, because it is stopping or rejects what the client sent.
     Closed,
 }
 
-/// See the module; cheap to clone. Stands in the extensions of every request on the connection.
+/// A handle to a client's connection. It is in the extensions of every request on that connection. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Connection(Arc<Inner>);
 
-/// Whoever serves a connection, and knows its end.
+/// The server's handle to a connection, through which it reports the end.
 #[derive(Debug)]
 pub struct ServedConnection(Connection);
 
 struct Inner {
     id: u64,
     remote: Option<SocketAddr>,
+    needs_prompt_pongs: AtomicBool,
+    go_away: Notify,
     state: Mutex<State>,
-    /// For those who may stop waiting.
+    /// For async waiters, which may be cancelled.
     ended: watch::Sender<Option<Ended>>,
 }
 
 enum State {
-    /// Who wants to know of its end: whoever asks does so once for each connection.
-    Open(Vec<Tell>),
+    /// The callbacks to run when the connection ends. Each subscriber registers only one per connection.
+    Open(Vec<EndCallback>),
     Ended(Ended),
 }
 
-type Tell = Box<dyn FnOnce(Ended) + Send>;
+type EndCallback = Box<dyn FnOnce(Ended) + Send>;
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Connection");
-        shown.field("id", &self.0.id).field("remote", &self.0.remote);
-        shown.finish_non_exhaustive()
+        let mut debug = f.debug_struct("Connection");
+        debug.field("id", &self.0.id).field("remote", &self.0.remote);
+        debug.finish_non_exhaustive()
     }
 }
 
 impl Connection {
-    /// A number by chance, so that it is this connection's alone whatever machine has which other; never 0.
+    /// A random id, so that it is unique across machines. Never 0.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.0.id
@@ -77,23 +82,45 @@ impl Connection {
         }
     }
 
-    /// Tells how it ended, once, as soon as it has: at once when it has ended already. `tell` must not wait.
-    pub fn when_ended(&self, tell: impl FnOnce(Ended) + Send + 'static) {
+    /// Makes the server end the connection as [`Ended::Silent`] within seconds if the client stops responding
+    /// to pings.
+    pub fn require_prompt_pongs(&self) {
+        self.0.needs_prompt_pongs.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::require_prompt_pongs`] was called.
+    #[must_use]
+    pub fn needs_prompt_pongs(&self) -> bool {
+        self.0.needs_prompt_pongs.load(Ordering::Relaxed)
+    }
+
+    /// Makes the server ask the client to use a new connection for further calls. Calls in flight continue.
+    pub fn go_away(&self) {
+        self.0.go_away.notify_one();
+    }
+
+    /// Waits for [`Self::go_away`]. Only the server of the connection may call this.
+    pub async fn sent_away(&self) {
+        self.0.go_away.notified().await;
+    }
+
+    /// Calls `callback` once when the connection ends, or at once if it has ended already. It must not block.
+    pub fn when_ended(&self, callback: impl FnOnce(Ended) + Send + 'static) {
         let ended = match &mut *self.state() {
-            State::Open(waiting) => {
-                waiting.push(Box::new(tell));
+            State::Open(callbacks) => {
+                callbacks.push(Box::new(callback));
                 return;
             }
             State::Ended(ended) => *ended,
         };
-        tell(ended);
+        callback(ended);
     }
 
-    /// Waits until it has ended, and says how.
+    /// Waits until the connection has ended, and returns how.
     pub async fn ended(&self) -> Ended {
         let mut ended = self.0.ended.subscribe();
         let ended = ended.wait_for(Option::is_some).await;
-        // The sender is here.
+        // The wait cannot fail, because `self` holds the sender.
         ended.ok().and_then(|ended| *ended).unwrap_or(Ended::Closed)
     }
 
@@ -107,33 +134,35 @@ impl Connection {
             open @ State::Open(_) => std::mem::replace(open, State::Ended(ended)),
         };
         self.0.ended.send_replace(Some(ended));
-        if let State::Open(waiting) = before {
-            for tell in waiting {
-                tell(ended);
+        if let State::Open(callbacks) = before {
+            for callback in callbacks {
+                callback(ended);
             }
         }
     }
 }
 
 impl ServedConnection {
-    /// A connection that comes from there.
+    /// A new connection from the `remote` address.
     #[must_use]
     pub fn new(remote: Option<SocketAddr>) -> Self {
         Self(Connection(Arc::new(Inner {
             id: entropy::random_u64().max(1),
             remote,
+            needs_prompt_pongs: AtomicBool::new(false),
+            go_away: Notify::new(),
             state: Mutex::new(State::Open(Vec::new())),
             ended: watch::Sender::default(),
         })))
     }
 
-    /// For those who are asked something on it.
+    /// The handle for the connection's request handlers.
     #[must_use]
     pub fn connection(&self) -> Connection {
         self.0.clone()
     }
 
-    /// It has ended.
+    /// Reports how the connection ended.
     pub fn ended(self, ended: Ended) {
         self.0.end(ended);
     }
@@ -149,47 +178,50 @@ impl Drop for ServedConnection {
 mod tests {
     use super::*;
 
-    fn told(connection: &Connection) -> Arc<Mutex<Vec<Ended>>> {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let note = Arc::clone(&told);
+    fn record_ends(connection: &Connection) -> Arc<Mutex<Vec<Ended>>> {
+        let observed = Arc::new(Mutex::new(Vec::new()));
+        let note = Arc::clone(&observed);
         connection.when_ended(move |ended| note.lock().expect("unpoisoned").push(ended));
-        told
+        observed
     }
 
     #[tokio::test]
-    async fn who_waits_is_told_how_it_ended() {
+    async fn a_waiter_learns_how_the_connection_ended() {
         let served = ServedConnection::new(None);
         let connection = served.connection();
-        let waiting = connection.clone();
-        let (told, ()) = tokio::join!(biased; waiting.ended(), async { served.ended(Ended::Silent) });
-        assert_eq!((told, connection.ended().await), (Ended::Silent, Ended::Silent));
+        let waiter = connection.clone();
+        let (observed, ()) = tokio::join!(biased; waiter.ended(), async { served.ended(Ended::Silent) });
+        assert_eq!(
+            (observed, connection.ended().await),
+            (Ended::Silent, Ended::Silent)
+        );
     }
 
     #[test]
-    fn each_is_told_once_how_it_ended() {
+    fn each_callback_runs_once_whenever_it_was_registered() {
         for want in [Ended::Broken, Ended::Silent, Ended::Closed] {
             let served = ServedConnection::new(None);
             let connection = served.connection();
-            let before = told(&connection);
+            let before = record_ends(&connection);
             assert!(before.lock().expect("unpoisoned").is_empty());
             served.ended(want);
-            let after = told(&connection);
-            for told in [before, after] {
-                assert_eq!(*told.lock().expect("unpoisoned"), [want]);
+            let after = record_ends(&connection);
+            for observed in [before, after] {
+                assert_eq!(*observed.lock().expect("unpoisoned"), [want]);
             }
         }
     }
 
     #[test]
-    fn a_connection_that_is_dropped_was_closed_here() {
+    fn a_dropped_connection_counts_as_closed_by_the_server() {
         let served = ServedConnection::new(None);
-        let told = told(&served.connection());
+        let observed = record_ends(&served.connection());
         drop(served);
-        assert_eq!(*told.lock().expect("unpoisoned"), [Ended::Closed]);
+        assert_eq!(*observed.lock().expect("unpoisoned"), [Ended::Closed]);
     }
 
     #[test]
-    fn hosts_are_told_apart_and_ports_are_not() {
+    fn the_host_id_depends_on_the_address_and_not_on_the_port() {
         let host = |address: Option<&str>| {
             let address = address.map(|address| address.parse().expect("an address"));
             ServedConnection::new(address).connection().host()

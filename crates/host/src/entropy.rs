@@ -1,4 +1,4 @@
-//! Randomness. From the operating system, or, once [`seed`] was called on a thread, a function of that seed.
+//! Random numbers. They come from the operating system, unless [`seed`] was called on the current thread.
 //!
 //! A simulation runs a whole cluster on one thread and seeds that thread; nothing else ever calls [`seed`].
 
@@ -12,7 +12,7 @@ thread_local! {
     static SEEDED: RefCell<Option<StdRng>> = const { RefCell::new(None) };
 }
 
-/// Makes this thread's randomness a function of `seed` from here on.
+/// Makes this thread's random numbers deterministic from now on.
 pub fn seed(seed: u64) {
     SEEDED.with(|source| *source.borrow_mut() = Some(StdRng::seed_from_u64(seed)));
 }
@@ -23,7 +23,7 @@ pub fn random_u64() -> u64 {
     rng().next_u64()
 }
 
-/// 128 random bits: unique wherever it is used as an id.
+/// 128 random bits, which is enough for a unique id.
 #[must_use]
 pub fn random_u128() -> u128 {
     let mut rng = rng();
@@ -39,7 +39,7 @@ pub fn random_fraction() -> f64 {
     numerator / (1_u64 << 53) as f64
 }
 
-/// A random index below `len`, which is small; 0 when that is.
+/// A random index below `len`, which should be small. Returns 0 if `len` is 0.
 #[must_use]
 pub fn random_index(len: usize) -> usize {
     usize::try_from(random_u64() % len.max(1) as u64).unwrap_or(0)
@@ -54,12 +54,12 @@ pub fn rng() -> Entropy {
     })
 }
 
-/// See [`rng`].
+/// The random number generator that [`rng`] returns.
 #[derive(Debug)]
 pub enum Entropy {
     /// The operating system's randomness, expanded by a generator of this thread.
     System(ThreadRng),
-    /// A function of the thread's seed and of how often it was asked.
+    /// Determined by the thread's seed and by the number of earlier calls to [`rng`].
     Seeded(Box<StdRng>),
 }
 

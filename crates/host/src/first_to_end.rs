@@ -1,11 +1,13 @@
-//! Real TCP whose end is seen before that of everything else.
+//! TCP sockets that the kernel closes first when the process dies.
 //!
-//! A replica that dies is replaced once the others see its connections break and its port refuse them. Linux closes the files of a
-//! process that was killed one after the other, beginning with the highest number, and a new file has the lowest that is free
-//! (seen with Linux 6.18). A leader opens these connections before it has any clients, so they broke after those of all its clients.
+//! Failover starts when the peers see a replica's connections break and its port refuse new ones. Linux
+//! closes the files of a killed process one by one, starting with the highest descriptor, and a new file gets
+//! the lowest free one (observed on Linux 6.18). A leader opens its peer connections before it has any
+//! clients, so by default they would close after all client connections.
 //!
-//! Promises: these connections have higher numbers than all others, and listeners have higher ones still, so that whoever sees a connection
-//! break and dials again is refused. Where numbers are short they stay as they are, which costs time and nothing else.
+//! This module moves those connections to descriptors above all others. Listeners get higher ones still, so
+//! that a peer that sees a connection break and redials is refused. If no high descriptor is free, a socket
+//! keeps its own, which only delays detection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,39 +19,42 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::network::{BoxFuture, Listen, Listener, Network, Stream, Tcp};
 
-/// Numbers end here, or where the process may have no more. Above all that a replica opens for clients; the kernel keeps eight bytes for each
-/// number up to the highest.
-const END: u32 = 32_768;
-/// Listeners have the last so many numbers,
-const LISTENERS: u32 = 16;
-/// and connections the ones before these.
-const CONNECTIONS: u32 = 512;
+/// The end of the descriptor range, unless the process's limit is lower. It is above the descriptors that a
+/// replica uses for clients. The kernel keeps eight bytes for each descriptor up to the highest.
+const DESCRIPTOR_END: u32 = 32_768;
+/// The number of descriptors at the end of the range that are for listeners.
+const LISTENER_DESCRIPTORS: u32 = 16;
+/// The number of descriptors below those that are for connections.
+const CONNECTION_DESCRIPTORS: u32 = 512;
 
-/// See the module.
+/// A TCP network whose sockets have the highest descriptors.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TcpFirstToEnd;
 
-/// A listener whose connections are such, too.
+/// A listener that also moves its accepted connections to high descriptors.
 struct Raised(TcpListener);
 
-/// The first of the last `places` numbers.
-fn first(places: u32) -> u32 {
+/// The first of the last `count` descriptors.
+fn first(count: u32) -> u32 {
     let limit = getrlimit(Resource::Nofile).current;
-    let end = limit.map_or(END, |limit| {
-        u32::try_from(limit).map_or(END, |limit| limit.min(END))
+    let end = limit.map_or(DESCRIPTOR_END, |limit| {
+        u32::try_from(limit).map_or(DESCRIPTOR_END, |limit| limit.min(DESCRIPTOR_END))
     });
-    end.saturating_sub(places)
+    end.saturating_sub(count)
 }
 
-/// The same socket under one of the last `places` numbers.
-fn raised(socket: OwnedFd, places: u32) -> OwnedFd {
-    let first = i32::try_from(first(places)).unwrap_or(i32::MAX);
+/// Moves a socket to one of the last `count` descriptors, if possible.
+fn raised(socket: OwnedFd, count: u32) -> OwnedFd {
+    let first = i32::try_from(first(count)).unwrap_or(i32::MAX);
     fcntl_dupfd_cloexec(&socket, first).unwrap_or(socket)
 }
 
 fn connection(stream: TcpStream) -> io::Result<TcpStream> {
     stream.set_nodelay(true)?;
-    let raised = raised(stream.into_std()?.into(), LISTENERS + CONNECTIONS);
+    let raised = raised(
+        stream.into_std()?.into(),
+        LISTENER_DESCRIPTORS + CONNECTION_DESCRIPTORS,
+    );
     TcpStream::from_std(raised.into())
 }
 
@@ -65,7 +70,7 @@ impl Network for TcpFirstToEnd {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let listener = TcpListener::bind(address).await?.into_std()?;
-            let raised = raised(listener.into(), LISTENERS);
+            let raised = raised(listener.into(), LISTENER_DESCRIPTORS);
             Ok(Listener::new(Raised(TcpListener::from_std(raised.into())?)))
         })
     }
@@ -91,10 +96,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn connections_have_high_numbers_and_listeners_higher_ones() {
+    async fn connections_get_high_descriptors_and_listeners_higher_ones() {
         let bound = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = bound.local_addr().expect("an address");
-        let listener = raised(bound.into_std().expect("a socket").into(), LISTENERS);
+        let listener = raised(bound.into_std().expect("a socket").into(), LISTENER_DESCRIPTORS);
         let dialled = TcpStream::connect(address)
             .await
             .expect("the same socket listens");

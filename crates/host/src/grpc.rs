@@ -1,4 +1,5 @@
-//! The two adapters that tonic needs to run over a [`Network`]: a connector and a stream of accepted connections.
+//! The two adapters that tonic needs to run over a [`Network`]: a connector and a stream of accepted
+//! connections.
 
 use std::io;
 use std::sync::Arc;
@@ -11,15 +12,16 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::answered::{Answered, Mishap};
+use crate::answered::{Diagnosed, Mishap};
+use crate::keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
 use crate::network::{Listener, Network, Stream};
 
-/// The endpoint for `host:port`, with the settings that every channel of ours shares.
+/// The endpoint for `host:port`, with the settings that all Quorate channels share.
 ///
-/// Dead connections are noticed by HTTP/2 pings, because tonic by default would wait on a half-open one for ever.
+/// HTTP/2 pings detect dead connections, because by default tonic waits forever on a half-open one.
 ///
 /// # Errors
-/// When the address cannot stand in a URI.
+/// If the address is not valid in a URI.
 pub fn channel_endpoint(
     address: &str,
     connect_timeout: Duration,
@@ -34,7 +36,7 @@ pub fn channel_endpoint(
         .keep_alive_while_idle(true))
 }
 
-/// A channel that has dialled through `network`, and does so again after each loss.
+/// Connects a channel through `network`. The channel reconnects after each connection loss.
 ///
 /// # Errors
 /// When there is no connection now.
@@ -52,7 +54,7 @@ pub fn connect_lazy(endpoint: &Endpoint, network: Arc<dyn Network>) -> Channel {
     connect_lazy_noting(endpoint, network, &Mishap::default())
 }
 
-/// The same, and what ends a connection is noted in `mishap`.
+/// Like [`connect_lazy`], and records connection errors in `mishap`.
 #[must_use]
 pub fn connect_lazy_noting(endpoint: &Endpoint, network: Arc<dyn Network>, mishap: &Mishap) -> Channel {
     let mishap = mishap.clone();
@@ -60,15 +62,48 @@ pub fn connect_lazy_noting(endpoint: &Endpoint, network: Arc<dyn Network>, misha
     endpoint.connect_with_connector_lazy(connector)
 }
 
-async fn dial(network: Arc<dyn Network>, uri: Uri, mishap: Mishap) -> io::Result<TokioIo<Answered>> {
+/// Like [`connect_lazy_noting`], for links that may be slow: a ping that waits behind data does not end the
+/// connection. See [`Monitored`].
+#[must_use]
+pub fn connect_lazy_monitored(
+    endpoint: Endpoint,
+    network: Arc<dyn Network>,
+    mishap: &Mishap,
+    ping_after: Duration,
+    ping_timeout: Duration,
+) -> (Channel, Traffic) {
+    let traffic = Traffic::default();
+    let (mishap, counted) = (mishap.clone(), traffic.clone());
+    let connector = service_fn(move |uri| {
+        let (network, mishap, traffic) = (Arc::clone(&network), mishap.clone(), counted.clone());
+        async move {
+            let stream = dial_uri(&*network, &uri).await?;
+            let socket = stream.socket();
+            let stream = Diagnosed::new(stream, mishap);
+            let stream = Monitored::new(stream, socket, ping_after, move || ping_timeout);
+            Ok::<_, io::Error>(TokioIo::new(stream.counting(traffic)))
+        }
+    });
+    let endpoint = endpoint
+        .http2_keep_alive_interval(ping_after)
+        .keep_alive_timeout(NO_PING_TIMEOUT);
+    (endpoint.connect_with_connector_lazy(connector), traffic)
+}
+
+async fn dial(network: Arc<dyn Network>, uri: Uri, mishap: Mishap) -> io::Result<TokioIo<Diagnosed>> {
+    let stream = dial_uri(&*network, &uri).await?;
+    Ok(TokioIo::new(Diagnosed::new(stream, mishap)))
+}
+
+async fn dial_uri(network: &dyn Network, uri: &Uri) -> io::Result<Stream> {
     let authority = uri
         .authority()
         .ok_or_else(|| io::Error::other("the address has no host"))?;
-    let stream = network.dial(authority.as_str()).await?;
-    Ok(TokioIo::new(Answered::by(stream, mishap)))
+    network.dial(authority.as_str()).await
 }
 
-/// The connections that `listener` accepts. A failed accept (too many open files, say) is passed on, and does not end them.
+/// The connections that `listener` accepts. A failed accept, for example with too many open files, yields an
+/// error and does not end the stream.
 pub fn incoming(listener: Listener) -> impl stream::Stream<Item = io::Result<Stream>> {
     stream::unfold(listener, |mut listener| async move {
         let accepted = listener.accept().await;

@@ -1,9 +1,9 @@
-//! What a replica or a client needs of the machine it runs on: sockets, wall clock, randomness.
+//! The interfaces to the host that a replica or a client runs on: sockets, the wall clock and randomness.
 //!
-//! Promises: everything above reaches the outside world through these three seams (and the store's trait for disks),
-//! so that a whole cluster also runs in one process under simulation, each run a function of its seed. Durations and
-//! timers are tokio's, which the simulation drives. Left out on purpose: TLS (a layer over
-//! [`Network`], in a crate of its own), name-resolution policy, retries.
+//! Higher crates reach the outside world only through these three and the store's disk trait. So a simulation
+//! can run a whole cluster in one process, deterministically for a given seed. Durations and timers are
+//! tokio's, which the simulation drives. TLS is a layer over [`Network`] in its own crate. Name resolution
+//! policy and retries are up to the callers.
 
 mod answered;
 mod certificate;
@@ -13,16 +13,22 @@ pub mod entropy;
 mod files;
 mod first_to_end;
 mod grpc;
+mod keepalive;
 mod memory;
 mod network;
 mod priority;
+mod socket;
 
 pub use answered::Mishap;
 pub use certificate::CertificateName;
 pub use clock::{Clock, SystemClock};
 pub use connection::{Connection, Ended, ServedConnection};
 pub use files::open_files_max;
-pub use grpc::{channel_endpoint, connect, connect_lazy, connect_lazy_noting, incoming};
+pub use grpc::{
+    channel_endpoint, connect, connect_lazy, connect_lazy_monitored, connect_lazy_noting, incoming,
+};
+pub use keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
 pub use memory::memory_bytes;
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream, Tcp};
 pub use priority::give_way;
+pub use socket::Socket;

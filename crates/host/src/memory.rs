@@ -1,12 +1,13 @@
-//! How much memory this process may have.
+//! The memory limit of this process.
 
 use std::fs;
 use std::path::{Component, Path};
 
-/// Where Linux shows control groups.
+/// Where Linux mounts control groups.
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 
-/// Bytes of memory that the process may have: the limit of its container or service, or all that the machine has.
+/// The bytes of memory that the process may use: the limit of its container or service, or else the machine's
+/// physical memory.
 #[must_use]
 pub fn memory_bytes() -> u64 {
     let machine = physical_memory_bytes();
@@ -27,7 +28,8 @@ fn physical_memory_bytes() -> u64 {
     pages.saturating_mul(page_bytes)
 }
 
-/// The lowest limit of the groups that `/proc/self/cgroup` lists, each within those above it; of version 1 or 2.
+/// The lowest memory limit of the cgroups that `/proc/self/cgroup` lists, and of their ancestors. Supports
+/// cgroup v1 and v2.
 fn limit(root: &Path, groups: &str) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
@@ -36,12 +38,15 @@ fn limit(root: &Path, groups: &str) -> Option<u64> {
             "" => (root.to_owned(), "memory.max"),
             _ => (root.join("memory"), "memory.limit_in_bytes"),
         };
-        let is_of_memory = controllers.is_empty() || controllers.split(',').any(|one| one == "memory");
-        // In a container the path may be the host's, of which nothing but the root is there.
+        let has_memory_controller =
+            controllers.is_empty() || controllers.split(',').any(|one| one == "memory");
+        // In a container the path may be the host's, of which only the root is visible.
         let path = Path::new(path).strip_prefix("/").unwrap_or(Path::new(""));
         let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
-        let within = path.ancestors().filter(move |_| is_of_memory && is_plain);
-        let limits = within.map(|group| {
+        let ancestors = path
+            .ancestors()
+            .filter(move |_| has_memory_controller && is_plain);
+        let limits = ancestors.map(|group| {
             fs::read_to_string(root.join(group).join(file))
                 .ok()?
                 .trim()
@@ -58,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lowest_limit_above_the_process_counts() {
+    fn the_lowest_limit_of_the_cgroup_and_its_ancestors_applies() {
         let root = std::env::temp_dir().join(format!("quorate-memory-{}", std::process::id()));
         let write = |file: &str, text: &str| {
             let file = root.join(file);
@@ -82,7 +87,7 @@ mod tests {
                 "4:cpu,cpuacct:/pods\n9:memory:/docker/c1\n",
                 Some(700),
             ),
-            ("a way out", "0::/../pods\n", None),
+            ("a path outside the root", "0::/../pods\n", None),
             ("nothing", "", None),
             ("no groups", "\n:\n::\nabc", None),
         ];
@@ -100,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_has_some() {
+    fn the_memory_limit_is_plausible() {
         assert!(memory_bytes() > 1 << 20);
     }
 }

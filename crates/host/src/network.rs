@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,65 +16,93 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 
 use crate::certificate::CertificateName;
 use crate::first_to_end::TcpFirstToEnd;
+use crate::socket::Socket;
 
 /// A boxed future, as object-safe traits need it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Bytes in both directions.
+/// A bidirectional byte stream.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
 /// A network: real TCP, or a simulated one.
 ///
-/// Errors keep their [`io::ErrorKind`]: `ConnectionRefused` is evidence that nothing listens, a timeout is not.
+/// Errors keep their [`io::ErrorKind`]: `ConnectionRefused` is evidence that nothing listens, a timeout is
+/// not.
 pub trait Network: Send + Sync + 'static {
-    /// The addresses that `host:port` names now. Never remembered: names move.
+    /// Resolves `host:port`. The result is never cached, because a name may move to another address.
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 
-    /// Opens a connection to `host:port`. The name is resolved anew at each call.
+    /// Opens a connection to `host:port`. The name is resolved again at each call.
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
 
-    /// Opens a connection to one of the places that `name`, a `host:port`, was resolved to. A network that verifies whom it
-    /// reaches does so by the name.
-    fn dial_place<'a>(&'a self, place: SocketAddr, name: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+    /// Opens a connection to one of the addresses that `name`, a `host:port`, resolved to. A network that
+    /// authenticates the server verifies it against `name`.
+    fn dial_place<'a>(&'a self, address: SocketAddr, name: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         let _ = name;
-        Box::pin(async move { self.dial(&place.to_string()).await })
+        Box::pin(async move { self.dial(&address.to_string()).await })
     }
 
-    /// Finds out whether anybody listens at `place`, and nothing more. The answer, a refusal too, takes one round trip.
-    fn knock(&self, place: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(async move { self.dial(&place.to_string()).await.map(drop) })
+    /// Checks only whether anything listens at `address`. Success and refusal both take one round trip.
+    fn knock(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.dial(&address.to_string()).await.map(drop) })
     }
 
     /// Listens on `host:port`; port 0 takes a free one.
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
 
-    /// The same network for connections by which others see that this process lives: when it dies, they break before all others.
-    /// `None` when that makes no difference here.
+    /// A variant of this network for the connections from which peers learn that this process is alive. When
+    /// the process dies, they close before all others. `None` if this network has no such variant.
     fn first_to_end(&self) -> Option<Arc<dyn Network>> {
         None
     }
 }
 
-/// A connection. What is written may wait in it until it is flushed.
+/// A connection. Written data may be buffered until it is flushed.
 pub struct Stream {
+    /// Declared before `io`, so that [`Socket`]s expire before the descriptor is closed.
+    _descriptor: Option<Arc<RawFd>>,
     io: Box<dyn Io>,
+    socket: Socket,
     remote: Option<SocketAddr>,
     certificate_name: Option<CertificateName>,
     /// See [`AsyncWrite::is_write_vectored`] below.
-    is_asked: AtomicBool,
+    was_vectored_queried: AtomicBool,
 }
 
 impl Stream {
     /// Wraps a transport's own connection.
     pub fn new(io: impl Io) -> Self {
         Self {
+            _descriptor: None,
             io: Box::new(io),
+            socket: Socket::default(),
             remote: None,
             certificate_name: None,
-            is_asked: AtomicBool::new(false),
+            was_vectored_queried: AtomicBool::new(false),
         }
+    }
+
+    fn tcp(stream: TcpStream) -> Self {
+        let descriptor = Arc::new(stream.as_raw_fd());
+        Self {
+            socket: Socket::of(&descriptor),
+            _descriptor: Some(descriptor),
+            ..Self::new(stream)
+        }
+    }
+
+    /// Records the socket of the stream that this one wraps.
+    #[must_use]
+    pub fn over(self, socket: Socket) -> Self {
+        Self { socket, ..self }
+    }
+
+    /// The TCP socket below this stream.
+    #[must_use]
+    pub fn socket(&self) -> Socket {
+        self.socket.clone()
     }
 
     /// Records the remote address of an accepted connection.
@@ -100,7 +129,7 @@ impl Stream {
         self.certificate_name.clone()
     }
 
-    /// Where an accepted connection comes from, if the transport knows: for people only.
+    /// The remote address of an accepted connection, if the transport knows it.
     #[must_use]
     pub fn remote(&self) -> Option<SocketAddr> {
         self.remote
@@ -138,15 +167,18 @@ impl AsyncWrite for Stream {
         Pin::new(&mut *self.io).poll_write_vectored(cx, buffers)
     }
 
-    /// No at first, and then what is true. h2 asks once when a connection begins, to decide which payloads are copied, to leave together with
-    /// others, and which are written by themselves: those of 256 bytes and more after a yes, of 1,024 and more after a no. Small answers to
-    /// many callers took a system call each. What is written by itself still leaves in one call with its head.
+    /// Returns false on the first call, and the transport's value afterwards.
+    ///
+    /// h2 calls this once per connection to decide which payloads it copies into a shared buffer: those below
+    /// 256 bytes if true, and below 1,024 if false. With true, each small response to many concurrent clients
+    /// took its own system call. Later calls return the real value, so an uncopied payload is still written
+    /// in one system call with its frame header.
     fn is_write_vectored(&self) -> bool {
-        self.is_asked.swap(true, Ordering::Relaxed) && self.io.is_write_vectored()
+        self.was_vectored_queried.swap(true, Ordering::Relaxed) && self.io.is_write_vectored()
     }
 }
 
-/// What accepts connections at one address.
+/// A transport's listener, which accepts connections at one address.
 pub trait Listen: Send + 'static {
     /// Waits for the next connection. Cancel-safe: a dropped call loses no connection.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>>;
@@ -167,7 +199,7 @@ impl Listener {
     /// Waits for the next connection. Cancel-safe.
     ///
     /// # Errors
-    /// The transport's; the listener stays usable.
+    /// The transport's error. The listener stays usable.
     pub async fn accept(&mut self) -> io::Result<Stream> {
         self.0.accept().await
     }
@@ -175,7 +207,7 @@ impl Listener {
     /// The address that peers can dial, `host:port`.
     ///
     /// # Errors
-    /// The transport's.
+    /// The transport's error.
     pub fn local_address(&self) -> io::Result<String> {
         self.0.local_address()
     }
@@ -194,7 +226,7 @@ impl Network for Tcp {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            Ok(Stream::new(stream))
+            Ok(Stream::tcp(stream))
         })
     }
 
@@ -209,7 +241,8 @@ impl Network for Tcp {
 
 /// HTTP/1 has no pings, so only TCP keepalive ends the idle watch of a client whose host is gone.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
-/// A client that stops reading would otherwise hold a large response, and its share of the memory budget, for ever.
+/// A client that stops reading would otherwise hold a large response, and its share of the memory budget, for
+/// ever.
 #[cfg(target_os = "linux")]
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 
@@ -221,7 +254,7 @@ impl Listen for TcpListener {
             SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
             #[cfg(target_os = "linux")]
             SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_MAX))?;
-            Ok(Stream::new(stream).coming_from(remote))
+            Ok(Stream::tcp(stream).coming_from(remote))
         })
     }
 
@@ -238,22 +271,22 @@ mod tests {
 
     #[tokio::test]
     async fn bytes_go_both_ways_and_a_closed_listener_refuses() {
-        goes_both_ways(&Tcp).await;
-        goes_both_ways(&*Tcp.first_to_end().expect("it has one")).await;
+        assert_round_trip(&Tcp).await;
+        assert_round_trip(&*Tcp.first_to_end().expect("it has one")).await;
     }
 
     #[tokio::test]
-    async fn the_first_who_asks_is_told_to_gather() {
+    async fn is_write_vectored_is_false_only_on_the_first_call() {
         let mut listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_address().expect("an address");
         let (dialed, accepted) = tokio::join!(Tcp.dial(&address), listener.accept());
         for stream in [dialed.expect("dialed"), accepted.expect("accepted")] {
-            let said = [(); 3].map(|()| stream.is_write_vectored());
-            assert_eq!(said, [false, true, true]);
+            let results = [(); 3].map(|()| stream.is_write_vectored());
+            assert_eq!(results, [false, true, true]);
         }
     }
 
-    async fn goes_both_ways(tcp: &dyn Network) {
+    async fn assert_round_trip(tcp: &dyn Network) {
         let mut listener = tcp.listen("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_address().expect("an address");
         let (dialed, accepted) = tokio::join!(tcp.dial(&address), listener.accept());

@@ -1,19 +1,20 @@
-//! Who has a core first when there are too few.
+//! Thread priorities, which decide what runs first when CPU is scarce.
 
 use std::io;
 
 use rustix::process::{getpriority_process, setpriority_process};
 
-/// How much nicer than the process a thread is that gives way: it gets about a third of what others get when all want a core.
+/// The increase of a thread's nice value. Under contention, the thread gets about a third of the CPU time of
+/// others.
 const NICER_BY: i32 = 5;
-/// As nice as a thread can be.
+/// The highest nice value.
 const NICE_MAX: i32 = 19;
 
-/// Lowers the priority of this thread for good: consensus comes first. Does nothing elsewhere than on Linux, where it would be the
-/// whole process's.
+/// Permanently lowers the priority of this thread, so that consensus runs first. Does nothing outside Linux,
+/// where it would affect the whole process.
 ///
 /// # Errors
-/// The kernel's refusal; the thread has the priority of all others then.
+/// The kernel's error. The thread then keeps its priority.
 pub fn give_way() -> io::Result<()> {
     if cfg!(target_os = "linux") {
         let nice = getpriority_process(None)?;

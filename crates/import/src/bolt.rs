@@ -8,14 +8,14 @@ use std::io::{Read, Seek, SeekFrom};
 
 use crate::error::{ImportError, damaged};
 
-const MAGIC: u32 = 0xED0C_DAED;
-const VERSION: u32 = 2;
-const PAGE_HEADER_BYTES: usize = 16;
-const ELEMENT_BYTES: usize = 16;
+pub(crate) const MAGIC: u32 = 0xED0C_DAED;
+pub(crate) const VERSION: u32 = 2;
+pub(crate) const PAGE_HEADER_BYTES: usize = 16;
+pub(crate) const ELEMENT_BYTES: usize = 16;
 /// A meta page up to the end of its checksum.
 const META_BYTES: usize = 80;
-const BRANCH_PAGE: u16 = 1;
-const LEAF_PAGE: u16 = 2;
+pub(crate) const BRANCH_PAGE: u16 = 1;
+pub(crate) const LEAF_PAGE: u16 = 2;
 /// The root page and the sequence number. An inline bucket's page follows them.
 const BUCKET_HEADER_BYTES: usize = 16;
 
@@ -57,7 +57,7 @@ impl Meta {
     }
 }
 
-fn fnv1a(bytes: &[u8]) -> u64 {
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
     })

@@ -52,13 +52,11 @@ pub(crate) fn read<R: Read + Seek>(
     let mut database = Database { bolt, buckets };
     let mut summary = Summary::default();
 
-    let mut compacted = Revision(0);
+    let (mut scheduled, mut finished) = (Revision(0), Revision(0));
     database.walk("meta", |key, value| {
         match key {
-            // A compaction that was only scheduled may have removed some revisions already.
-            b"scheduledCompactRev" | b"finishedCompactRev" => {
-                compacted = compacted.max(records::revision(value)?.0);
-            }
+            b"scheduledCompactRev" => scheduled = records::revision(value)?.0,
+            b"finishedCompactRev" => finished = records::revision(value)?.0,
             b"storageVersion" => {
                 summary.storage_version = Some(String::from_utf8_lossy(value).chars().take(32).collect());
             }
@@ -67,13 +65,24 @@ pub(crate) fn read<R: Read + Seek>(
         Ok(())
     })?;
 
+    // A compaction that was only scheduled may have removed some revisions already.
+    let compacted = scheduled.max(finished);
     let mut import = KvImport::new(compacted);
+    // Older releases of etcd 3.4 and 3.5 drop the deletions of the compacted revision, and the file does not name its
+    // patch release. A deletion that has survived the compaction shows that all of them have.
+    if summary.storage_version.is_some() {
+        import.has_all_compacted_changes();
+    }
     let mut versions = 0;
     database.walk("key", |key, record| {
         let (revision, is_deletion) = records::revision(key)?;
         import.advance(revision);
         // `etcdutl snapshot restore --bump-revision` stores an empty record at the new revision.
-        if !record.is_empty() {
+        let is_bump = record.is_empty();
+        if revision == compacted && (is_bump || (is_deletion && finished == compacted)) {
+            import.has_all_compacted_changes();
+        }
+        if !is_bump {
             let (key, row) = records::change(revision, is_deletion, record)?;
             let bytes = key.len() + row.as_ref().map_or(0, |row| row.value.len());
             summary.largest_put_bytes = summary.largest_put_bytes.max(bytes);

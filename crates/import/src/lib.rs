@@ -1,10 +1,15 @@
-//! Reads a snapshot of etcd 3.4 to 3.6 into a state of Quorate: keys with their history, leases, users and roles.
+//! Reads a snapshot of etcd 3.4 to 3.7 into a state of Quorate: keys with their history, leases, users and roles.
 //!
 //! The state depends only on the file, so replicas that import the same file agree. Members and alarms are not imported.
+//! [`export()`] writes such a snapshot from a state.
 
 mod bolt;
+mod bolt_writer;
 mod buckets;
+mod checksum;
 mod error;
+mod export;
+mod messages;
 mod records;
 
 use std::fs::{File, TryLockError};
@@ -12,16 +17,15 @@ use std::io::{Read, Seek, SeekFrom};
 use std::path::Path;
 
 use quorate_machine::Image;
-use sha2::{Digest, Sha256};
 
 use bolt::Bolt;
 pub use buckets::Summary;
 pub use error::ImportError;
+pub use export::{Exported, export};
 
 const CHECKSUM_BYTES: u64 = 32;
 /// A database is a multiple of this size, so the remainder shows whether a checksum follows it.
 const SECTOR_BYTES: u64 = 512;
-const HASH_CHUNK_BYTES: u64 = 256 * 1024;
 
 /// Whether the file must end with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,7 +108,10 @@ pub fn read(
         return Err(ImportError::NoChecksum);
     }
     let database_bytes = bytes - if has_checksum { CHECKSUM_BYTES } else { 0 };
-    let sha256 = hash(&mut file, database_bytes, progress)?;
+    let total = database_bytes;
+    let sha256 = checksum::hash(&mut file, total, &mut |done| {
+        progress(Progress::Hashing { done, total })
+    })?;
     if checksum == Checksum::Verify {
         let mut stored = [0; 32];
         file.read_exact(&mut stored)?;
@@ -120,24 +127,4 @@ pub fn read(
         bytes,
         sha256,
     })
-}
-
-/// Hashes the first `total` bytes, and leaves the file's position after them.
-fn hash(
-    file: &mut (impl Read + Seek),
-    total: u64,
-    progress: &mut dyn FnMut(Progress),
-) -> Result<[u8; 32], ImportError> {
-    file.rewind()?;
-    let mut hasher = Sha256::new();
-    let mut buffer = vec![0; total.min(HASH_CHUNK_BYTES) as usize];
-    let mut done = 0;
-    while done < total {
-        let chunk = &mut buffer[..(total - done).min(HASH_CHUNK_BYTES) as usize];
-        file.read_exact(chunk)?;
-        hasher.update(&*chunk);
-        done += chunk.len() as u64;
-        progress(Progress::Hashing { done, total });
-    }
-    Ok(hasher.finalize().into())
 }

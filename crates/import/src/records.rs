@@ -7,66 +7,7 @@ use quorate_types::Revision;
 use quorate_types::limits::{KV_BCRYPT_COST_MAX, KV_LEASE_TTL_S_MAX, KV_RESTORED_REVISION_MAX};
 
 use crate::error::{ImportError, damaged};
-
-#[derive(Message)]
-struct KeyValue {
-    #[prost(bytes = "vec", tag = "1")]
-    key: Vec<u8>,
-    #[prost(uint64, tag = "2")]
-    create_revision: u64,
-    #[prost(uint64, tag = "3")]
-    mod_revision: u64,
-    #[prost(int64, tag = "4")]
-    version: i64,
-    #[prost(bytes = "vec", tag = "5")]
-    value: Vec<u8>,
-    #[prost(int64, tag = "6")]
-    lease: i64,
-}
-
-#[derive(Message)]
-struct Lease {
-    #[prost(int64, tag = "1")]
-    id: i64,
-    #[prost(int64, tag = "2")]
-    ttl_s: i64,
-}
-
-#[derive(Message)]
-struct User {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(bytes = "vec", tag = "2")]
-    password: Vec<u8>,
-    #[prost(string, repeated, tag = "3")]
-    roles: Vec<String>,
-    #[prost(message, optional, tag = "4")]
-    options: Option<UserOptions>,
-}
-
-#[derive(Message)]
-struct UserOptions {
-    #[prost(bool, tag = "1")]
-    no_password: bool,
-}
-
-#[derive(Message)]
-struct Role {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(message, repeated, tag = "2")]
-    permissions: Vec<Permission>,
-}
-
-#[derive(Message)]
-struct Permission {
-    #[prost(int32, tag = "1")]
-    access: i32,
-    #[prost(bytes = "vec", tag = "2")]
-    key: Vec<u8>,
-    #[prost(bytes = "vec", tag = "3")]
-    range_end: Vec<u8>,
-}
+use crate::messages::{KeyValue, Lease, Permission, Role, User};
 
 /// A counter of 8 bytes, big-endian.
 pub(crate) fn counter(bytes: &[u8]) -> Result<u64, ImportError> {

@@ -6,9 +6,10 @@ use std::convert::Infallible;
 use std::io::Cursor;
 
 use bytes::Bytes;
-use quorate_import::{Checksum, EtcdSnapshot, ImportError, read};
+use quorate_import::{Checksum, EtcdSnapshot, ImportError, export, read};
 use quorate_machine::{
-    Command, Image, KvAccess, KvAuthChange, KvPasswordKind, KvRange, KvSecret, Machine, Refusal,
+    Command, Image, KvAccess, KvAuthChange, KvImport, KvPassword, KvPasswordKind, KvRange, KvSecret, KvUser,
+    Machine, Refusal, Row,
 };
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 use quorate_types::{Index, Revision};
@@ -99,6 +100,21 @@ fn keys_and_history_carry_over() {
         assert_eq!(sizes, [(7, 1), (8, 1), (9, 1), (10, 120), (11, 20)]);
         assert_eq!(history[0].changes[0].before.as_ref().unwrap().value, "before");
     }
+}
+
+#[test]
+fn the_compacted_revision_can_be_watched_only_if_the_file_shows_its_deletions() {
+    // Revision 6 has a put. The etcd that compacted it may have dropped a deletion beside it.
+    let image = restarted(&image(ETCD_3_5)).image();
+    assert_eq!(image.kv_history_floor(), Revision(7));
+
+    let compacted_at = |revision: u64| [&b"CompactRev"[..], &revision.to_be_bytes()].concat();
+    let file = patched(ETCD_3_5, &compacted_at(6), &compacted_at(11));
+    let image = restarted(&import(&file, Checksum::Skip).unwrap().image).image();
+    assert_eq!(image.kv_compacted(), Revision(11));
+    let history: Vec<_> = image.kv_history(Revision(11)).unwrap().collect();
+    let deletions = history[0].changes.iter().filter(|change| change.after.is_none());
+    assert_eq!((history.len(), deletions.count()), (1, 20));
 }
 
 #[test]
@@ -263,4 +279,95 @@ fn a_cycle_of_pages_is_rejected() {
     }
     let error = import(&file, Checksum::Skip).unwrap_err().to_string();
     assert!(error.contains("is used twice"), "{error}");
+}
+
+/// The state after an export and an import, and the users who lost their passwords.
+fn round_trip(before: &Image) -> (Image, Vec<String>) {
+    let mut file = Cursor::new(Vec::new());
+    let exported = export(before, &mut file, &mut |_| {}).unwrap();
+    assert_eq!(exported.bytes, file.get_ref().len() as u64);
+    (image(file.get_ref()), exported.lost_passwords)
+}
+
+/// What an etcd client can read.
+fn contents(image: &Image) -> impl PartialEq {
+    let all = |revision| KvRange {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision,
+        ..KvRange::default()
+    };
+    let (compacted, auth) = (image.kv_compacted(), image.kv_auth());
+    let rows = [compacted.0, 0].map(|revision| image.kv_range(&all(revision)).unwrap().rows);
+    let history = Vec::from_iter(image.kv_history(compacted.next()).unwrap());
+    let leases = Vec::from_iter(
+        image
+            .kv_leases()
+            .iter()
+            .map(|lease| (lease.grant.lease, lease.ttl_s)),
+    );
+    let roles = Vec::from_iter(auth.roles().map(|name| (name, auth.role(name))));
+    let auth = (auth.is_on(), auth.revision(), Vec::from_iter(auth.users()), roles);
+    (image.kv_revision(), compacted, rows, history, leases, auth)
+}
+
+/// Puts of this many keys, two in each revision, and then a deletion.
+fn generated(keys: u64, value_bytes: usize, compacted: u64) -> Image {
+    let mut import = KvImport::new(Revision(compacted));
+    for number in 0..keys {
+        let revision = Revision(2 + number / 2);
+        let row = Row {
+            value: vec![7; value_bytes].into(),
+            create_revision: revision,
+            mod_revision: revision,
+            version: 1,
+            lease: -5,
+        };
+        import.change(revision, format!("{}", keys - number).into(), Some(row));
+    }
+    import.change(Revision(2 + keys.div_ceil(2)), "1".into(), None);
+    import.has_all_compacted_changes();
+    import.lease(-5, 60);
+    import.lease(5, 9);
+    import.auth(false, 1);
+    import.finish()
+}
+
+#[test]
+fn an_export_imports_as_the_same_state() {
+    let cases = [
+        ("etcd 3.4", image(ETCD_3_4)),
+        ("etcd 3.5", image(ETCD_3_5)),
+        ("bumped", image(ETCD_3_5).with_bumped_revisions(1_000).unwrap()),
+        ("two levels of branches", generated(300, 5_000, 0)),
+        ("one leaf more than a branch holds", generated(123, 5_000, 0)),
+        ("compacted in the middle", generated(1_000, 0, 200)),
+        ("compacted at the deletion", generated(10, 1, 7)),
+    ];
+    for (case, before) in cases {
+        let (after, lost_passwords) = round_trip(&before);
+        assert!(contents(&after) == contents(&before), "{case}");
+        assert!(lost_passwords.is_empty(), "{case}");
+    }
+    let (empty, _) = round_trip(&Machine::genesis().image());
+    assert_eq!((empty.kv_revision(), empty.kv_key_count()), (Revision(1), 0));
+}
+
+#[test]
+fn a_password_that_is_not_bcrypt_is_reported_and_matches_nothing() {
+    let password = KvPassword {
+        kind: KvPasswordKind::Pbkdf2HmacSha512,
+        rounds: 1,
+        salt: "salt".into(),
+        hash: "hash".into(),
+    };
+    let user = KvUser {
+        password: Some(password),
+        ..KvUser::default()
+    };
+    let mut import = KvImport::new(Revision(0));
+    import.user("alice".to_owned(), user);
+    let (after, lost_passwords) = round_trip(&import.finish());
+    assert_eq!(lost_passwords, ["alice"]);
+    assert_eq!(after.kv_auth().user("alice"), Some(&KvUser::default()));
 }

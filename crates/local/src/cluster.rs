@@ -1,4 +1,4 @@
-//! The replicas together.
+//! Starts and stops the replicas of a local cluster.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::plan::Plan;
 use crate::ports;
 use crate::process::{Ports, Process, State};
 
-/// Names in the order of node ids, which is the order of names.
+/// The replicas' names. Their alphabetical order matches the order of node ids.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// Between two looks at replicas that are not ready yet.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A status that takes longer is asked for again.
-const STATUS_PATIENCE: Duration = Duration::from_secs(2);
+/// The interval between readiness checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A status request that takes longer is retried.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A running cluster. Dropping it kills what still runs; the directory stays.
+/// A running cluster. Dropping it kills the replicas that are still running, and keeps the directory.
 #[derive(Debug)]
 pub struct Cluster {
     processes: Vec<Process>,
@@ -27,13 +27,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the replicas; see [`Self::ready`] for when they serve.
+    /// Starts the replicas. Use [`Self::ready`] to wait until they serve requests.
     ///
-    /// A replica that is started again, in the directory of an earlier cluster, has other ports then and would not be let
-    /// into its old group; so the ports are kept in a file there and taken again.
+    /// The ports are saved in a file in the cluster's directory, and reused when a cluster starts there
+    /// again. A replica that came back with other ports could not rejoin its cluster.
     ///
     /// # Errors
-    /// [`LocalError`]; what had been started is killed.
+    /// [`LocalError`]. Replicas that were already started are killed.
     ///
     /// # Panics
     /// When the plan has more than five replicas, or outside a tokio runtime.
@@ -65,8 +65,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts one more replica, which joins those that are there. Its [`Process::node`] is 0, because the cluster gives it
-    /// its id.
+    /// Starts one more replica, which joins the cluster. Its [`Process::node`] is 0, because the cluster
+    /// assigns its id.
     ///
     /// # Errors
     /// [`LocalError`].
@@ -113,7 +113,7 @@ impl Cluster {
         processes.find(|process| process.client_address() == client_address)
     }
 
-    /// The addresses of all replicas for clients.
+    /// The client addresses of all replicas.
     #[must_use]
     pub fn seeds(&self) -> Vec<String> {
         self.processes.iter().map(Process::client_address).collect()
@@ -122,35 +122,35 @@ impl Cluster {
     /// A client of the cluster with default settings.
     ///
     /// # Errors
-    /// None in practice: the seeds are good.
+    /// None in practice, because the seeds are valid.
     pub fn client(&self) -> Result<Client, LocalError> {
         Ok(Client::connect(self.seeds())?)
     }
 
-    /// Waits until a leader answers and every running replica knows of it.
+    /// Waits until a leader responds and every running replica knows that leader.
     ///
     /// # Errors
-    /// [`LocalError::Ended`] at once when a replica ends meanwhile, [`LocalError::NotReady`] after `patience`.
-    pub async fn ready(&self, patience: Duration) -> Result<Leader, LocalError> {
-        let client = Client::builder(self.seeds()).deadline(patience).connect()?;
-        let ready = self.wait_ready(&client, patience).await;
+    /// [`LocalError::Ended`] as soon as a replica exits, or [`LocalError::NotReady`] after `max_wait`.
+    pub async fn ready(&self, max_wait: Duration) -> Result<Leader, LocalError> {
+        let client = Client::builder(self.seeds()).deadline(max_wait).connect()?;
+        let ready = self.wait_ready(&client, max_wait).await;
         client.close().await;
         ready
     }
 
-    async fn wait_ready(&self, client: &Client, patience: Duration) -> Result<Leader, LocalError> {
+    async fn wait_ready(&self, client: &Client, max_wait: Duration) -> Result<Leader, LocalError> {
         let began = Instant::now();
         let were_running: Vec<&Process> = self
             .processes
             .iter()
             .filter(|process| is_running(process))
             .collect();
-        let asking = client.with_deadline(STATUS_PATIENCE);
+        let status_client = client.with_deadline(STATUS_TIMEOUT);
         loop {
             let leader = client.leader().borrow().clone();
             let why = match leader {
                 None => "no leader responds".to_owned(),
-                Some(leader) => match unaware(&asking, &were_running, &leader).await {
+                Some(leader) => match why_not_ready(&status_client, &were_running, &leader).await {
                     None => return Ok(leader),
                     Some(why) => why,
                 },
@@ -161,20 +161,21 @@ impl Cluster {
                     return Err(LocalError::Ended { name, how, log, tail });
                 }
             }
-            if began.elapsed() >= patience {
+            if began.elapsed() >= max_wait {
                 return Err(LocalError::NotReady {
-                    after_ms: patience.as_millis(),
+                    after_ms: max_wait.as_millis(),
                     why,
                 });
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Ends all replicas in order, and after `patience` those that are left at once.
-    pub async fn stop(self, patience: Duration) {
+    /// Stops all replicas with SIGTERM, and kills those that are still running after `max_wait`.
+    pub async fn stop(self, max_wait: Duration) {
         for process in &self.processes {
-            // A paused process would not hear of it. One that ended meanwhile needs nothing.
+            // Errors are ignored, because a replica may already have exited. A paused one must be resumed to
+            // handle the signal.
             let _ = process.terminate();
             if process.state() == State::Paused {
                 let _ = process.resume();
@@ -185,7 +186,7 @@ impl Cluster {
                 process.exited().await;
             }
         };
-        if timeout(patience, all).await.is_err() {
+        if timeout(max_wait, all).await.is_err() {
             for process in &self.processes {
                 let _ = process.kill();
                 process.exited().await;
@@ -206,14 +207,14 @@ fn is_running(process: &Process) -> bool {
     process.state() == State::Running
 }
 
-/// Why not every one of `processes` knows that `leader` leads; none when all do.
-async fn unaware(client: &Client, processes: &[&Process], leader: &Leader) -> Option<String> {
+/// Returns why one of the running `processes` does not know `leader` yet, or `None` if all do.
+async fn why_not_ready(client: &Client, processes: &[&Process], leader: &Leader) -> Option<String> {
     for process in processes.iter().filter(|process| is_running(process)) {
-        // A replica that joined has an id that only the cluster knows.
+        // Look the id up by address, because only the cluster knows the id of a replica that joined.
         let address = process.client_address();
         let members = client.members();
-        let mut here = members.iter().filter(|member| member.client_address == address);
-        let Some(node) = here.next_back().map(|member| NodeId(member.node_id)) else {
+        let mut matching = members.iter().filter(|member| member.client_address == address);
+        let Some(node) = matching.next_back().map(|member| NodeId(member.node_id)) else {
             return Some(format!("replica {} is not a member yet", process.name));
         };
         let status = match client.cluster().status(node).await {
@@ -228,7 +229,7 @@ async fn unaware(client: &Client, processes: &[&Process], leader: &Leader) -> Op
     None
 }
 
-/// A replica that is not started yet.
+/// Configures a replica's process without starting it.
 fn replica(plan: &Plan, name: &str, node: NodeId, ports: Ports, list: &str) -> Process {
     let directory = plan.directory.join(name);
     let mut arguments: Vec<String> = [
@@ -266,7 +267,8 @@ fn entry(name: &str, ports: &Ports) -> String {
     )
 }
 
-/// The ports recorded in this directory, or else free ones, which are then recorded. `first` replaces the first free one.
+/// The ports recorded in this directory, or else free ones, which are then recorded. `first` replaces the
+/// first free one.
 fn cluster_ports(directory: &Path, replicas: usize, first: Option<u16>) -> Result<Vec<Ports>, LocalError> {
     let path = directory.join("ports");
     let numbers = match std::fs::read_to_string(&path)
@@ -288,13 +290,13 @@ fn cluster_ports(directory: &Path, replicas: usize, first: Option<u16>) -> Resul
             numbers
         }
     };
-    let four = |four: &[u16]| Ports {
-        client: four[0],
-        peer: four[1],
-        liveness: four[2],
-        http: four[3],
+    let to_ports = |chunk: &[u16]| Ports {
+        client: chunk[0],
+        peer: chunk[1],
+        liveness: chunk[2],
+        http: chunk[3],
     };
-    Ok(numbers.chunks_exact(4).map(four).collect())
+    Ok(numbers.chunks_exact(4).map(to_ports).collect())
 }
 
 fn read_ports(text: &str, replicas: usize) -> Option<Vec<u16>> {
@@ -320,7 +322,7 @@ mod tests {
         let cases = [
             ("whole", "1 2 3 4", 1, true),
             ("of another size", "1 2 3 4", 3, false),
-            ("cut", "1 2 3", 1, false),
+            ("truncated", "1 2 3", 1, false),
             ("not numbers", "1 2 3 x", 1, false),
             ("too large", "1 2 3 70000", 1, false),
             ("empty", "", 1, false),
@@ -331,7 +333,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_replica_that_ends_is_told_with_the_end_of_its_log() {
+    async fn ready_reports_an_exited_replica_with_its_log_tail() {
         use std::os::unix::fs::PermissionsExt;
         let directory = tempfile::tempdir().expect("a directory");
         let program = directory.path().join("program");
@@ -353,7 +355,7 @@ mod tests {
             .await
             .expect("starts");
         let ready = cluster.ready(Duration::from_secs(60));
-        // The script waits for this line, so it runs when `ready` looks first.
+        // The script waits for this line, so it is still running when `ready` first checks it.
         let release = tokio::task::spawn_blocking(move || std::fs::write(go, "go\n"));
         let error = ready.await.expect_err("no replica");
         assert!(

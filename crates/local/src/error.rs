@@ -1,4 +1,4 @@
-//! Why a local cluster could not do what was asked.
+//! Errors of a local cluster.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,10 +15,10 @@ pub enum LocalError {
         #[source]
         cause: io::Error,
     },
-    /// A directory or a file of the cluster cannot be made.
+    /// A directory or file of the cluster could not be created.
     #[error("{} cannot be created", .path.display())]
     File {
-        /// Which.
+        /// Its path.
         path: PathBuf,
         /// The underlying error.
         #[source]
@@ -29,45 +29,45 @@ pub enum LocalError {
         "cannot find {wanted} free ports on 127.0.0.1 between 15000 and 31999; stop some programs that listen there"
     )]
     Ports {
-        /// How many were looked for.
+        /// The number of ports needed.
         wanted: usize,
     },
     /// The replica is already running.
     #[error("replica {0} is already running")]
     Running(String),
-    /// The replica does not run.
+    /// The replica is not running.
     #[error("replica {0} is not running")]
     NotRunning(String),
     /// A signal could not be sent.
     #[error("replica {name} cannot be signalled")]
     Signal {
-        /// Whose process.
+        /// The replica's name.
         name: String,
         /// The underlying error.
         #[source]
         cause: io::Error,
     },
-    /// A replica ended while the cluster was to become ready.
+    /// A replica exited before the cluster was ready.
     #[error("replica {name} exited ({how}); the end of its log {}:\n{tail}", .log.display())]
     Ended {
-        /// Which.
+        /// The replica's name.
         name: String,
         /// Its exit status.
         how: String,
-        /// Where its log is.
+        /// The path of its log.
         log: PathBuf,
-        /// The last lines.
+        /// The last lines of its log.
         tail: String,
     },
     /// The cluster was not ready in time.
     #[error("the cluster was not ready after {after_ms} ms: {why}")]
     NotReady {
-        /// How long was waited.
+        /// How long the caller waited, in milliseconds.
         after_ms: u128,
-        /// What was missing.
+        /// The condition that was not met.
         why: String,
     },
-    /// The client refused its seeds.
+    /// The client rejected its seed addresses.
     #[error(transparent)]
     Client(#[from] quorate_client::Error),
 }

@@ -1,10 +1,12 @@
-//! A cluster of real replicas as child processes of this one, on loopback: what `quorate dev`, the benches and the tests
-//! of the whole start, kill, pause and start again.
+//! Runs a cluster of real replicas as child processes on the loopback interface. `quorate dev`, the
+//! benchmarks and the end-to-end tests use it to start, kill, pause and restart replicas.
 //!
-//! Promises: every replica keeps its ports and its directory over restarts; a signal reaches the process it is meant for
-//! or nobody (a process id that was reused is never hit); nothing outlives the owner, neither when a [`Cluster`] is
-//! dropped nor when its process is killed, and a paused replica neither. Left out on purpose: what a replica is told
-//! beyond the flags in [`Plan`], and every judgement of what it does.
+//! - A replica keeps its ports and its directory across restarts.
+//! - A signal never reaches another process that has reused a replica's process id.
+//! - No replica outlives its owner, even if it is paused. Replicas die when the [`Cluster`] is dropped, and
+//!   when the owning process is killed.
+//!
+//! Replicas are configured only through the flags in [`Plan`]. Checking their behaviour is up to the caller.
 
 mod cluster;
 mod error;

@@ -1,4 +1,4 @@
-//! What a local cluster should be.
+//! The configuration of a local cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -31,13 +31,14 @@ impl Plan {
         self
     }
 
-    /// The client port of the first replica, instead of a random one. A directory that already holds a cluster keeps its ports.
+    /// The client port of the first replica, instead of a random one. A directory that already holds a
+    /// cluster keeps its ports.
     pub fn client_port(mut self, port: Option<u16>) -> Self {
         self.client_port = port;
         self
     }
 
-    /// The timeouts: `lan`, `zone` or `region`.
+    /// The timeout profile: `lan`, `zone` or `region`.
     pub fn profile(self, profile: &str) -> Self {
         self.argument("--profile").argument(profile)
     }
@@ -47,7 +48,7 @@ impl Plan {
         self.argument("--log").argument(filter)
     }
 
-    /// One more argument of `serve`, at every replica.
+    /// Adds an argument to every replica's `serve` command.
     pub fn argument(mut self, argument: impl Into<String>) -> Self {
         self.arguments.push(argument.into());
         self

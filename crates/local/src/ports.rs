@@ -1,8 +1,8 @@
-//! Ports that nobody else takes.
+//! Finds free ports for replicas.
 //!
-//! Promises: the ports were free a moment ago, differ, and lie below the range from which the kernel takes the ports of
-//! outgoing connections (32768 and up by default), so that no connection occupies the port of a replica that is down.
-//! Left out on purpose: reserving them; a replica that finds its port taken says so and ends.
+//! The ports are distinct, and were free when checked. They are below the kernel's ephemeral range (32768 and
+//! up by default), so an outgoing connection cannot take the port of a replica that is down. They are not
+//! reserved: a replica that finds its port in use reports that and exits.
 
 use std::net::TcpListener;
 
@@ -12,33 +12,34 @@ use crate::error::LocalError;
 
 const FIRST: u16 = 15_000;
 const LAST: u16 = 31_999;
-/// Stretches of ports to try before giving up.
+/// The number of port ranges to try before giving up.
 const ATTEMPTS: usize = 200;
 
-/// `count` free ports of 127.0.0.1, one after the other, for processes that are started beside a cluster, too.
+/// Finds `count` consecutive free ports on 127.0.0.1. They are also suitable for processes that run beside a
+/// cluster.
 ///
 /// # Errors
 /// [`LocalError::Ports`].
 pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
-    let none = LocalError::Ports { wanted: count };
+    let error = LocalError::Ports { wanted: count };
     let Some(last_start) = u16::try_from(count)
         .ok()
         .and_then(|count| LAST.checked_sub(count))
     else {
-        return Err(none);
+        return Err(error);
     };
     for _ in 0..ATTEMPTS {
         let start = rand::rng().random_range(FIRST..=last_start);
         let ports: Vec<u16> = (start..).take(count).collect();
-        let all: Result<Vec<_>, _> = ports
+        let listeners: Result<Vec<_>, _> = ports
             .iter()
             .map(|port| TcpListener::bind(("127.0.0.1", *port)))
             .collect();
-        if all.is_ok() {
+        if listeners.is_ok() {
             return Ok(ports);
         }
     }
-    Err(none)
+    Err(error)
 }
 
 #[cfg(test)]
@@ -48,7 +49,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const BIND_TIMEOUT: Duration = Duration::from_secs(10);
 
     #[test]
     fn ports_are_free_and_below_the_ephemeral_ones() {
@@ -56,10 +57,11 @@ mod tests {
         assert_eq!(ports.len(), 20);
         assert!(ports.iter().all(|port| (FIRST..=LAST).contains(port)));
         for port in ports {
-            // Another test may start a process just then, which holds what is open here until it has become its program.
-            let begun = Instant::now();
+            // Another test may have just forked a child, which holds copies of this process's sockets until
+            // it calls exec.
+            let started = Instant::now();
             while let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
-                assert!(begun.elapsed() < PATIENCE, "port {port}: {error}");
+                assert!(started.elapsed() < BIND_TIMEOUT, "port {port}: {error}");
                 sleep(Duration::from_millis(1));
             }
         }

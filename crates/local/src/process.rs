@@ -1,7 +1,7 @@
 //! One replica as a process.
 //!
-//! A process is signalled and reaped under one lock, so a signal never reaches another process that reuses its id.
-//! [`Process::state`] shows an exit at once. The log is one file across restarts.
+//! A process is signalled and reaped under one lock, so a signal never reaches another process that reuses
+//! its id. [`Process::state`] shows an exit at once. The log is one file across restarts.
 
 use std::fs::{File, OpenOptions};
 use std::future::poll_fn;
@@ -18,19 +18,19 @@ use tokio::sync::watch;
 
 use crate::error::LocalError;
 
-/// Bytes of a log that an error shows at most.
+/// The most bytes of a log that an error includes.
 const TAIL_BYTES: u64 = 4_096;
-/// Lines of a log that an error shows at most.
+/// The most lines of a log that an error includes.
 const TAIL_LINES: usize = 12;
 
-/// What a process is doing.
+/// The state of a replica's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// It runs.
+    /// The process is running.
     Running,
-    /// It was paused and not resumed.
+    /// The process is paused.
     Paused,
-    /// It ended, or was never started: its exit status in words.
+    /// The process has exited, or was never started. Holds a description of its exit status.
     Exited(String),
 }
 
@@ -43,7 +43,7 @@ pub struct Process {
     pub(crate) program: PathBuf,
     pub(crate) arguments: Vec<String>,
     pub(crate) directory: PathBuf,
-    life: Mutex<Option<Life>>,
+    instance: Mutex<Option<Instance>>,
     state: Arc<watch::Sender<State>>,
 }
 
@@ -56,14 +56,15 @@ pub(crate) struct Ports {
     pub(crate) http: u16,
 }
 
-/// A process that was started and not replaced yet.
+/// The most recently started process of a replica.
 #[derive(Debug)]
-struct Life {
+struct Instance {
     pid: Pid,
     /// Owned by the task that waits for the exit.
     child: Weak<Mutex<Child>>,
-    /// SIGKILL was sent: its end is certain, even before it is seen, and no later signal means anything.
-    is_doomed: bool,
+    /// SIGKILL was sent. The process will certainly exit, even if that has not been observed yet, so later
+    /// signals are rejected.
+    is_killed: bool,
 }
 
 impl Process {
@@ -83,87 +84,89 @@ impl Process {
             program,
             arguments,
             directory,
-            life: Mutex::new(None),
+            instance: Mutex::new(None),
             state,
         }
     }
 
-    /// Its name: `a`, `b`, ...
+    /// The replica's name: `a`, `b`, and so on.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its id in the group that it forms; 0 when it joins one, which gives it an id.
+    /// The node id of an initial member. It is 0 for a replica that joined, whose id the cluster assigns.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Where clients reach it.
+    /// The address of the client port.
     #[must_use]
     pub fn client_address(&self) -> String {
         address(self.ports.client)
     }
 
-    /// Where its peers reach it.
+    /// The address of the peer port.
     #[must_use]
     pub fn peer_address(&self) -> String {
         address(self.ports.peer)
     }
 
-    /// Where its liveness links end.
+    /// The address of the liveness port.
     #[must_use]
     pub fn liveness_address(&self) -> String {
         address(self.ports.liveness)
     }
 
-    /// Its probes, metrics and console.
+    /// The HTTP address for probes, metrics and the console.
     #[must_use]
     pub fn http_address(&self) -> String {
         address(self.ports.http)
     }
 
-    /// Its data directory.
+    /// The replica's data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.directory.join("data")
     }
 
-    /// What it wrote to its standard error, over all its lives.
+    /// The file that collects the replica's standard error, across restarts.
     #[must_use]
     pub fn log_path(&self) -> PathBuf {
         self.directory.join("log")
     }
 
-    /// Its process id while it runs or is paused.
+    /// The process id, while the replica is running or paused.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
-        let life = self.life();
-        let pid = life
+        let instance = self.instance();
+        let pid = instance
             .as_ref()
-            .map(|life| life.pid.as_raw_nonzero().get().unsigned_abs());
+            .map(|instance| instance.pid.as_raw_nonzero().get().unsigned_abs());
         pid.filter(|_| !matches!(*self.state.borrow(), State::Exited(_)))
     }
 
-    /// What it is doing.
+    /// The current state of the process.
     #[must_use]
     pub fn state(&self) -> State {
         self.state.borrow().clone()
     }
 
-    /// Starts it, with the ports and the data that it had.
+    /// Starts the replica, with the same ports and data as before.
     ///
-    /// The process dies with the *thread* that calls this (that is how Linux tells of a parent's death), so call it from
-    /// one that lives as long as the program: the main thread or a worker of the runtime.
+    /// Linux sends the parent-death signal when the parent *thread* exits, so the process dies with the
+    /// thread that calls this. Call it from one that lives as long as the program: the main thread or a
+    /// worker of the runtime.
     ///
     /// # Errors
-    /// [`LocalError::Running`]; [`LocalError::Spawn`] and [`LocalError::File`] when the system refuses.
+    /// [`LocalError::Running`] if it is already running; [`LocalError::Spawn`] or [`LocalError::File`] if the
+    /// process or its log cannot be created.
     ///
     /// # Panics
     /// Outside a tokio runtime.
     pub fn start(&self) -> Result<(), LocalError> {
-        let mut life = self.life();
+        let mut instance = self.instance();
         if !matches!(*self.state.borrow(), State::Exited(_)) {
             return Err(LocalError::Running(self.name.clone()));
         }
@@ -174,7 +177,8 @@ impl Process {
         };
         let child = Command::new(&self.program)
             .args(&self.arguments)
-            // Set where a replica runs, they would leave these ones half configured: the plan says what they are.
+            // If inherited, these would partly configure TLS for the replica. Only the plan should configure
+            // it.
             .env_remove("QUORATE_TLS_CERT")
             .env_remove("QUORATE_TLS_KEY")
             .env_remove("QUORATE_TLS_CA")
@@ -182,7 +186,8 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::from(log))
-            // A key on the owner's terminal is meant for the owner, who ends its replicas in its own order.
+            // Keep terminal signals such as Ctrl-C from the replica. The owner receives them, and stops its
+            // replicas in its own order.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -194,14 +199,14 @@ impl Process {
         let pid =
             id.ok_or_else(|| spawn_error(std::io::Error::other("the process ended before it was known")))?;
         let child = Arc::new(Mutex::new(child));
-        *life = Some(Life {
+        *instance = Some(Instance {
             pid,
             child: Arc::downgrade(&child),
-            is_doomed: false,
+            is_killed: false,
         });
         self.state.send_replace(State::Running);
         let state = Arc::clone(&self.state);
-        // Ends with the process, which is killed when the runtime drops this task.
+        // This task ends when the process exits. If the runtime drops the task first, the process is killed.
         tokio::spawn(async move {
             // `wait` is cancel-safe, so the lock is held only during each poll.
             let exit = poll_fn(|context| {
@@ -217,15 +222,15 @@ impl Process {
         Ok(())
     }
 
-    /// Ends it at once: SIGKILL. From then on it counts as not running for every signal.
+    /// Sends SIGKILL. Any later signal fails as if the replica were not running.
     ///
     /// # Errors
-    /// [`LocalError::NotRunning`], [`LocalError::Signal`]; the others of this kind alike.
+    /// [`LocalError::NotRunning`] or [`LocalError::Signal`].
     pub fn kill(&self) -> Result<(), LocalError> {
         self.signal(Signal::KILL, None)
     }
 
-    /// Asks it to end in order: SIGTERM.
+    /// Sends SIGTERM, which requests a graceful shutdown.
     ///
     /// # Errors
     /// See [`Self::kill`].
@@ -233,7 +238,7 @@ impl Process {
         self.signal(Signal::TERM, None)
     }
 
-    /// Stops it where it stands: SIGSTOP.
+    /// Pauses the process with SIGSTOP.
     ///
     /// # Errors
     /// See [`Self::kill`].
@@ -241,7 +246,7 @@ impl Process {
         self.signal(Signal::STOP, Some(State::Paused))
     }
 
-    /// Lets it go on after [`Self::pause`]: SIGCONT.
+    /// Resumes the process with SIGCONT after [`Self::pause`].
     ///
     /// # Errors
     /// See [`Self::kill`].
@@ -249,32 +254,32 @@ impl Process {
         self.signal(Signal::CONT, Some(State::Running))
     }
 
-    /// Waits until it has ended.
+    /// Waits until the process has exited.
     pub async fn exited(&self) {
         let mut states = self.state.subscribe();
-        // The sender lives in self.
+        // Cannot fail, because `self` owns the sender.
         let _ = states.wait_for(|state| matches!(state, State::Exited(_))).await;
     }
 
-    /// The last lines of its log.
+    /// The last lines of the replica's log.
     #[must_use]
     pub fn log_tail(&self) -> String {
         tail(&self.log_path()).unwrap_or_else(|error| format!("(the log cannot be read: {error})"))
     }
 
-    fn signal(&self, signal: Signal, then: Option<State>) -> Result<(), LocalError> {
-        let mut life = self.life();
+    fn signal(&self, signal: Signal, next_state: Option<State>) -> Result<(), LocalError> {
+        let mut instance = self.instance();
         let not_running = || LocalError::NotRunning(self.name.clone());
-        let life = life
+        let instance = instance
             .as_mut()
-            .filter(|life| !life.is_doomed && !matches!(*self.state.borrow(), State::Exited(_)))
+            .filter(|instance| !instance.is_killed && !matches!(*self.state.borrow(), State::Exited(_)))
             .ok_or_else(not_running)?;
-        let child = life.child.upgrade().ok_or_else(not_running)?;
+        let child = instance.child.upgrade().ok_or_else(not_running)?;
         let child = lock(&child);
         // A child that has been reaped has no id.
         child.id().ok_or_else(not_running)?;
-        match kill_process(life.pid, signal) {
-            Ok(()) => life.is_doomed = signal == Signal::KILL,
+        match kill_process(instance.pid, signal) {
+            Ok(()) => instance.is_killed = signal == Signal::KILL,
             Err(rustix::io::Errno::SRCH) => return Err(not_running()),
             Err(errno) => {
                 return Err(LocalError::Signal {
@@ -283,12 +288,12 @@ impl Process {
                 });
             }
         }
-        if let Some(then) = then {
-            // An end that was seen meanwhile is final.
+        if let Some(next_state) = next_state {
+            // Never overwrite an exit that was observed in the meantime.
             self.state.send_if_modified(|state| {
                 let alive = !matches!(state, State::Exited(_));
                 if alive {
-                    *state = then;
+                    *state = next_state;
                 }
                 alive
             });
@@ -310,8 +315,8 @@ impl Process {
             .map_err(failed)
     }
 
-    fn life(&self) -> MutexGuard<'_, Option<Life>> {
-        lock(&self.life)
+    fn instance(&self) -> MutexGuard<'_, Option<Instance>> {
+        lock(&self.instance)
     }
 }
 
@@ -371,7 +376,7 @@ mod tests {
             assert_eq!(process.state(), State::Running);
             process.pause().expect("pauses");
             process.kill().expect("a paused process can be killed");
-            // Whether or not its end has been seen by now.
+            // This holds whether or not the exit has been observed yet.
             assert!(matches!(process.resume(), Err(LocalError::NotRunning(_))));
             process.exited().await;
             assert!(matches!(process.state(), State::Exited(how) if how.contains("signal")));
@@ -381,7 +386,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn keys_of_the_owner_s_terminal_do_not_reach_it() {
+    async fn process_has_its_own_process_group() {
         let directory = tempfile::tempdir().expect("a directory");
         let process = process(directory.path(), "sleep", &["1000"]);
         process.start().expect("starts");
@@ -394,7 +399,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_log_is_kept_and_its_end_is_shown() {
+    async fn log_tail_returns_the_last_lines() {
         let directory = tempfile::tempdir().expect("a directory");
         let process = process(directory.path(), "sh", &["-c", "seq 1 20 >&2; exit 3"]);
         process.start().expect("starts");
@@ -405,7 +410,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_is_not_there_is_named() {
+    async fn spawn_error_names_the_missing_program() {
         let directory = tempfile::tempdir().expect("a directory");
         let error = process(directory.path(), "/no/such/program", &[])
             .start()

@@ -1,9 +1,11 @@
-//! Whether the rows of a state fit together, by counting and indexing everything again the naive way.
+//! Checks that a state is consistent, by recomputing its counts and indexes from the rows.
 //!
-//! Promises: in a state that passes, every row decodes, every index row leads to its object and every object has its index
-//! rows, and all counts are right; so the code that reads rows may rely on it. It runs when a backup is restored, since whoever
-//! gives one may have written anything, and in tests after every command. O(n log n). Left out on purpose: the history. Nothing
-//! relies on its rows: what cannot be read there is a change without a kind.
+//! In a state that passes, every row decodes, the index rows match their objects, and all counts are correct.
+//! Code that reads rows relies on this. The audit runs when a backup is restored, because the file may
+//! contain anything, and in tests after every command. O(n log n).
+//!
+//! The history is not checked, because nothing relies on its rows: a change that cannot be decoded yields no
+//! resource.
 
 use crate::domain::data::DataAudit;
 use crate::domain::index;
@@ -18,38 +20,38 @@ use crate::state::{Head, State, Tally};
 use crate::table::TableTag;
 use crate::work::WorkAudit;
 
-/// What does not fit.
+/// An inconsistency that the audit found.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// A row is of no table, or does not decode.
+    /// A row belongs to no table, or does not decode.
     #[error("a row of {len} bytes under key {key:02x?} cannot be read")]
     Row {
-        /// Its key.
+        /// The key of the row.
         key: Vec<u8>,
         /// The length of its value.
         len: usize,
     },
-    /// An index row leads elsewhere, or an object lacks its index row.
+    /// An index row points to the wrong object, or an object lacks its index row.
     #[error("the index row under key {key:02x?} does not match its object")]
     Index {
         /// The index row's key.
         key: Vec<u8>,
     },
-    /// An object counts or names its parts wrongly, or lives in something that is not there.
+    /// An object has a wrong count or list of its children, or its parent does not exist.
     #[error("{what} {id} is inconsistent with related rows")]
     Object {
-        /// What it is.
+        /// The kind of object.
         what: &'static str,
-        /// Its id.
+        /// The id of the object.
         id: u64,
     },
-    /// Counts or a digest that were kept up to date differ from those computed from scratch.
+    /// A count or digest that is maintained incrementally differs from the recomputed value.
     #[error("the stored {what} differs from the recomputed value")]
     Sum {
-        /// Which.
+        /// The name of the value.
         what: &'static str,
     },
-    /// An id or an epoch is above the counter that gives them out.
+    /// An id or an epoch is above the counter that allocates them.
     #[error("the id or epoch {number} was never allocated")]
     Counter {
         /// The id or epoch.
@@ -57,21 +59,21 @@ pub enum Damage {
     },
 }
 
-/// What the objects say, to be compared with what the rows say. Rows come in the order of their keys, so what is collected
-/// of one table is sorted by id.
+/// The data collected from the rows, for cross-checking. Rows are visited in key order, so the objects of
+/// each table are sorted by id.
 #[derive(Default)]
 struct Audit {
     tally: Tally,
-    /// Index rows that must be there, with the ids in them.
-    wanted: Vec<(Vec<u8>, u64)>,
-    /// Index rows that are there.
+    /// The index rows that must exist, with the ids that they hold.
+    expected: Vec<(Vec<u8>, u64)>,
+    /// The index rows that exist.
     found: Vec<(Vec<u8>, u64)>,
     databases: Vec<DatabaseId>,
     collections: Vec<Collection>,
     partitions: Vec<CollectionId>,
     aliases: Vec<Alias>,
     sessions: Vec<LeaseId>,
-    /// The workers that take work in a session, and the session.
+    /// The workers that accept assignments, each with its session.
     workers: Vec<(WorkerId, LeaseId)>,
     leases: Vec<LeaseId>,
     works: WorkAudit,
@@ -81,7 +83,7 @@ struct Audit {
     last_epoch: u64,
 }
 
-/// Checks everything that is kept up to date against what it follows from.
+/// Checks every incrementally maintained value against the rows that it is derived from.
 pub(crate) fn state(state: &State) -> Result<(), Damage> {
     let tally = rows(&state.meta, &state.head)?;
     let (meta, clients) = (&state.meta, &state.clients);
@@ -90,16 +92,16 @@ pub(crate) fn state(state: &State) -> Result<(), Damage> {
         ("digest of the rows", meta.digest() == meta.recomputed_digest()),
         (
             "digest of etcd's rows",
-            state.user.rows().digest() == state.user.rows().recomputed_digest(),
+            state.kv.rows().digest() == state.kv.rows().recomputed_digest(),
         ),
-        ("leases of etcd's keys", state.user.leases_fit()),
-        ("users of etcd's keys", state.user.auth_fits()),
+        ("leases of etcd's keys", state.kv.leases_are_consistent()),
+        ("users of etcd's keys", state.kv.auth_is_consistent()),
         (
             "digest of the clients",
             clients.digest() == clients.recomputed_digest(),
         ),
     ];
-    match sums.into_iter().find(|(_, right)| !right) {
+    match sums.into_iter().find(|(_, is_correct)| !is_correct) {
         Some((what, _)) => Err(Damage::Sum { what }),
         None => Ok(()),
     }
@@ -109,7 +111,7 @@ pub(crate) fn state(state: &State) -> Result<(), Damage> {
 pub(crate) fn rows(meta: &Keyspace, head: &Head) -> Result<Tally, Damage> {
     let mut audit = Audit::default();
     for (key, value) in meta.scan(Vec::new(), None) {
-        audit.meet(&key, value).ok_or_else(|| Damage::Row {
+        audit.visit_row(&key, value).ok_or_else(|| Damage::Row {
             key: key.to_vec(),
             len: value.len(),
         })?;
@@ -122,7 +124,7 @@ pub(crate) fn rows(meta: &Keyspace, head: &Head) -> Result<Tally, Damage> {
     audit.segments.check()?;
     audit.last_id = audit.last_id.max(audit.segments.last_id);
     index::audit(meta, &audit.collections)?;
-    // Both are in the order of their ids.
+    // Both lists are in id order.
     if audit.sessions != audit.leases {
         let id = audit.leases.len() as u64;
         let what = "a session or lease among";
@@ -136,14 +138,14 @@ pub(crate) fn rows(meta: &Keyspace, head: &Head) -> Result<Tally, Damage> {
     Ok(audit.tally)
 }
 
-/// Counts the rows of a state that passes.
+/// Counts the objects of a state that is known to be consistent.
 pub(crate) fn count(meta: &Keyspace) -> Tally {
     let rows = |tag: TableTag| meta.scan(vec![tag as u8], None);
     let count = |tag| rows(tag).count() as u64;
     let collections = rows(TableTag::Collection).filter_map(|(key, value)| collection::read(&key, value));
     let (collections, capacity) = collections.fold((0, 0), |(count, capacity), collection| {
-        let of_it = collection.shards.len() as u64 * u64::from(collection.partitions);
-        (count + 1, capacity + of_it)
+        let own_capacity = collection.shards.len() as u64 * u64::from(collection.partitions);
+        (count + 1, capacity + own_capacity)
     });
     Tally {
         databases: count(TableTag::Database),
@@ -156,27 +158,27 @@ pub(crate) fn count(meta: &Keyspace) -> Tally {
 }
 
 impl Audit {
-    /// Takes note of a row. `None` when it cannot be read.
-    fn meet(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+    /// Records a row. Returns `None` if it cannot be decoded.
+    fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match TableTag::of(key)? {
             TableTag::Database => {
                 let database = database::read(key, value)?;
                 self.tally.databases += 1;
                 self.databases.push(database.id);
-                self.want(database::name_key(&database), database.id.0);
+                self.expect_index_row(database::name_key(&database), database.id.0);
             }
             TableTag::Collection => {
                 let collection = collection::read(key, value)?;
                 self.tally.collections += 1;
                 self.tally.capacity += collection.shards.len() as u64 * u64::from(collection.partitions);
-                self.want(collection::name_key(&collection), collection.id.0);
+                self.expect_index_row(collection::name_key(&collection), collection.id.0);
                 self.collections.push(collection);
             }
             TableTag::Partition => {
                 let partition = partition::read(key, value)?;
                 self.tally.partitions += 1;
                 self.partitions.push(partition.collection_id);
-                self.want(partition::name_key(&partition), partition.id.0);
+                self.expect_index_row(partition::name_key(&partition), partition.id.0);
             }
             TableTag::Alias => {
                 self.tally.aliases += 1;
@@ -189,7 +191,7 @@ impl Audit {
                 self.workers
                     .extend(session.work_as.map(|worker| (worker, session.id)));
                 self.last_epoch = self.last_epoch.max(session.epoch.0);
-                self.want(session::worker_key(&session), session.id.0);
+                self.expect_index_row(session::worker_key(&session), session.id.0);
             }
             TableTag::Lease => self.leases.push(lease::read(key, value)?.id),
             TableTag::Segment
@@ -197,9 +199,9 @@ impl Audit {
             | TableTag::GrowingSegment
             | TableTag::PartitionSize
             | TableTag::Checkpoint
-            | TableTag::DroppedSegment => self.segments.meet(key, value)?,
+            | TableTag::DroppedSegment => self.segments.visit_row(key, value)?,
             TableTag::Index | TableTag::SegmentIndex => {
-                self.last_id = self.last_id.max(index::meet(key, value)?);
+                self.last_id = self.last_id.max(index::visit_row(key, value)?);
             }
             TableTag::ChannelUse => channel::check(key, value).then_some(())?,
             TableTag::TimestampBound => timestamp::check(key, value).then_some(())?,
@@ -208,37 +210,38 @@ impl Audit {
             TableTag::PendingMember => {
                 self.last_id = self.last_id.max(pending_member::read(key, value)?.node.0);
             }
-            TableTag::DatabaseName => self.find(key, database::read_name(key, value)?.0),
-            TableTag::CollectionName => self.find(key, collection::read_name(key, value)?.0),
-            TableTag::PartitionName => self.find(key, partition::read_name(key, value)?.0),
-            TableTag::SessionWorker => self.find(key, session::read_worker(key, value)?.0),
+            TableTag::DatabaseName => self.record_index_row(key, database::read_name(key, value)?.0),
+            TableTag::CollectionName => self.record_index_row(key, collection::read_name(key, value)?.0),
+            TableTag::PartitionName => self.record_index_row(key, partition::read_name(key, value)?.0),
+            TableTag::SessionWorker => self.record_index_row(key, session::read_worker(key, value)?.0),
             TableTag::Work
             | TableTag::Assignment
             | TableTag::FreeWork
             | TableTag::Worker
-            | TableTag::Chore => self.works.meet(key, value)?,
+            | TableTag::Chore => self.works.visit_row(key, value)?,
             TableTag::Load
             | TableTag::Arrival
             | TableTag::ResourceGroup
             | TableTag::NodeGroup
-            | TableTag::Balance => self.query.meet(key, value)?,
+            | TableTag::Balance => self.query.visit_row(key, value)?,
         }
         Some(())
     }
 
-    fn want(&mut self, key: Vec<u8>, id: u64) {
+    fn expect_index_row(&mut self, key: Vec<u8>, id: u64) {
         self.last_id = self.last_id.max(id);
-        self.wanted.push((key, id));
+        self.expected.push((key, id));
     }
 
-    fn find(&mut self, key: &[u8], id: u64) {
+    fn record_index_row(&mut self, key: &[u8], id: u64) {
         self.found.push((key.to_vec(), id));
     }
 
-    /// Each collection has the partitions and aliases that it says, and each of those has its collection.
+    /// Checks that each collection has the partitions and aliases that it records, and that each partition
+    /// and alias has a collection.
     fn check_collections(&mut self) -> Result<(), Damage> {
         let object = |what, id: CollectionId| Err(Damage::Object { what, id: id.0 });
-        // Aliases come by database and name; here they are wanted by collection and name.
+        // Aliases are stored by database and name. Sort them by collection and name.
         self.aliases
             .sort_by(|a, b| (a.collection_id, &a.name).cmp(&(b.collection_id, &b.name)));
         let mut aliases = self.aliases.iter().peekable();
@@ -256,7 +259,7 @@ impl Audit {
                 }
             }
             let mut count = 0;
-            while partitions.next_if(|of| **of == id).is_some() {
+            while partitions.next_if(|parent| **parent == id).is_some() {
                 count += 1;
             }
             if count != collection.partitions {
@@ -270,24 +273,24 @@ impl Audit {
             return object("an alias of collection", alias.collection_id);
         }
         match partitions.next() {
-            Some(of) => object("a partition of collection", *of),
+            Some(parent) => object("a partition of collection", *parent),
             None => Ok(()),
         }
     }
 
     fn check_indexes(&mut self) -> Result<(), Damage> {
-        self.wanted.sort_unstable();
+        self.expected.sort_unstable();
         let found = self.found.iter();
-        let pairs = self.wanted.iter().zip(found.clone());
-        if let Some((wanted, _)) = pairs.into_iter().find(|(wanted, found)| wanted != found) {
-            let key = wanted.0.clone();
+        let pairs = self.expected.iter().zip(found.clone());
+        if let Some((expected, _)) = pairs.into_iter().find(|(expected, found)| expected != found) {
+            let key = expected.0.clone();
             return Err(Damage::Index { key });
         }
         let longer = self
-            .wanted
+            .expected
             .iter()
             .skip(found.len())
-            .chain(found.skip(self.wanted.len()));
+            .chain(found.skip(self.expected.len()));
         match longer.into_iter().next() {
             Some((key, _)) => Err(Damage::Index { key: key.clone() }),
             None => Ok(()),

@@ -1,23 +1,24 @@
-//! Numbered writes happen once.
+//! Deduplicates writes by request id, so that each is applied at most once.
 //!
-//! A client registers under a random id and numbers its writes from 1 upwards. When an answer is lost, it proposes the
-//! same write under the same number again, perhaps at another leader, and the log may then hold the write twice or more.
-//! The machine executes the first and gives the remembered answer to the others. Each request also says below which
-//! number the client needs no answers any more; they are forgotten.
+//! A client registers under a random id, and gives its writes sequence numbers from 1. If a response is lost,
+//! the client proposes the write again with the same sequence number, perhaps to another leader, so the log
+//! may hold it more than once. The state machine executes the first copy, and returns the cached result for
+//! the others. Each request also carries a floor: the client has received all results below it, and they are
+//! discarded.
 //!
-//! Promises:
-//! - An answer is remembered whether it was a reply or a refusal. A refusal must be: think of a create that was refused
-//!   because the name was taken, whose client reads the refusal and goes on. If a delayed duplicate of it arrived after the
-//!   name became free and were decided anew, it would succeed, long after everybody was told that it had not.
-//! - A number below the floor, or of a client that is not known, is refused and never executed: its answer cannot be told
-//!   any more. For the same reason an evicted client cannot register again while the latest [`CLIENTS_MAX`] evictions are
-//!   remembered: under a fresh registration its old duplicates would be executed a second time.
-//! - Bounded: [`CLIENTS_MAX`] clients, and some more until the leader has evicted others; [`CLIENT_ANSWERS_MAX`] answers
-//!   for each. One refusal is not remembered, because there is no room for it: that a client has too many answers
-//!   unacknowledged. It means "not executed so far"; a client that meets it must repeat the same number with a higher
-//!   floor, and one that keeps fewer requests open never meets it.
+//! The rules are:
+//! - Rejections are cached too. Suppose that a create is rejected because the name is taken, and the client
+//!   moves on. If a delayed duplicate arrived after the name became free and were executed, it would succeed
+//!   long after the client was told that it had failed.
+//! - A request below the floor, or from an unknown client, is rejected and never executed, because its result
+//!   is no longer known. For the same reason, the latest [`CLIENTS_MAX`] evicted clients cannot register
+//!   again: their old duplicates would be executed a second time.
+//! - There are at most [`CLIENTS_MAX`] clients, plus a margin until the leader evicts some, and
+//!   [`CLIENT_ANSWERS_MAX`] results for each. The rejection for too many unacknowledged results cannot be
+//!   cached, and means "not executed so far". The client must retry the same sequence number with a higher
+//!   floor. A client with fewer requests in flight never gets it.
 //!
-//! Left out on purpose: rows. This bookkeeping lives beside the keyspaces: it moves no revision and wakes no watcher.
+//! This state is kept outside the keyspaces, so it changes no revision and notifies no watcher.
 
 use std::sync::Arc;
 
@@ -33,46 +34,47 @@ use crate::digest;
 use crate::refusal::{Refusal, ShapeRule};
 use crate::reply::Reply;
 
-/// A client that the leader may evict, as it was when the leader looked.
+/// A client that the leader has selected for eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IdleClient {
-    /// Which.
+    /// The client id.
     pub client: ClientId,
-    /// Log time of its last write then. If it has written since, the eviction passes it by.
+    /// The log time of the client's last write when it was selected. If it has written since, it is not
+    /// evicted.
     pub last_used: LogTime,
 }
 
 /// A registered client.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
-    /// It has the answers to all its requests below this sequence.
+    /// The client has received the results of all requests below this sequence number.
     pub(crate) floor: u64,
     /// Log time of its last write, or of its registration.
     pub(crate) last_used: LogTime,
-    /// By sequence, all at or above the floor.
+    /// The cached results by sequence number. All are at or above the floor.
     pub(crate) answers: OrdMap<u64, Bytes>,
 }
 
 /// What to do with a request.
 pub(crate) enum Admission {
-    /// It was not seen before.
+    /// The request is new.
     Execute,
-    /// It was: this is its answer.
+    /// The request is a duplicate, and this is its cached result.
     Replay(Bytes),
-    /// It must not be executed, and its answer, if there was one, cannot be told.
-    Refuse(Refusal),
+    /// The request must not be executed, and no cached result is available.
+    Reject(Refusal),
 }
 
-/// See the module.
+/// The registered clients and their cached results.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clients {
     clients: OrdMap<ClientId, Arc<Client>>,
-    /// Evicted lately: by the order of eviction, and by id.
+    /// Recently evicted clients, by order of eviction and by id.
     retired: OrdMap<u64, ClientId>,
     retired_ids: OrdMap<ClientId, u64>,
-    /// In all clients together.
+    /// The number of cached results of all clients.
     answers: usize,
-    /// Wrapping sum over clients, answers and retired ids.
+    /// The wrapping sum of the digests of clients, cached results and evicted ids.
     digest: u128,
 }
 
@@ -81,7 +83,7 @@ impl Clients {
         self.clients.len()
     }
 
-    /// Answers in all clients together.
+    /// The number of cached results of all clients.
     pub(crate) fn answers(&self) -> usize {
         self.answers
     }
@@ -90,7 +92,7 @@ impl Clients {
         self.digest
     }
 
-    /// By id.
+    /// All clients, in id order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
         self.clients.iter().map(|(id, client)| (*id, &**client))
     }
@@ -99,7 +101,7 @@ impl Clients {
         self.clients.get(&id).map(|client| &**client)
     }
 
-    /// The first client above `after` by id; the first of all when it is `None`.
+    /// The first client whose id is above `after`, or the first of all if that is `None`.
     pub(crate) fn next_after(&self, after: Option<ClientId>) -> Option<(ClientId, &Client)> {
         let from = match after {
             None => std::ops::Bound::Unbounded,
@@ -109,12 +111,12 @@ impl Clients {
         rest.next().map(|(id, client)| (*id, &**client))
     }
 
-    /// Evicted lately, oldest first.
+    /// Recently evicted clients, oldest first.
     pub(crate) fn retired(&self) -> impl Iterator<Item = ClientId> {
         self.retired.values().copied()
     }
 
-    /// Makes a client known. Registering twice changes nothing.
+    /// Registers a client. Idempotent.
     pub(crate) fn register(&mut self, id: ClientId, log_time: LogTime) -> Result<Reply, Refusal> {
         if self.clients.contains_key(&id) {
             return Ok(Reply::ClientRegistered);
@@ -129,7 +131,7 @@ impl Clients {
         Ok(Reply::ClientRegistered)
     }
 
-    /// Forgets those of the clients that have not written since the leader looked.
+    /// Evicts those of `clients` that have not written since the leader selected them.
     pub(crate) fn evict(&mut self, clients: &[IdleClient]) -> Result<Reply, Refusal> {
         let mut count = 0;
         for idle in clients {
@@ -153,8 +155,8 @@ impl Clients {
         Ok(Reply::ClientsEvicted { count })
     }
 
-    /// Clients that the leader should evict: idle for too long by log time, and the least recently used above the limit.
-    /// At most as many as one command may evict, least recently used first.
+    /// The clients that the leader should evict, least recently used first: those idle for too long in log
+    /// time, and those above the limit. Returns no more than one command may evict.
     pub(crate) fn to_evict(&self, log_time: LogTime) -> Vec<IdleClient> {
         let mut all: Vec<_> = self
             .clients
@@ -162,17 +164,17 @@ impl Clients {
             .map(|(id, client)| (client.last_used, *id))
             .collect();
         all.sort_unstable();
-        let above = self.clients.len().saturating_sub(CLIENTS_MAX);
+        let excess = self.clients.len().saturating_sub(CLIENTS_MAX);
         let is_idle = |last_used: LogTime| log_time.0.saturating_sub(last_used.0) >= CLIENT_IDLE_MS;
         all.into_iter()
             .enumerate()
-            .take_while(|(place, (last_used, _))| *place < above || is_idle(*last_used))
+            .take_while(|(rank, (last_used, _))| *rank < excess || is_idle(*last_used))
             .take(EVICTIONS_PER_COMMAND_MAX)
             .map(|(_, (last_used, client))| IdleClient { client, last_used })
             .collect()
     }
 
-    /// Decides whether a request is executed. Changes nothing.
+    /// Decides whether to execute a request.
     pub(crate) fn admit(&self, request: &RequestId) -> Admission {
         let &RequestId {
             client: id,
@@ -180,17 +182,17 @@ impl Clients {
             floor,
         } = request;
         let Some(client) = self.get(id) else {
-            return Admission::Refuse(Refusal::ClientUnknown { client: id });
+            return Admission::Reject(Refusal::ClientUnknown { client: id });
         };
         if sequence == 0 {
-            return Admission::Refuse(Refusal::shape("request.sequence", ShapeRule::Empty));
+            return Admission::Reject(Refusal::shape("request.sequence", ShapeRule::Empty));
         }
         if floor > sequence {
-            return Admission::Refuse(Refusal::shape("request.floor", ShapeRule::AboveSequence));
+            return Admission::Reject(Refusal::shape("request.floor", ShapeRule::AboveSequence));
         }
         if sequence < client.floor {
             let floor = client.floor;
-            return Admission::Refuse(Refusal::RequestForgotten { sequence, floor });
+            return Admission::Reject(Refusal::RequestForgotten { sequence, floor });
         }
         if let Some(answer) = client.answers.get(&sequence) {
             return Admission::Replay(answer.clone());
@@ -200,28 +202,28 @@ impl Clients {
             .get_min()
             .is_some_and(|(oldest, _)| *oldest < floor);
         if client.answers.len() >= CLIENT_ANSWERS_MAX && !frees_some {
-            return Admission::Refuse(Refusal::ClientAnswersLimit);
+            return Admission::Reject(Refusal::ClientAnswersLimit);
         }
         Admission::Execute
     }
 
-    /// Remembers the answer to a request that was admitted. Nothing, if the request evicted its own client.
-    pub(crate) fn remember(&mut self, request: &RequestId, answer: Bytes, log_time: LogTime) {
+    /// Caches the result of an executed request. Does nothing if the request evicted its own client.
+    pub(crate) fn cache_result(&mut self, request: &RequestId, answer: Bytes, log_time: LogTime) {
         self.touch(request, log_time);
-        self.insert_answer(request.client, request.sequence, answer);
+        self.insert_result(request.client, request.sequence, answer);
     }
 
-    /// Notes that a client is alive and what it has acknowledged.
+    /// Records the client's activity, and discards the results that it has acknowledged.
     pub(crate) fn touch(&mut self, request: &RequestId, log_time: LogTime) {
         let id = request.client;
         let Some(shared) = self.clients.get_mut(&id) else {
             return;
         };
         let client = Arc::make_mut(shared);
-        let mut gone = digest_of(id, client);
+        let mut removed_digest = digest_of(id, client);
         client.floor = client.floor.max(request.floor);
         client.last_used = log_time;
-        let now = digest_of(id, client);
+        let new_digest = digest_of(id, client);
         while let Some((&oldest, answer)) = client
             .answers
             .get_min()
@@ -230,15 +232,15 @@ impl Clients {
             if oldest >= client.floor {
                 break;
             }
-            gone = gone.wrapping_add(digest::answer(id, oldest, &answer));
+            removed_digest = removed_digest.wrapping_add(digest::answer(id, oldest, &answer));
             client.answers.remove(&oldest);
             self.answers -= 1;
         }
-        self.subtract(gone);
-        self.add(now);
+        self.subtract(removed_digest);
+        self.add(new_digest);
     }
 
-    /// Adds a client without answers.
+    /// Adds a client without cached results.
     pub(crate) fn insert(&mut self, id: ClientId, floor: u64, last_used: LogTime) {
         let client = Client {
             floor,
@@ -249,8 +251,8 @@ impl Clients {
         self.clients.insert(id, Arc::new(client));
     }
 
-    /// Adds an answer. `false` when there is no such client.
-    pub(crate) fn insert_answer(&mut self, id: ClientId, sequence: u64, answer: Bytes) -> bool {
+    /// Adds a cached result. Returns `false` if the client is unknown.
+    pub(crate) fn insert_result(&mut self, id: ClientId, sequence: u64, answer: Bytes) -> bool {
         let sum = digest::answer(id, sequence, &answer);
         let Some(client) = self.clients.get_mut(&id) else {
             return false;
@@ -261,23 +263,22 @@ impl Clients {
         true
     }
 
-    /// Remembers that a client was evicted; the oldest such memory goes when there are too many.
+    /// Records an eviction, and drops the oldest record if there are too many.
     pub(crate) fn retire(&mut self, id: ClientId) {
-        let place = self.retired.get_max().map_or(0, |(last, _)| last + 1);
-        self.retired.insert(place, id);
-        self.retired_ids.insert(id, place);
+        let order = self.retired.get_max().map_or(0, |(last, _)| last + 1);
+        self.retired.insert(order, id);
+        self.retired_ids.insert(id, order);
         self.add(digest::retired(id));
         if self.retired.len() <= CLIENTS_MAX {
             return;
         }
-        if let Some(&(oldest, forgotten)) = self.retired.get_min() {
+        if let Some(&(oldest, oldest_id)) = self.retired.get_min() {
             self.retired.remove(&oldest);
-            self.retired_ids.remove(&forgotten);
-            self.subtract(digest::retired(forgotten));
+            self.retired_ids.remove(&oldest_id);
+            self.subtract(digest::retired(oldest_id));
         }
     }
 
-    /// The digest, from scratch.
     pub(crate) fn recomputed_digest(&self) -> u128 {
         let clients = self.iter().flat_map(|(id, client)| {
             let answers = client.answers.iter();
@@ -305,7 +306,7 @@ fn digest_of(id: ClientId, client: &Client) -> u128 {
 mod tests {
     use super::*;
     use crate::command::{AllocId, Command};
-    use crate::fixture::{Log, create, drop, words};
+    use crate::fixture::{Log, create, drop, format_outcome};
     use crate::reply::Outcome;
 
     const C: ClientId = ClientId(0xc);
@@ -324,10 +325,10 @@ mod tests {
         log
     }
 
-    /// An outcome in words, and whether it was a remembered one.
+    /// Applies a request. Returns its outcome as text, and whether that came from the cache.
     fn send(log: &mut Log, sequence: u64, floor: u64, command: &Command) -> (String, bool) {
         let applied = log.apply_at(0, request(sequence, floor), command);
-        (words(applied.outcome), applied.replayed)
+        (format_outcome(applied.outcome), applied.replayed)
     }
 
     fn ids(log: &mut Log, sequence: u64, floor: u64) -> Outcome {
@@ -336,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_request_gets_the_first_answer_and_is_not_executed() {
+    fn duplicate_request_gets_the_cached_result_and_is_not_executed() {
         let mut log = registered();
         let first = ids(&mut log, 1, 1);
         let before = log.machine.image();
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_remembered_until_it_is_acknowledged() {
+    fn result_is_cached_until_it_is_acknowledged() {
         let mut log = registered();
         let first = ids(&mut log, 1, 1);
         assert_eq!(log.machine.image().remembered(C, 1), Some(first));
@@ -361,19 +362,19 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_request_stays_refused_when_its_reason_is_gone() {
+    fn rejected_request_stays_rejected_after_the_cause_is_gone() {
         let mut log = registered();
         assert!(log.apply(&create("books")).is_ok());
         let other = crate::fixture::create_with("books", |create| create.shards = 2);
-        let (refused, replayed) = send(&mut log, 1, 1, &other);
-        assert!(refused.contains("already") && !replayed);
+        let (rejection, replayed) = send(&mut log, 1, 1, &other);
+        assert!(rejection.contains("already") && !replayed);
         assert!(log.apply(&drop("books")).is_ok());
-        assert_eq!(send(&mut log, 1, 1, &other), (refused, true));
+        assert_eq!(send(&mut log, 1, 1, &other), (rejection, true));
         assert!(!log.machine.image().has_collection("", "books"));
     }
 
     #[test]
-    fn a_request_below_the_floor_is_forgotten_and_not_executed() {
+    fn request_below_the_floor_is_not_executed() {
         let mut log = registered();
         for sequence in 1..=3 {
             assert!(ids(&mut log, sequence, 1).is_ok());
@@ -388,13 +389,13 @@ mod tests {
         );
         assert!(
             send(&mut log, 3, 1, &create("books")).1,
-            "at the floor it is remembered"
+            "the result at the floor is cached"
         );
         assert!(!log.machine.image().has_collection("", "books"));
     }
 
     #[test]
-    fn requests_may_overtake_one_another() {
+    fn requests_may_arrive_out_of_order() {
         let mut log = registered();
         let second = ids(&mut log, 2, 1);
         let first = ids(&mut log, 1, 1);
@@ -402,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_numbers_are_numbers_like_others() {
+    fn largest_sequence_number_survives_a_snapshot() {
         let mut log = registered();
         let answer = ids(&mut log, u64::MAX, u64::MAX);
         assert!(answer.is_ok());
@@ -416,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_id_is_refused() {
+    fn invalid_request_ids_are_rejected() {
         let mut log = registered();
         let cases = [
             (0, 0, "the parameter request.sequence is empty"),
@@ -454,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn an_evicted_client_cannot_come_back_and_execute_twice() {
+    fn evicted_client_cannot_register_again() {
         let mut log = registered();
         assert!(ids(&mut log, 1, 1).is_ok());
         let evict = Command::EvictClients {
@@ -499,14 +500,14 @@ mod tests {
     }
 
     #[test]
-    fn too_many_unacknowledged_answers_are_refused_until_the_floor_rises() {
+    fn requests_over_the_result_limit_are_rejected_until_the_floor_rises() {
         let mut log = registered();
         let max = CLIENT_ANSWERS_MAX as u64;
         for sequence in 1..=max {
             assert!(ids(&mut log, sequence, 1).is_ok());
         }
         assert_eq!(ids(&mut log, max + 1, 1), Err(Refusal::ClientAnswersLimit));
-        assert!(ids(&mut log, 7, 1).is_ok(), "a repeated one is answered");
+        assert!(ids(&mut log, 7, 1).is_ok(), "a duplicate gets its result");
         assert_eq!(ids(&mut log, max + 1, 1), Err(Refusal::ClientAnswersLimit));
         assert!(ids(&mut log, max + 1, 2).is_ok());
         assert_eq!(log.machine.image().counts().answers, max);
@@ -530,20 +531,20 @@ mod tests {
         assert_eq!(one_more, Err(Refusal::ClientLimit));
         let mut evicted = 0;
         loop {
-            let some = clients.to_evict(LogTime(6));
-            if some.is_empty() {
+            let batch = clients.to_evict(LogTime(6));
+            if batch.is_empty() {
                 break;
             }
-            assert!(some.len() <= EVICTIONS_PER_COMMAND_MAX);
-            evicted += some.len();
-            assert!(clients.evict(&some).is_ok());
+            assert!(batch.len() <= EVICTIONS_PER_COMMAND_MAX);
+            evicted += batch.len();
+            assert!(clients.evict(&batch).is_ok());
         }
         assert_eq!((evicted, clients.len()), (CLIENTS_OVERSHOOT_MAX, CLIENTS_MAX));
         assert_eq!(clients.digest(), clients.recomputed_digest());
     }
 
     #[test]
-    fn the_memory_of_evictions_is_bounded() {
+    fn list_of_evicted_clients_is_bounded() {
         let mut clients = Clients::default();
         for number in 0..(CLIENTS_MAX as u128 + 3) {
             clients.retire(ClientId(number));

@@ -1,24 +1,24 @@
-//! Enums whose numbers are durable and whose words are not.
+//! Defines enums that have a stable number and a message for each variant.
 
-/// An enum with a number and a sentence for each variant. The number goes into remembered answers, which are replicated
-/// state; the sentence may change from release to release.
+/// Defines an enum with a number and a message for each variant. The number is stored in cached results,
+/// which are replicated state. The message may change between releases.
 macro_rules! codes {
     (
         $(#[$doc:meta])*
-        $name:ident { $($(#[$vdoc:meta])* $variant:ident = $number:literal => $words:literal,)+ }
+        $name:ident { $($(#[$vdoc:meta])* $variant:ident = $number:literal => $message:literal,)+ }
     ) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name {
             $(
                 $(#[$vdoc])*
-                #[doc = $words]
+                #[doc = $message]
                 $variant = $number,
             )+
         }
 
         impl $name {
-            /// All of them.
+            /// All variants.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
             pub(crate) fn number(self) -> u32 {
@@ -40,7 +40,7 @@ macro_rules! codes {
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.write_str(match self {
-                    $(Self::$variant => $words,)+
+                    $(Self::$variant => $message,)+
                 })
             }
         }

@@ -1,7 +1,7 @@
 //! The commands that change the state, with the stored form, the feature level and the handler of each.
 //!
-//! A command whose arguments are plain strings and numbers uses its stored message as it is. An empty database
-//! name means the default database.
+//! A command whose arguments are plain strings and numbers uses its stored message as it is. An empty
+//! database name means the default database.
 
 use bytes::Bytes;
 use quorate_format::v1;
@@ -33,7 +33,7 @@ pub use quorate_format::v1::{
     DropAlias, DropCollection, DropDatabase, DropPartition, RenameCollection,
 };
 
-/// A change that is proposed. Anything else cannot enter the log: a read is no command.
+/// A proposed change to the state. Reads never enter the log.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
     /// Creates a database.
@@ -48,7 +48,7 @@ pub enum Command {
     DropCollection(DropCollection),
     /// Changes a collection's properties or description.
     AlterCollection(AlterCollection),
-    /// Gives a collection another name, or another database, or both.
+    /// Renames a collection, moves it to another database, or both.
     RenameCollection(RenameCollection),
     /// Creates a partition.
     CreatePartition(CreatePartition),
@@ -66,61 +66,61 @@ pub enum Command {
     OpenSession(OpenSession),
     /// Closes a session.
     CloseSession(CloseSession),
-    /// Ends leases whose time is up at the leader.
+    /// Ends the sessions whose leases expired at the leader.
     ExpireLeases {
-        /// Unknown ones are skipped.
+        /// Unknown ids are skipped.
         ids: Vec<LeaseId>,
     },
-    /// Makes a client known, so that its numbered writes happen once.
+    /// Registers a client, so that its writes can be deduplicated by request id.
     RegisterClient {
         /// Chosen at random by the client.
         client: ClientId,
     },
-    /// Forgets idle clients.
+    /// Evicts idle clients.
     EvictClients {
-        /// Those that have written since are kept.
+        /// Clients that have written since the leader selected them are kept.
         clients: Vec<IdleClient>,
     },
     /// Raises the feature level.
     RaiseFeatureLevel {
-        /// The level afterwards.
+        /// The new level.
         level: u32,
     },
-    /// A transaction on etcd's keyspace.
+    /// Runs an etcd transaction.
     Kv(KvTxn),
-    /// Grants a lease of etcd's.
+    /// Grants an etcd lease.
     GrantKvLease {
-        /// Chosen by the client, or by whoever took its request; never 0.
+        /// The lease id, chosen by the client or by the replica that received the request; never 0.
         lease: i64,
-        /// Its time to live, seconds.
+        /// The TTL in seconds.
         ttl_s: u64,
     },
-    /// Ends a lease of etcd's and deletes its keys.
+    /// Revokes an etcd lease and deletes its keys.
     RevokeKvLease {
-        /// Which.
+        /// The lease id.
         lease: i64,
     },
-    /// Ends leases of etcd's whose time is up at the leader, each in a revision of its own, and deletes their keys.
+    /// Ends the etcd leases that expired at the leader, and deletes the keys of each in a separate revision.
     ExpireKvLeases {
-        /// Those that have ended since, or were granted again, are skipped.
+        /// Leases that have since ended or been granted again are skipped.
         grants: Vec<KvGrant>,
     },
-    /// Forgets the history of etcd's keyspace.
+    /// Compacts the history of the etcd keys.
     CompactKv {
         /// The oldest revision that can still be read.
         revision: u64,
     },
     /// Changes etcd's users and roles.
     KvAuth(KvAuthChange),
-    /// Changes who holds what.
+    /// Changes the assignment of work to workers.
     Work(WorkCommand),
     /// Changes segments, or channels' checkpoints.
     Data(DataCommand),
-    /// Changes what is loaded and where.
+    /// Changes loaded collections, their replicas, or resource groups.
     Query(QueryCommand),
     /// Changes the indexes of a collection.
     Index(IndexCommand),
-    /// Reserves time for timestamps, so that nobody else gives out those that lie in it.
+    /// Reserves a time range, so that no other leader allocates timestamps in it.
     ReserveTimestamps {
         /// The first millisecond that is not reserved, Unix time.
         until_ms: u64,
@@ -141,7 +141,8 @@ pub enum Command {
         /// Its new peer address.
         peer_address: String,
     },
-    /// Removes a pending member. Only the leader's membership task proposes this, so that it cannot race with a join.
+    /// Removes a pending member. Only the leader's membership task proposes this, so that it cannot race with
+    /// a join.
     RemovePendingMember {
         /// Its node id.
         node: NodeId,
@@ -150,26 +151,26 @@ pub enum Command {
     RoleHeartbeat(RoleHeartbeat),
     /// Asks a role's holder to stop.
     TransferRole(TransferRole),
-    /// Removes a candidate whose time is up at the leader, and ends its grant.
+    /// Removes a candidate that expired at the leader, and ends its grant.
     ExpireRoleCandidate(ExpireRoleCandidate),
-    /// Another one, on behalf of one of etcd's users, who is asked for its permission when it is applied.
+    /// Runs a command on behalf of an etcd user, whose permissions are checked when it is applied.
     By(KvCaller, Box<Command>),
 }
 
-/// See [`Command::KvAuth`].
+/// A change to etcd's users, roles or auth settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvAuthChange {
     Enable {
-        /// New and at random: whoever proposes it makes it.
+        /// A new random secret, which the proposer generates.
         secret: KvSecret,
     },
     Disable,
     AddUser {
         name: String,
-        /// It cannot prove anything by a password.
+        /// Whether password login is disabled for this user.
         no_password: bool,
-        /// `None`: none fits.
+        /// If it is `None`, no password matches.
         password: Option<KvPassword>,
     },
     DeleteUser {
@@ -177,7 +178,7 @@ pub enum KvAuthChange {
     },
     ChangePassword {
         name: String,
-        /// `None`: none fits.
+        /// If it is `None`, no password matches.
         password: Option<KvPassword>,
     },
     GrantRole {
@@ -196,7 +197,7 @@ pub enum KvAuthChange {
     },
     GrantPermission {
         role: String,
-        /// `None` is refused, in its place among the refusals.
+        /// `None` is rejected when the command is applied, so that errors keep their order of precedence.
         permission: Option<KvPermission>,
     },
     RevokePermission {
@@ -211,31 +212,31 @@ pub enum KvAuthChange {
     },
 }
 
-/// Names one write of one client, so that it happens at most once however often it is proposed.
+/// Identifies one write of one client, so that it is applied at most once however often it is proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestId {
     /// A registered client.
     pub client: ClientId,
-    /// The client's number for the write, from 1 upwards.
+    /// The client's sequence number for the write, starting at 1.
     pub sequence: u64,
-    /// The client has the answers to all its requests below this sequence.
+    /// The client has received the results of all requests below this sequence number.
     pub floor: u64,
 }
 
-/// See [`Command::CreateCollection`].
+/// The arguments of [`Command::CreateCollection`].
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct CreateCollection {
     pub database: String,
     pub name: String,
     pub description: String,
-    /// The ids of its fields do not count; they are given out.
+    /// Field ids are ignored, because the state machine assigns them.
     pub schema: Schema,
     /// 0 means one.
     pub shards: u32,
     pub consistency_level: ConsistencyLevel,
     pub properties: Properties,
-    /// Only with a partition key; 0 means sixteen then.
+    /// Allowed only with a partition key, where 0 means 16.
     pub partitions: u32,
 }
 
@@ -256,32 +257,32 @@ impl CreateCollection {
     }
 }
 
-/// See [`Command::OpenSession`].
+/// The arguments of [`Command::OpenSession`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct OpenSession {
     pub worker: Worker,
     pub ttl_ms: u64,
 }
 
-/// See [`Command::CloseSession`].
+/// The arguments of [`Command::CloseSession`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct CloseSession {
     pub session: LeaseId,
     pub epoch: Epoch,
 }
 
 impl Command {
-    /// The bytes of a log entry: the command with its proposer's clock and, for numbered writes, its request id. Whether
-    /// they are too many for the log is the proposer's to check.
+    /// Encodes a log entry: the command, the proposer's clock and an optional request id. The proposer must
+    /// check that the entry is not too large for the log.
     #[must_use]
     pub fn encode(&self, stamp_ms: u64, request: Option<RequestId>) -> Bytes {
         entry::encode(self, stamp_ms, request)
     }
 
-    /// Reads back what [`Self::encode`] wrote, but for the stamp. `None` when the bytes are no entry, or one that this
-    /// build cannot apply: in the log it would stop the replica.
+    /// Decodes what [`Self::encode`] wrote, except for the timestamp. Returns `None` if the bytes are invalid
+    /// or this build cannot apply them. In the log, such an entry would stop the replica.
     #[must_use]
     pub fn decode(entry: &[u8]) -> Option<(Self, Option<RequestId>)> {
         let entry = entry::decode(Index(0), entry, FEATURE_LEVEL_MAX).ok()?;
@@ -290,8 +291,7 @@ impl Command {
         (!raises_too_far).then_some((entry.command, entry.request))
     }
 
-    /// What it takes to have this executed; `None` for what is not about etcd's keys, and for what the cluster does of its
-    /// own accord.
+    /// The etcd permission that the command needs. `None` for coordinator commands and for internal ones.
     #[must_use]
     pub fn need(&self) -> Option<KvNeed<'_>> {
         match self {
@@ -306,7 +306,7 @@ impl Command {
         }
     }
 
-    /// Whether it can make etcd's keys take more memory than a deletion does.
+    /// Whether the command can grow the etcd store, by putting a key or granting a lease.
     #[must_use]
     pub fn grows_kv(&self) -> bool {
         match self {
@@ -317,7 +317,7 @@ impl Command {
         }
     }
 
-    /// The feature level that gives the command its meaning.
+    /// The feature level that the command needs.
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
             Self::Work(_)
@@ -353,9 +353,9 @@ impl Command {
 }
 
 /// Checks permissions and alarms, and then runs the handler of the command.
-pub(crate) fn decide(txn: &mut Txn<'_>, by: Option<&KvCaller>, command: &Command) -> Outcome {
+pub(crate) fn decide(txn: &mut Txn<'_>, caller: Option<&KvCaller>, command: &Command) -> Outcome {
     if !matches!(command, Command::By(..)) {
-        kv::admit(txn, by, command)?;
+        kv::check_permission(txn, caller, command)?;
         alarm::permit(txn, command)?;
     }
     match command {
@@ -401,7 +401,7 @@ pub(crate) fn decide(txn: &mut Txn<'_>, by: Option<&KvCaller>, command: &Command
         Command::RoleHeartbeat(heartbeat) => role::heartbeat(txn, heartbeat).map(Reply::Role),
         Command::TransferRole(transfer) => role::transfer(txn, transfer).map(Reply::Role),
         Command::ExpireRoleCandidate(expiry) => Ok(Reply::Role(role::expire(txn, expiry))),
-        Command::By(by, command) => decide(txn, Some(by), command),
+        Command::By(caller, command) => decide(txn, Some(caller), command),
     }
 }
 

@@ -1,9 +1,9 @@
-//! A 128-bit digest of the state, kept up to date in O(1) for each thing that changes.
+//! A 128-bit digest of the state, updated in O(1) for each change.
 //!
-//! Promises: replicas that applied the same log have the same digest at the same index, and it covers everything that they
-//! must agree on: rows, counters, clients and their answers, log time, feature level, position, history floor. The parts
-//! with many members are wrapping sums of xxh3-128 over each member, so that a member can be added and taken out without
-//! touching the others. It finds divergence and damage; it is no defence against forgers.
+//! Replicas that applied the same log have the same digest at the same index. It covers everything that they
+//! must agree on: rows, counters, clients and their cached results, log time, feature level, log position and
+//! history floor. The digest of a collection of items is the wrapping sum of their xxh3-128 hashes, so one
+//! item can be added or removed on its own. The digest detects divergence and corruption, but not tampering.
 
 use quorate_types::{ClientId, Revision};
 use xxhash_rust::xxh3::xxh3_128;
@@ -12,11 +12,11 @@ use crate::feature;
 use crate::keyspace::{KeyspaceTag, RowRef};
 use crate::state::State;
 
-/// A hash input: fixed fields, and variable ones behind their length, so that no two inputs read alike.
+/// The input of a hash. Variable-length fields have a length prefix, so that the encoding is unambiguous.
 struct Input(Vec<u8>);
 
 impl Input {
-    /// `kind` keeps the members of different sums apart.
+    /// `kind` separates the hashes of different kinds of item.
     fn new(kind: u8, capacity: usize) -> Self {
         let mut bytes = Vec::with_capacity(capacity + 1);
         bytes.push(kind);
@@ -39,22 +39,22 @@ impl Input {
         self
     }
 
-    /// etcd's keyspace, leases and users, which there are from their feature levels on.
-    fn user(self, state: &State) -> Self {
+    /// Adds the etcd keys, leases and users, each only if the feature level includes it.
+    fn kv_store(self, state: &State) -> Self {
         if state.head.feature_level < feature::KV {
             return self;
         }
-        let user = state.user.rows();
+        let rows = state.kv.rows();
         let keys = self
-            .number(u64::from(user.tag().number()))
-            .number(user.revision().0)
-            .wide(user.digest())
-            .number(user.history().floor().0)
-            .number(user.history().changes() as u64);
+            .number(u64::from(rows.tag().number()))
+            .number(rows.revision().0)
+            .wide(rows.digest())
+            .number(rows.history().floor().0)
+            .number(rows.history().changes() as u64);
         if state.head.feature_level < feature::KV_LEASES {
             return keys;
         }
-        let leases = state.user.leases();
+        let leases = state.kv.leases();
         let leases = keys
             .number(u64::from(leases.tag().number()))
             .number(leases.revision().0)
@@ -62,7 +62,7 @@ impl Input {
         if state.head.feature_level < feature::KV_AUTH {
             return leases;
         }
-        let auth = state.user.auth_rows();
+        let auth = state.kv.auth_rows();
         leases
             .number(u64::from(auth.tag().number()))
             .number(auth.revision().0)
@@ -85,16 +85,16 @@ pub(crate) fn row(keyspace: KeyspaceTag, key: &[u8], row: RowRef<'_>) -> u128 {
         .bytes(row.value);
     match keyspace {
         KeyspaceTag::Meta | KeyspaceTag::Leases | KeyspaceTag::Auth => input.digest(),
-        KeyspaceTag::User => input.number(row.lease.cast_unsigned()).digest(),
+        KeyspaceTag::Kv => input.number(row.lease.cast_unsigned()).digest(),
     }
 }
 
-/// etcd's keys as they stood at a revision, of which `sum` is the wrapping sum over the rows.
+/// The etcd keys at a revision. `sum` is the wrapping sum of their row digests.
 pub(crate) fn keys(revision: Revision, sum: u128) -> u128 {
     Input::new(b'k', 24).number(revision.0).wide(sum).digest()
 }
 
-/// A registered client, without its answers.
+/// A registered client, without its cached results.
 pub(crate) fn client(id: ClientId, floor: u64, last_used_ms: u64) -> u128 {
     Input::new(b'c', 32)
         .wide(id.0)
@@ -103,7 +103,7 @@ pub(crate) fn client(id: ClientId, floor: u64, last_used_ms: u64) -> u128 {
         .digest()
 }
 
-/// A remembered answer.
+/// A cached result.
 pub(crate) fn answer(id: ClientId, sequence: u64, answer: &[u8]) -> u128 {
     Input::new(b'a', 32 + answer.len())
         .wide(id.0)
@@ -112,15 +112,15 @@ pub(crate) fn answer(id: ClientId, sequence: u64, answer: &[u8]) -> u128 {
         .digest()
 }
 
-/// A client that was evicted lately.
+/// A recently evicted client.
 pub(crate) fn retired(id: ClientId) -> u128 {
     Input::new(b'e', 16).wide(id.0).digest()
 }
 
-/// Everything but the place in the log and log time, which move with entries that change nothing.
+/// The state without the log position and log time, which advance even when an entry changes nothing.
 ///
-/// Feature levels count up to that of work. Later ones are raised without a change of rows, and a later build that restores a backup does so at once:
-/// it has the backup's content all the same.
+/// Feature levels above [`feature::WORK`] are ignored. Raising them changes no rows, and a newer build raises
+/// them as soon as it restores a backup, which must not change this digest.
 pub(crate) fn content(state: &State) -> u128 {
     let meta = &state.meta;
     Input::new(b'd', 128)
@@ -133,11 +133,11 @@ pub(crate) fn content(state: &State) -> u128 {
         .number(state.head.last_epoch)
         .number(u64::from(state.head.feature_level.min(feature::WORK)))
         .wide(state.clients.digest())
-        .user(state)
+        .kv_store(state)
         .digest()
 }
 
-/// Everything.
+/// The whole state.
 pub(crate) fn state(state: &State) -> u128 {
     let meta = &state.meta;
     Input::new(b's', 160)
@@ -153,6 +153,6 @@ pub(crate) fn state(state: &State) -> u128 {
         .number(u64::from(state.position.is_some()))
         .number(state.position.map_or(0, |index| index.0))
         .wide(state.clients.digest())
-        .user(state)
+        .kv_store(state)
         .digest()
 }

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_decodes() {
+    fn encoded_entry_decodes() {
         let command = Command::AllocId(AllocId { count: 7 });
         let request = RequestId {
             client: ClientId(9),
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_replica_hands_over_is_read_back_or_refused() {
+    fn forwarded_entry_is_decoded_or_rejected() {
         let command = Command::AllocId(AllocId { count: 7 });
         let entry = command.encode(1234, None);
         assert_eq!(Command::decode(&entry), Some((command, None)));
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_cannot_be_understood_are_faults() {
+    fn undecodable_entries_are_faults() {
         let unknown_worker = v1::OpenSession {
             worker: Some(v1::Worker {
                 kind: 99,

@@ -1,47 +1,47 @@
-//! Failures of our own: the replica stops rather than diverge.
+//! Fatal errors in applying an entry. The replica stops, so that it cannot diverge.
 
 use quorate_format::envelope::OpenError;
 use quorate_types::Index;
 
-/// Why an entry cannot be applied. The state is as it was before the entry.
+/// Why an entry cannot be applied. The state is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
     /// The entry is not the next one.
     #[error("cannot apply entry {got}: entry {expected} is next")]
     Gap {
-        /// The index that is next.
+        /// The expected index.
         expected: Index,
-        /// The index that came.
+        /// The index of the entry.
         got: Index,
     },
-    /// The entry's bytes cannot be read.
+    /// The entry cannot be decoded.
     #[error("entry {index} cannot be read")]
     Unreadable {
-        /// Its index.
+        /// The index of the entry.
         index: Index,
-        /// What is wrong with it.
+        /// The decoding error.
         #[source]
         source: OpenError,
     },
-    /// The entry can be read but has a part that this build does not know or that no build writes.
+    /// The entry decodes, but has a part that is invalid or unknown to this build.
     #[error("entry {index} has {what} that this build does not know; a newer release may have written it")]
     Unknown {
-        /// Its index.
+        /// The index of the entry.
         index: Index,
-        /// Which part.
+        /// A description of that part.
         what: &'static str,
     },
-    /// The entry's meaning belongs to a level that this build does not know.
+    /// The entry needs a feature level that this build does not support.
     #[error(
         "entry {index} needs feature level {needs}, but this build supports up to {known}; install the \
          release that the other replicas run"
     )]
     FeatureLevel {
-        /// Its index.
+        /// The index of the entry.
         index: Index,
-        /// The level it needs, or raises to.
+        /// The level that the entry needs, or raises the cluster to.
         needs: u32,
-        /// The highest level known here.
+        /// The highest level that this build supports.
         known: u32,
     },
 }

@@ -1,20 +1,20 @@
-//! Feature levels: which behaviour all replicas have agreed to show.
+//! Feature levels, which keep replicas of different releases in agreement.
 //!
-//! Replicas decide below the log, so during a rolling upgrade two binaries must decide alike. A new behaviour gets a new
-//! level; a binary knows all levels up to its own, and shows the new behaviour only once the replicated level has been
-//! raised, which the leader proposes when every member supports it. The level only rises: what was decided under it cannot
-//! be taken back.
+//! Every replica executes each command, so during a rolling upgrade two releases must reach the same result.
+//! Each new behaviour therefore gets a new level. A binary supports all levels up to its own, and uses a
+//! behaviour only after the replicated level has been raised, which the leader proposes once every member
+//! supports it. The level never falls, because commands applied under it cannot be undone.
 //!
 //! Levels:
-//! - 1 (2026-11-21): the catalog, sessions, ids, clients.
-//! - 2 (2026-11-21): etcd's keyspace.
-//! - 3 (2026-11-21): etcd's leases.
-//! - 4 (2026-11-21): etcd's users and roles.
-//! - 5 (2026-12-17): work for workers: channels, segments, loading, indexes; timestamps.
-//! - 6 (2026-12-22): what a segment weighs for query nodes takes its size into account.
-//! - 7 (2026-12-23): a row that is overwritten again and again stands once for each time in a snapshot, and not twice.
+//! - 1: the catalog, sessions, ids and clients.
+//! - 2: etcd's keys.
+//! - 3: etcd's leases.
+//! - 4: etcd's users and roles.
+//! - 5: assignments for workers (channels, segments, loading and indexes), and timestamps.
+//! - 6: the weight of a segment on a query node depends on its size.
+//! - 7: a snapshot stores each version of a repeatedly overwritten row once, not twice.
 //! - 8: the result of a transaction holds a bounded amount of rows.
-//! - 9: etcd's alarms; members that are added before they start.
+//! - 9: etcd's alarms, and members that are added before they start.
 //! - 10: role elections.
 
 use crate::domain::query;
@@ -28,37 +28,38 @@ use quorate_types::Index;
 /// The level of a new cluster's first entry.
 pub const FEATURE_LEVEL_FIRST: u32 = 1;
 
-/// From here on there is etcd's keyspace.
+/// Adds etcd's keys.
 pub(crate) const KV: u32 = 2;
 
-/// From here on there are etcd's leases.
+/// Adds etcd's leases.
 pub(crate) const KV_LEASES: u32 = 3;
 
-/// From here on there are etcd's users and roles, and writes are made on behalf of somebody.
+/// Adds etcd's users and roles, and commands on behalf of a user.
 pub(crate) const KV_AUTH: u32 = 4;
 
-/// From here on there is work for workers.
+/// Adds assignments for workers.
 pub(crate) const WORK: u32 = 5;
 
-/// From here on a segment weighs by its size, too.
+/// Makes the weight of a segment depend on its size.
 pub(crate) const SEGMENT_SIZES: u32 = 6;
 
-/// From here on snapshots refer to rows that stand in them already.
+/// Lets a change in a snapshot refer to a row that the snapshot already contains.
 pub(crate) const ROWS_ONCE: u32 = 7;
 
-/// From here on large ranges and previous values are left out of the result of a transaction.
+/// Leaves large ranges and previous values out of the result of a transaction.
 pub(crate) const BOUNDED_RESULTS: u32 = 8;
 
-/// From here on there are alarms, pending members, bcrypt hashes and states imported from etcd.
+/// Adds alarms, pending members, bcrypt hashes and states imported from etcd.
 pub const ETCD_OPERATIONS: u32 = 9;
 
-/// From here on there are role elections.
+/// Adds role elections.
 pub(crate) const ROLES: u32 = 10;
 
-/// The highest level that this binary knows.
+/// The highest level that this binary supports.
 pub const FEATURE_LEVEL_MAX: u32 = ROLES;
 
-/// Stops the replica when an entry is of a level that this binary does not know: it cannot guess what the others decide.
+/// Fails if an entry needs a level that this binary does not support. The replica must then stop, because it
+/// cannot reproduce the result of the others.
 pub(crate) fn check_known(index: Index, needs: u32, known: u32) -> Result<(), Fault> {
     if needs > known {
         return Err(Fault::FeatureLevel { index, needs, known });
@@ -66,7 +67,8 @@ pub(crate) fn check_known(index: Index, needs: u32, known: u32) -> Result<(), Fa
     Ok(())
 }
 
-/// Raises the level. Raising it to where it stands is accepted, so that two leaders may propose the same.
+/// Raises the level. Raising it to the current level succeeds, because two leaders may propose the same
+/// level.
 pub(crate) fn raise(txn: &mut Txn<'_>, level: u32) -> Result<Reply, Refusal> {
     let has = txn.head.feature_level;
     if level < has {

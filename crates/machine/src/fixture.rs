@@ -1,4 +1,4 @@
-//! What the tables of tests are made of: commands in one line each, and a machine that runs them.
+//! Test helpers: constructors for commands, and a machine that applies them.
 
 use quorate_types::Index;
 
@@ -10,10 +10,10 @@ use crate::{
     Machine, OpenSession, RequestId,
 };
 
-/// States above this are not audited after every command; that would only take long.
+/// A state with more rows is not audited after every command, because that would be slow.
 const AUDITED_ROWS_MAX: u64 = 1_000;
 
-/// A machine with its log's next index and a clock that ticks with every entry.
+/// A machine with its next log index, which also serves as the clock.
 pub(crate) struct Log {
     pub(crate) machine: Machine,
     next: u64,
@@ -41,7 +41,7 @@ impl Log {
         self.next += 1;
         let image = self.machine.image();
         if image.counts().rows < AUDITED_ROWS_MAX {
-            image.audit().expect("a state that fits together");
+            image.audit().expect("a consistent state");
         }
         applied
     }
@@ -51,10 +51,10 @@ impl Log {
     }
 }
 
-/// A table row: what stands already, what is decided, and its answer in words.
+/// A test case: its name, the setup commands, the command under test, and the expected outcome as text.
 pub(crate) type Case<'a> = (&'a str, Vec<Command>, Command, &'a str);
 
-/// Runs each case on a new machine. The answer is a refusal's message or a reply's debug form.
+/// Runs each case on a new machine. The expected text is a rejection's message or a reply's debug output.
 pub(crate) fn check(cases: Vec<Case<'_>>) {
     for (name, before, command, want) in cases {
         let mut log = Log::new();
@@ -62,11 +62,11 @@ pub(crate) fn check(cases: Vec<Case<'_>>) {
             log.apply(command)
                 .unwrap_or_else(|refusal| panic!("{name}: {refusal}"));
         }
-        assert_eq!(words(log.apply(&command)), want, "{name}");
+        assert_eq!(format_outcome(log.apply(&command)), want, "{name}");
     }
 }
 
-pub(crate) fn words(outcome: Outcome) -> String {
+pub(crate) fn format_outcome(outcome: Outcome) -> String {
     match outcome {
         Ok(reply) => format!("{reply:?}"),
         Err(refusal) => refusal.to_string(),
@@ -84,7 +84,7 @@ pub(crate) fn schema() -> Schema {
     }
 }
 
-/// With a partition key.
+/// A schema with a partition key.
 pub(crate) fn keyed_schema() -> Schema {
     let mut schema = schema();
     let mut tenant = Field::new("tenant", DataType::VarChar);

@@ -1,9 +1,7 @@
-//! Leases: a time to live, and what dies with it.
+//! The leases of worker sessions. etcd's leases have their own table, in [`crate::user`].
 //!
-//! Promises: one table for every kind of lease. Today each lease carries a worker's session; etcd's leases come later and
-//! share the table, so that one keeper on the leader watches over all. Left out on purpose: how much time is left.
-//! Renewals are soft state of the leader and never enter the log; what enters it is [`expire`], when the leader has
-//! decided that the time is up.
+//! Only the TTL is stored. The leader tracks the remaining time in memory, and renewals never enter the log.
+//! When a lease runs out, the leader proposes the command that [`expire`] applies.
 
 use crate::domain::session;
 use crate::object_id::LeaseId;
@@ -16,12 +14,12 @@ use quorate_format::v1;
 
 const LEASES: Table<LeaseId, Lease> = Table::new(TableTag::Lease);
 
-/// A lease.
+/// The lease of a worker's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
-    /// Its id.
+    /// The lease id.
     pub id: LeaseId,
-    /// Its time to live, milliseconds.
+    /// The TTL in milliseconds.
     pub ttl_ms: u64,
 }
 
@@ -40,13 +38,13 @@ pub(crate) fn grant(txn: &mut Txn<'_>, ttl_ms: u64) -> Lease {
     lease
 }
 
-/// Ends a lease. What it carries is the caller's to remove.
+/// Deletes a lease. The caller must end its session.
 pub(crate) fn revoke(txn: &mut Txn<'_>, id: LeaseId) {
     LEASES.delete(txn, id);
 }
 
-/// Ends leases whose time is up at the leader, and what dies with them. Ids that are gone already are skipped: two leaders
-/// may propose the same expiry, and a worker may close its session while its expiry is on the way.
+/// Ends the leases that expired at the leader, and their sessions. Skips unknown ids: two leaders may propose
+/// the same expiry, and a worker may close its session while the expiry is in flight.
 pub(crate) fn expire(txn: &mut Txn<'_>, ids: &[LeaseId]) -> Result<Reply, Refusal> {
     let mut count = 0;
     for &id in ids {
@@ -59,17 +57,16 @@ pub(crate) fn expire(txn: &mut Txn<'_>, ids: &[LeaseId]) -> Result<Reply, Refusa
     Ok(Reply::LeasesExpired { count })
 }
 
-/// A lease by its id.
 pub(crate) fn get(rows: &impl Rows, id: LeaseId) -> Option<Lease> {
     LEASES.get(rows, id)
 }
 
-/// All leases, by id.
+/// All leases, in id order.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Lease> + use<'_, R> {
     LEASES.scan(rows, LEASES.start(), None).map(|(_, lease)| lease)
 }
 
-/// A row as the lease that it is.
+/// Decodes a row of the lease table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Lease> {
     LEASES.decode(key, value)
 }

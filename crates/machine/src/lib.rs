@@ -1,14 +1,18 @@
-//! The deterministic state machine of Quorate: commands in, replies and row changes out.
+//! Quorate's deterministic state machine: it applies commands, and returns results and row changes.
 //!
-//! Promises: what [`Machine::apply`] does is a function of the state and the entry, so that replicas which apply the same
-//! log are the same: same answers, same rows, same digest. A refusal is an answer, a [`Fault`] stops the replica. Left out
-//! on purpose: clocks, chance, threads, files, networks. Time arrives as the stamp of an entry and randomness as a field of
-//! a command; a timer that runs out is a command that the leader proposes.
+//! [`Machine::apply`] depends only on the state and the entry, so replicas that apply the same log have the
+//! same results, rows and digest. A [`Refusal`] is an ordinary result that rejects a command, while a
+//! [`Fault`] stops the replica. The crate uses no clock, randomness, threads, files or network. Time arrives
+//! as the timestamp of an entry, and randomness as a field of a command. When a timer expires, the leader
+//! proposes a command.
 //!
-//! Where things are: `command` dispatches, `domain/*` decides, `txn` and `table` are what a decision may see and write,
-//! `work` knows what workers
-//! hold, `keyspace` holds rows and their history, `clients` makes numbered writes happen once, `image` is what readers get,
-//! `snapshot` is what a new replica gets.
+//! The main modules are:
+//! - `command` dispatches each command to its handler in `domain`.
+//! - `txn` and `table` give handlers access to rows, which `keyspace` stores with their history.
+//! - `user` is the etcd store: keys, leases, users and roles.
+//! - `work` tracks the assignments of workers.
+//! - `clients` deduplicates writes by request id.
+//! - `image` serves reads, and `snapshot` writes and restores the whole state.
 
 mod answer;
 mod audit;

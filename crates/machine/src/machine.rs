@@ -1,7 +1,7 @@
-//! The machine: applies entries, one after the other.
+//! Applies committed entries in log order.
 //!
-//! Promises: an entry is decided once, by one function of one domain; a refusal leaves nothing behind but the position, the
-//! log time and, for a numbered request, the answer; after a [`Fault`] the state is what it was before the entry.
+//! One handler executes each command. A rejected command changes only the log position, the log time and, if
+//! it has a request id, the result cache. After a [`Fault`], the state is unchanged.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -30,14 +30,14 @@ pub struct Machine {
     state: State,
 }
 
-/// What an entry did.
+/// The result of applying an entry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Applied {
-    /// The answer to whoever proposed it.
+    /// The result for the proposer.
     pub outcome: Outcome,
-    /// What watchers get to see; `None` when no row changed.
+    /// The metadata changes for watchers; `None` if no row changed.
     pub change_set: Option<Arc<ChangeSet>>,
-    /// The answer is a remembered one; nothing was executed.
+    /// Whether the outcome came from the result cache, so that nothing was executed.
     pub replayed: bool,
 }
 
@@ -57,14 +57,16 @@ impl DecodedEntry {
         Ok(Self { index, entry })
     }
 
-    /// Whether the time to apply it can grow with the size of the state, and not only with its own.
+    /// Whether the time to apply the entry can grow with the size of the state, and not only with the size of
+    /// the entry.
     #[must_use]
     pub fn is_bulk(&self) -> bool {
         is_bulk(&self.entry.command)
     }
 }
 
-/// Does what [`Machine::restore_own`] does, one record at a time, so that the snapshot need not be in memory beside the state.
+/// Restores like [`Machine::restore_own`], but one record at a time, so that the whole snapshot need not be
+/// in memory.
 #[derive(Default)]
 pub struct Restorer(Box<snapshot::Records>);
 
@@ -82,7 +84,7 @@ impl Restorer {
     /// # Errors
     /// As [`Machine::restore_own`].
     pub fn finish(self) -> Result<Machine, RestoreError<Infallible>> {
-        let state = self.0.finish(Trust::Writer)?;
+        let state = self.0.finish(Trust::Trusted)?;
         Ok(Machine { state })
     }
 }
@@ -119,7 +121,7 @@ impl Machine {
         self.apply_decoded(DecodedEntry::new(index, entry)?)
     }
 
-    /// The same for an entry that the caller has decoded.
+    /// Like [`Machine::apply`], for an entry that the caller has decoded.
     ///
     /// # Errors
     /// As [`Machine::apply`].
@@ -130,10 +132,11 @@ impl Machine {
         }
         self.state.position = Some(index);
         self.state.log_time = self.state.log_time.max(LogTime(entry.stamp_ms));
-        Ok(self.admit(&entry))
+        Ok(self.execute_once(&entry))
     }
 
-    /// Passes an entry without a command (a membership, a blank): only the position moves.
+    /// Advances the log position past an entry without a command, such as a membership change or a blank
+    /// entry.
     ///
     /// # Errors
     /// A [`Fault`] stops the replica: the entry is not the next one.
@@ -146,16 +149,17 @@ impl Machine {
     /// Whether compacted history of etcd's keys is still in memory; see [`Self::free_compacted`].
     #[must_use]
     pub fn has_compacted(&self) -> bool {
-        self.state.user.has_compacted()
+        self.state.kv.has_compacted()
     }
 
-    /// Frees up to `changes_max` compacted changes. The owner of the machine calls this between entries, at its own pace: no result,
-    /// digest or snapshot depends on it. Returns the finished change sets, because dropping a large one takes long.
+    /// Frees up to `changes_max` compacted changes. The caller can do this at any time between entries,
+    /// because no result, digest or snapshot depends on it. Returns the finished change sets for the caller
+    /// to drop, because dropping a large one is slow.
     pub fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
-        self.state.user.free_compacted(changes_max)
+        self.state.kv.free_compacted(changes_max)
     }
 
-    /// The present state, for readers and watchers. It costs the same whatever the size.
+    /// An image of the current state, for readers and watchers. O(1).
     #[must_use]
     pub fn image(&self) -> Image {
         Image::new(self.state.clone())
@@ -173,26 +177,26 @@ impl Machine {
         digest::state(&self.state)
     }
 
-    /// The machine out of the records of [`Image::snapshot_records`].
+    /// Restores a machine from the records of [`Image::snapshot_records`], and audits its rows.
     ///
     /// # Errors
-    /// [`RestoreError`] says whether the source failed or what is wrong with which record. Nothing is taken over in part.
+    /// [`RestoreError`] says whether the source failed or what is wrong with which record. Nothing is partly restored.
     pub fn restore<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
-        let state = snapshot::read(records, Trust::Nobody)?;
+        let state = snapshot::read(records, Trust::Untrusted)?;
         Ok(Self { state })
     }
 
-    /// The same for records that a replica of this cluster wrote: their digest proves that the state is the one it had, so that its rows
-    /// are not compared with one another again. A replica that starts is ready in half the time.
+    /// Like [`Machine::restore`], for records that a replica of this cluster wrote. Their digest proves that
+    /// this is the writer's state, so the audit is skipped, which halves the startup time.
     ///
     /// # Errors
-    /// As [`Machine::restore`], but for rows that do not fit together.
+    /// As [`Machine::restore`], except for inconsistent rows.
     pub fn restore_own<E>(records: impl Iterator<Item = Result<Bytes, E>>) -> Result<Self, RestoreError<E>> {
-        let state = snapshot::read(records, Trust::Writer)?;
+        let state = snapshot::read(records, Trust::Trusted)?;
         Ok(Self { state })
     }
 
-    /// Changes rows as a command would that another domain decides.
+    /// Changes rows directly, in place of a command of another domain.
     #[cfg(test)]
     pub(crate) fn change<T>(&mut self, change: impl FnOnce(&mut Txn<'_>) -> T) -> T {
         let mut txn = Txn::begin(&mut self.state);
@@ -211,46 +215,48 @@ impl Machine {
         Ok(())
     }
 
-    /// Executes a request that was not seen before, and answers one that was.
-    fn admit(&mut self, entry: &Entry) -> Applied {
+    /// Executes a new request, or returns the cached result of a duplicate.
+    fn execute_once(&mut self, entry: &Entry) -> Applied {
         let Some(request) = &entry.request else {
             return self.execute(entry);
         };
         match self.state.clients.admit(request) {
             Admission::Execute => {
                 let applied = self.execute(entry);
-                let answer = answer::encode(&applied.outcome);
-                self.state.clients.remember(request, answer, self.state.log_time);
+                let encoded = answer::encode(&applied.outcome);
+                self.state
+                    .clients
+                    .cache_result(request, encoded, self.state.log_time);
                 applied
             }
-            Admission::Replay(answer) => {
+            Admission::Replay(encoded) => {
                 self.state.clients.touch(request, self.state.log_time);
                 Applied {
-                    outcome: answer::decode(&answer).expect("a remembered answer decodes"),
+                    outcome: answer::decode(&encoded).expect("a cached result decodes"),
                     change_set: None,
                     replayed: true,
                 }
             }
-            Admission::Refuse(refusal) => refused(refusal),
+            Admission::Reject(refusal) => rejected(refusal),
         }
     }
 
     fn execute(&mut self, entry: &Entry) -> Applied {
         let (needs, has) = (entry.feature_level, self.state.head.feature_level);
         if needs > has {
-            return refused(Refusal::FeatureLevel { needs, has });
+            return rejected(Refusal::FeatureLevel { needs, has });
         }
         let mut txn = Txn::begin(&mut self.state);
         let reply = match decide(&mut txn, None, &entry.command) {
             Ok(reply) => reply,
             Err(refusal) => {
                 drop(txn);
-                // What was changed already would become part of the next command's change.
+                // A change already made in place would become part of the next command's revision.
                 assert!(
-                    self.state.user.is_at_rest(),
-                    "a refusal comes before the first change"
+                    self.state.kv.has_no_pending_changes(),
+                    "a command is rejected before its first change"
                 );
-                return refused(refusal);
+                return rejected(refusal);
             }
         };
         let effects = txn.finish();
@@ -268,7 +274,7 @@ impl Machine {
 
 quorate_types::when_sabotage! {
     impl Machine {
-        /// Executes a command that was executed.
+        /// Executes a command a second time.
         pub fn apply_again(&mut self, entry: &[u8]) {
             if let Some(Ok(entry)) = self.state.position.map(|at| entry::decode(at, entry, FEATURE_LEVEL_MAX)) {
                 self.execute(&entry);
@@ -277,7 +283,7 @@ quorate_types::when_sabotage! {
     }
 }
 
-fn refused(refusal: Refusal) -> Applied {
+fn rejected(refusal: Refusal) -> Applied {
     Applied {
         outcome: Err(refusal),
         change_set: None,
@@ -372,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_feature_level_alone_is_no_other_content() {
+    fn later_feature_levels_keep_the_content_digest() {
         let mut log = Log::new();
         let mut contents = |level| {
             assert!(log.apply(&Command::RaiseFeatureLevel { level }).is_ok());

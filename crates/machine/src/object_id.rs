@@ -1,5 +1,5 @@
-//! Ids of the machine's objects, each its own type. All come from one counter, so that no two objects share a number,
-//! and no id is ever given twice.
+//! A distinct id type for each kind of object. All ids come from one counter, so no id is ever allocated
+//! twice.
 
 use std::fmt;
 
@@ -37,35 +37,36 @@ macro_rules! object_id {
 }
 
 object_id!(
-    /// A database.
+    /// The id of a database.
     DatabaseId
 );
 object_id!(
-    /// A collection.
+    /// The id of a collection.
     CollectionId
 );
 object_id!(
-    /// A partition.
+    /// The id of a partition.
     PartitionId
 );
 object_id!(
-    /// A lease. The id of a worker's session is the id of its lease.
+    /// The id of a session's lease, which is also the id of the session.
     LeaseId
 );
 object_id!(
-    /// A worker that takes work: the id of its first session, which later sessions of the same name inherit while the one
-    /// before them lives.
+    /// The id of a worker that accepts assignments. It is the id of the worker's first session. A later
+    /// session with the same name inherits it if its predecessor is still live.
     WorkerId
 );
 object_id!(
-    /// A segment: rows of one partition that came through one shard.
+    /// The id of a segment: rows of one partition that arrived through one shard.
     SegmentId
 );
 object_id!(
-    /// One of the copies in which a loaded collection is served. Nothing to do with the replicas of Quorate itself.
+    /// The id of a query replica: one served copy of a loaded collection. It is unrelated to Quorate's own
+    /// replicas.
     QueryReplicaId
 );
 object_id!(
-    /// An index of a collection's field.
+    /// The id of an index on a collection's field.
     IndexId
 );

@@ -1,8 +1,8 @@
-//! Listings in pages.
+//! Pagination of listings.
 //!
-//! Promises: a page resumes after the last row of the one before, whatever was created or dropped in between, at whatever
-//! replica: the token holds the key to resume after and nothing else. A token is opaque to clients; one that is damaged,
-//! of another listing, or made up is refused. It carries no secret: it can only point into the listing that it is given to.
+//! A page token holds only the key to resume after, so it works at any replica, whatever was created or
+//! dropped in between. Tokens are opaque to clients. A token that is corrupt or belongs to another listing is
+//! rejected. Tokens need no signature, because one can only point into the listing that it is used with.
 
 use quorate_types::limits::{NAME_BYTES_MAX, PAGE_LOOKED_AT_MAX, PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
 use xxhash_rust::xxh3::xxh3_64;
@@ -10,28 +10,28 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::refusal::{ParameterRule, Refusal, ShapeRule};
 use crate::table::{Key, Rows, Table, Value};
 
-/// First byte of a token; another layout gets another one.
+/// The first byte of a token. A new layout needs a new version.
 const TOKEN_VERSION: u8 = 1;
 /// Bytes of the checksum in a token.
 const CHECK_BYTES: usize = 4;
-/// Longest token, characters: version, checksum and the longest key, as hexadecimal digits.
+/// The maximum length of a token: the version, the checksum and the longest key, in hexadecimal digits.
 const TOKEN_CHARS_MAX: usize = 2 * (1 + CHECK_BYTES + 1 + 8 + NAME_BYTES_MAX);
 
-/// Which page is wanted.
+/// Selects a page of a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PageRequest {
-    /// Rows wanted; 0 means [`PAGE_ROWS_DEFAULT`], more than [`PAGE_ROWS_MAX`] is refused.
+    /// The page size. 0 means [`PAGE_ROWS_DEFAULT`], and more than [`PAGE_ROWS_MAX`] is rejected.
     pub rows: u32,
-    /// Empty for the first page, otherwise as the page before gave it.
+    /// Empty for the first page, and otherwise the `next_token` of the previous page.
     pub token: String,
 }
 
 /// A page of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
-    /// In the order of the listing.
+    /// The items, in the order of the listing.
     pub items: Vec<T>,
-    /// Empty when there is no more.
+    /// Empty on the last page.
     pub next_token: String,
 }
 
@@ -42,11 +42,11 @@ impl PageRequest {
         table: Table<K, V>,
         rows: &impl Rows,
         prefix: Vec<u8>,
-        show: impl Fn(V) -> T,
+        convert: impl Fn(V) -> T,
     ) -> Result<Page<T>, Refusal> {
         let after = self.after(&prefix)?;
         let found = table.scan(rows, prefix, after.as_deref());
-        self.collect(found.map(|(key, value)| (key.to_vec(), show(value))))
+        self.collect(found.map(|(key, value)| (key.to_vec(), convert(value))))
     }
 
     /// The key to resume after.
@@ -59,15 +59,15 @@ impl PageRequest {
             .ok_or_else(|| Refusal::shape("page.token", ShapeRule::Token))
     }
 
-    /// A page out of what follows the key to resume after.
+    /// Builds a page from `found`, which starts after the key to resume after.
     pub(crate) fn collect<T>(
         &self,
         mut found: impl Iterator<Item = (Vec<u8>, T)>,
     ) -> Result<Page<T>, Refusal> {
-        let wanted = self.wanted()?;
+        let page_size = self.page_size()?;
         let mut items = Vec::new();
         let mut last = None;
-        for (key, item) in found.by_ref().take(wanted) {
+        for (key, item) in found.by_ref().take(page_size) {
             items.push(item);
             last = Some(key);
         }
@@ -78,19 +78,19 @@ impl PageRequest {
         Ok(Page { items, next_token })
     }
 
-    /// A page out of what may not be wanted (`None`). It ends early after [`PAGE_LOOKED_AT_MAX`] rows, so that it takes no
-    /// longer than any other.
-    pub(crate) fn collect_some<T>(
+    /// Like [`Self::collect`], but skips items that are `None`. The page ends early after
+    /// [`PAGE_LOOKED_AT_MAX`] rows, to bound its cost.
+    pub(crate) fn collect_filtered<T>(
         &self,
         mut found: impl Iterator<Item = (Vec<u8>, Option<T>)>,
     ) -> Result<Page<T>, Refusal> {
-        let wanted = self.wanted()?;
+        let page_size = self.page_size()?;
         let mut items = Vec::new();
         let mut last = None;
         for (key, item) in found.by_ref().take(PAGE_LOOKED_AT_MAX) {
             items.extend(item);
             last = Some(key);
-            if items.len() == wanted {
+            if items.len() == page_size {
                 break;
             }
         }
@@ -101,7 +101,7 @@ impl PageRequest {
         Ok(Page { items, next_token })
     }
 
-    fn wanted(&self) -> Result<usize, Refusal> {
+    fn page_size(&self) -> Result<usize, Refusal> {
         let rows = match self.rows {
             0 => PAGE_ROWS_DEFAULT,
             rows => rows,
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_few_among_many_ends_early() {
+    fn sparse_filtered_page_ends_early() {
         let key = |number: u32| format!("t{number:08}").into_bytes();
         let rows = 2 * PAGE_LOOKED_AT_MAX as u32 + 5;
         let mut request = PageRequest::default();
@@ -191,7 +191,7 @@ mod tests {
             let found = (0..rows)
                 .map(|number| (key(number), number.is_multiple_of(750).then_some(number)))
                 .filter(|(key, _)| after.as_ref().is_none_or(|after| key > after));
-            let page = request.collect_some(found).expect("a page");
+            let page = request.collect_filtered(found).expect("a page");
             pages.push(page.items);
             if page.next_token.is_empty() {
                 break;
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_tokens_are_refused() {
+    fn invalid_tokens_are_rejected() {
         let good = page(1, "", &["a", "b"]).expect("a page").next_token;
         assert!(page(1, &good, &["a", "b"]).is_ok());
         let mut flipped = good.clone().into_bytes();

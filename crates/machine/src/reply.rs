@@ -15,12 +15,12 @@ use crate::refusal::Refusal;
 use crate::stored::stored_enum;
 use crate::work::WorkReply;
 
-/// A command's answer: every replica reaches the same one.
+/// The result of a command, which is the same at every replica.
 pub type Outcome = Result<Reply, Refusal>;
 
 /// The result of an accepted command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum Reply {
     DatabaseCreated {
         id: DatabaseId,
@@ -29,7 +29,7 @@ pub enum Reply {
         existed: bool,
     },
     DatabaseAltered,
-    /// Created, or there already and the same.
+    /// The collection was created, or already existed with the same definition.
     CollectionCreated {
         id: CollectionId,
         shards: Vec<Shard>,
@@ -39,7 +39,7 @@ pub enum Reply {
     },
     CollectionAltered,
     CollectionRenamed,
-    /// Created, or there already.
+    /// The partition was created, or already existed.
     PartitionCreated {
         id: PartitionId,
     },
@@ -63,12 +63,12 @@ pub enum Reply {
         replaced: Option<LeaseId>,
     },
     SessionClosed,
-    /// How many of the named leases there were.
+    /// `count` is the number of the named leases that still existed.
     LeasesExpired {
         count: u64,
     },
     ClientRegistered,
-    /// How many of the named clients were idle still.
+    /// `count` is the number of the named clients that were still idle.
     ClientsEvicted {
         count: u64,
     },
@@ -79,7 +79,7 @@ pub enum Reply {
     Query(QueryReply),
     Data(DataReply),
     Index(IndexReply),
-    /// The time from `from_ms` up to, not including, `until_ms`; none when they are the same.
+    /// The reserved range, from `from_ms` up to but not including `until_ms`. It is empty if they are equal.
     TimestampsReserved {
         from_ms: u64,
         until_ms: u64,
@@ -89,15 +89,15 @@ pub enum Reply {
     KvCompacted {
         revision: u64,
     },
-    /// The revision of etcd's keyspace, which a grant does not move.
+    /// `revision` is that of the etcd keys, which a grant does not change.
     KvLeaseGranted {
         revision: Revision,
     },
-    /// The revision of etcd's keyspace afterwards.
+    /// `revision` is that of the etcd keys after the revocation.
     KvLeaseRevoked {
         revision: Revision,
     },
-    /// The revision of etcd's keyspace, which a change of users and roles does not move.
+    /// `revision` is that of the etcd keys, which a change to users or roles does not affect.
     KvAuthChanged {
         revision: Revision,
     },
@@ -106,7 +106,7 @@ pub enum Reply {
     },
     PendingMemberChanged {
         node: NodeId,
-        /// It was pending before the command.
+        /// Whether the member was pending before the command.
         existed: bool,
     },
     Role(RoleStatus),

@@ -1,5 +1,6 @@
-//! Rows as watchers see them: the objects of the catalog, the sessions, and what proxies need to know of loading and indexes. Other
-//! rows (names, leases, who holds what) are changes like all others, but have no kind.
+//! The objects that watchers see: the catalog, sessions, and the loads, shard leaders and indexes that
+//! proxies need. Changes to internal rows, such as name indexes, leases and other assignments, have no
+//! resource kind.
 
 use crate::domain::index::{FieldIndex, definition};
 use crate::domain::query::{Load, load};
@@ -9,9 +10,9 @@ use crate::keyspace::{Change, Row};
 use crate::table::TableTag;
 use crate::work::{ShardLeadership, leadership};
 
-/// What a resource is.
+/// The kind of a watchable object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum ResourceKind {
     Database,
     Collection,
@@ -24,7 +25,7 @@ pub enum ResourceKind {
 }
 
 impl ResourceKind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 8] = [
         Self::Database,
         Self::Collection,
@@ -36,7 +37,7 @@ impl ResourceKind {
         Self::Index,
     ];
 
-    /// The kind of what stands under a key.
+    /// The kind of the resource stored under a key.
     fn of(key: &[u8]) -> Option<Self> {
         match TableTag::of(key)? {
             TableTag::Database => Some(Self::Database),
@@ -44,7 +45,7 @@ impl ResourceKind {
             TableTag::Partition => Some(Self::Partition),
             TableTag::Alias => Some(Self::Alias),
             TableTag::Session => Some(Self::Session),
-            TableTag::Assignment => leadership::is_one(key).then_some(Self::ShardLeadership),
+            TableTag::Assignment => leadership::is_leadership_key(key).then_some(Self::ShardLeadership),
             TableTag::Load => Some(Self::Load),
             TableTag::Index => Some(Self::Index),
             TableTag::DatabaseName
@@ -76,7 +77,7 @@ impl ResourceKind {
         }
     }
 
-    /// The start of the keys of all resources of the kind; what else starts so has another kind, or none.
+    /// The key prefix of all resources of this kind. Other rows may have the same prefix.
     pub(crate) fn prefix(self) -> Vec<u8> {
         let tag = match self {
             Self::Database => TableTag::Database,
@@ -92,9 +93,9 @@ impl ResourceKind {
     }
 }
 
-/// An object as it stands, or stood, in its row.
+/// A watchable object, decoded from its row.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum Resource {
     Database(Database),
     Collection(Collection),
@@ -107,7 +108,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// What it is.
+    /// The kind of the object.
     #[must_use]
     pub fn kind(&self) -> ResourceKind {
         match self {
@@ -122,7 +123,7 @@ impl Resource {
         }
     }
 
-    /// A row as the object that it is; `None` for rows that are none.
+    /// Decodes a row. Returns `None` if it is not a resource.
     pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
         match ResourceKind::of(key)? {
             ResourceKind::Database => database::read(key, value).map(Self::Database),
@@ -138,8 +139,8 @@ impl Resource {
 }
 
 impl Change {
-    /// The kind of the object that changed; `None` for rows that are none. The change may be of another part of its row: then
-    /// both sides are the same, or there is none.
+    /// The kind of the object that changed; `None` for internal rows. The change may affect only another part
+    /// of the object's row, in which case the resources before and after are equal, or both absent.
     #[must_use]
     pub fn kind(&self) -> Option<ResourceKind> {
         ResourceKind::of(&self.key)

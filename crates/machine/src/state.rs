@@ -1,45 +1,43 @@
-//! The state of the machine as one value. Cloning it costs the same whatever its size: the large parts are persistent
-//! maps that share everything that did not change.
+//! The whole state as one value. Cloning is O(1), because the large parts are persistent maps.
 
 use quorate_types::{Index, LogTime, Revision};
 
 use crate::clients::Clients;
 use crate::feature;
 use crate::keyspace::{Keyspace, KeyspaceTag};
-use crate::user::User;
+use crate::user::KvStore;
 
-/// Everything that a replica's log has decided.
+/// The replicated state.
 #[derive(Debug, Clone)]
 pub(crate) struct State {
-    /// Typed rows.
+    /// The typed rows of the coordinator.
     pub(crate) meta: Keyspace,
-    /// etcd's keys. Empty below their feature level.
-    pub(crate) user: User,
-    /// What transactions count beside the rows.
+    /// The etcd store, which is empty below its feature level.
+    pub(crate) kv: KvStore,
     pub(crate) head: Head,
-    /// Clients that number their writes.
+    /// The registered clients and their cached results.
     pub(crate) clients: Clients,
-    /// The running maximum of the stamps.
+    /// The highest proposer timestamp in the log so far.
     pub(crate) log_time: LogTime,
     /// Index of the last entry; `None` before the first.
     pub(crate) position: Option<Index>,
 }
 
-/// Counters beside the rows: a transaction stages them with its writes, but they neither move the revision nor wake
-/// watchers.
+/// Counters outside the rows. A transaction stages them with its writes, but they change no revision and
+/// notify no watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// The last id that was given out, to whatever kind of object.
+    /// The last id that was allocated, for any kind of object.
     pub(crate) last_id: u64,
-    /// The last epoch that was given out.
+    /// The last epoch that was allocated.
     pub(crate) last_epoch: u64,
     /// The replicated feature level.
     pub(crate) feature_level: u32,
-    /// How many of each there are.
     pub(crate) tally: Tally,
 }
 
-/// How many objects there are. It follows from the rows: a snapshot does not hold it, restoring counts again.
+/// The number of objects of each kind. Snapshots omit these counts, and a restore recomputes them from the
+/// rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     pub(crate) databases: u64,
@@ -52,11 +50,11 @@ pub(crate) struct Tally {
 }
 
 impl State {
-    /// Without rows, not even the default database.
+    /// A state without rows, not even the default database.
     pub(crate) fn empty() -> Self {
         Self {
             meta: Keyspace::new(KeyspaceTag::Meta, Revision(0), Revision(1)),
-            user: User::new(),
+            kv: KvStore::new(),
             head: Head {
                 last_id: 0,
                 last_epoch: 0,

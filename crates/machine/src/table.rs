@@ -1,10 +1,11 @@
-//! Typed windows on the rows of a keyspace.
+//! Typed tables over the rows of a keyspace.
 //!
-//! Promises: a table sees its own rows and no others (its tag is the first byte of their keys); keys keep the order of
-//! their parts, so that a prefix is a range. Left out on purpose: which tables there are for whom. Each is a private
-//! constant of the file whose rules it serves; only the tags stand in one list, so that no two tables share one.
+//! A table's tag is the first byte of its keys, so a table sees only its own rows. Keys sort in the order of
+//! their parts, so a prefix is a range. Each table is a private constant of the file that uses it. Only the
+//! tags are listed here, so that no two tables share one.
 //!
-//! A stored row always decodes: rows are written here or checked by [`crate::audit`] when a snapshot is restored.
+//! A stored row always decodes: rows are written here or checked by [`crate::audit`] when a snapshot is
+//! restored.
 
 use std::marker::PhantomData;
 
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use crate::keyspace::ScannedKey;
 use crate::txn::Txn;
 
-/// The tables of the meta keyspace. A number is part of every key: it is never used again for something else.
+/// The tables of the meta keyspace. The number is part of every key, and must never be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TableTag {
     Database = 1,
@@ -97,12 +98,12 @@ impl TableTag {
     }
 }
 
-/// Something that rows can be read from: the present state, or a transaction with its own writes on top.
+/// A source of rows: the current state, or a transaction with its own writes on top.
 pub(crate) trait Rows {
     /// The value of a key.
     fn value(&self, key: &[u8]) -> Option<&[u8]>;
 
-    /// Keys that start with `prefix`, ascending, after `after` if it is given, with their values.
+    /// The keys that start with `prefix` and are greater than `after`, in ascending order, with their values.
     fn scan<'a>(
         &'a self,
         prefix: Vec<u8>,
@@ -113,25 +114,25 @@ pub(crate) trait Rows {
 /// A part of a key with a fixed length.
 pub(crate) trait FixedKey: Copy {
     fn write(self, out: &mut Vec<u8>);
-    /// The part, and what follows it.
+    /// Returns the part, and the bytes after it.
     fn read(bytes: &[u8]) -> Option<(Self, &[u8])>;
 }
 
 /// A key of a table, without the table's tag.
 pub(crate) trait Key: Sized {
-    /// The borrowed form that looks things up.
+    /// The borrowed form, for lookups.
     type Ref<'a>: Copy;
     fn write(key: Self::Ref<'_>, out: &mut Vec<u8>);
     fn read(bytes: &[u8]) -> Option<Self>;
 }
 
-/// What stands in a row, together with its key.
+/// The value of a row. Decoding also receives the key, which may hold some of the fields.
 pub(crate) trait Value<K>: Sized {
     fn encode(&self) -> Vec<u8>;
     fn decode(key: K, bytes: &[u8]) -> Option<Self>;
 }
 
-/// See the module.
+/// A table with keys of type `K` and values of type `V`.
 pub(crate) struct Table<K, V> {
     tag: TableTag,
     types: PhantomData<fn() -> (K, V)>,
@@ -155,7 +156,7 @@ impl<K: Key, V: Value<K>> Table<K, V> {
         }
     }
 
-    /// The whole key of a row.
+    /// The full key of a row, including the tag.
     pub(crate) fn key(&self, key: K::Ref<'_>) -> Vec<u8> {
         let mut out = Vec::with_capacity(40);
         out.push(self.tag as u8);
@@ -163,19 +164,20 @@ impl<K: Key, V: Value<K>> Table<K, V> {
         out
     }
 
-    /// The start of all keys of the table.
+    /// The prefix of all keys of the table.
     pub(crate) fn start(&self) -> Vec<u8> {
         vec![self.tag as u8]
     }
 
-    /// The start of all keys of the table that begin with `part`.
+    /// The prefix of all keys whose first part is `part`.
     pub(crate) fn prefix(&self, part: impl FixedKey) -> Vec<u8> {
         let mut out = self.start();
         part.write(&mut out);
         out
     }
 
-    /// A whole key and its value; `None` when they are not of this table or damaged.
+    /// Decodes a row from its full key and value. Returns `None` if it is corrupt or belongs to another
+    /// table.
     pub(crate) fn decode(&self, key: &[u8], value: &[u8]) -> Option<V> {
         let (&tag, rest) = key.split_first()?;
         if tag != self.tag as u8 {
@@ -194,7 +196,7 @@ impl<K: Key, V: Value<K>> Table<K, V> {
         rows.value(&self.key(key)).is_some()
     }
 
-    /// Rows whose keys start with `prefix`, ascending, after `after` if it is given.
+    /// The rows whose keys start with `prefix` and are greater than `after`, in key order.
     pub(crate) fn scan<'a, R: Rows>(
         self,
         rows: &'a R,
@@ -207,7 +209,7 @@ impl<K: Key, V: Value<K>> Table<K, V> {
         })
     }
 
-    /// Writes a row. A value that stands there already is no write, so that it makes no revision.
+    /// Writes a row. An unchanged value is not written, so it creates no revision.
     pub(crate) fn put(&self, txn: &mut Txn<'_>, key: K::Ref<'_>, value: &V) {
         let key = self.key(key);
         let value = value.encode();
@@ -216,7 +218,7 @@ impl<K: Key, V: Value<K>> Table<K, V> {
         }
     }
 
-    /// The same for whoever knows what stands there, `before`, and so need not look again.
+    /// Like [`Self::put`], but compares with `before`, the current value, to save a lookup.
     pub(crate) fn replace(&self, txn: &mut Txn<'_>, key: K::Ref<'_>, before: Option<&V>, value: &V)
     where
         V: PartialEq,
@@ -254,7 +256,7 @@ impl FixedKey for () {
     }
 }
 
-/// Big-endian, so that keys are ordered as the numbers.
+/// Big-endian, so that keys sort in numeric order.
 macro_rules! number_key {
     ($($number:ty),+) => {
         $(
@@ -287,7 +289,7 @@ impl<A: FixedKey, B: FixedKey> FixedKey for (A, B) {
     }
 }
 
-/// A text is always the last part, so it needs no end mark.
+/// A string is always the last part of a key, so it needs no terminator.
 impl Key for String {
     type Ref<'a> = &'a str;
 
@@ -300,23 +302,22 @@ impl Key for String {
     }
 }
 
-/// Something, and a text under it.
-impl<F: FixedKey> Key for Under<F> {
+impl<F: FixedKey> Key for ScopedName<F> {
     type Ref<'a> = (F, &'a str);
 
-    fn write((under, text): Self::Ref<'_>, out: &mut Vec<u8>) {
-        under.write(out);
+    fn write((parent, text): Self::Ref<'_>, out: &mut Vec<u8>) {
+        parent.write(out);
         out.extend_from_slice(text.as_bytes());
     }
 
     fn read(bytes: &[u8]) -> Option<Self> {
-        let (under, rest) = F::read(bytes)?;
-        Some(Self(under, <String as Key>::read(rest)?))
+        let (parent, rest) = F::read(bytes)?;
+        Some(Self(parent, <String as Key>::read(rest)?))
     }
 }
 
-/// The key of a name that is unique under something: a collection's in its database.
-pub(crate) struct Under<F>(pub(crate) F, pub(crate) String);
+/// The key of a name that is unique within a parent, such as a collection name within its database.
+pub(crate) struct ScopedName<F>(pub(crate) F, pub(crate) String);
 
 #[cfg(test)]
 mod tests {
@@ -325,7 +326,7 @@ mod tests {
 
     #[test]
     fn keys_keep_the_order_of_their_parts() {
-        type Name = Under<DatabaseId>;
+        type Name = ScopedName<DatabaseId>;
         let key = |id: u64, name: &str| {
             let mut out = Vec::new();
             <Name as Key>::write((DatabaseId(id), name), &mut out);
@@ -345,12 +346,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_none() {
+    fn malformed_keys_do_not_decode() {
         assert!(<CollectionId as Key>::read(&[0; 7]).is_none());
         assert!(<CollectionId as Key>::read(&[0; 9]).is_none());
         assert!(<(CollectionId, PartitionId) as Key>::read(&[0; 15]).is_none());
-        assert!(<Under<DatabaseId> as Key>::read(&[0; 7]).is_none());
-        assert!(<Under<DatabaseId> as Key>::read(&[0, 0, 0, 0, 0, 0, 0, 1, 0xff]).is_none());
+        assert!(<ScopedName<DatabaseId> as Key>::read(&[0; 7]).is_none());
+        assert!(<ScopedName<DatabaseId> as Key>::read(&[0, 0, 0, 0, 0, 0, 0, 1, 0xff]).is_none());
         assert!(<() as Key>::read(&[0]).is_none());
     }
 

@@ -1,10 +1,11 @@
-//! What one command may see and write.
+//! The transaction through which one command reads and writes the state.
 //!
-//! Promises: a transaction reads the state as it was plus its own writes; dropping it leaves no trace, so a refusal needs
-//! no undoing; its writes keep the order in which they were first made. With one exception: etcd's keys and leases are changed in
-//! place, because a second hold on persistent maps would make each write copy every node on its way. So whoever refuses does it
-//! before the first change of them. Left out on purpose: everything that is not in the state or the entry: no clock, no chance, no
-//! other command.
+//! A transaction reads the state plus its own writes, which it keeps in the order of each key's first write.
+//! Dropping it discards them, so a rejection needs no rollback.
+//!
+//! The etcd store is the exception. It is changed in place, because a second reference to its persistent maps
+//! would make each write copy every node on its path. A handler must therefore reject a command before its
+//! first change to that store.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -17,30 +18,30 @@ use crate::clients::Clients;
 use crate::keyspace::{Keyspace, ScannedKey, Write};
 use crate::state::{Head, State};
 use crate::table::Rows;
-use crate::user::User;
+use crate::user::KvStore;
 
-/// See the module.
+/// The buffered writes of one command, on top of the state.
 pub(crate) struct Txn<'a> {
     rows: &'a Keyspace,
-    /// By key; the number is the place in the write order.
+    /// Each value is paired with its index in the write order.
     writes: BTreeMap<Bytes, (usize, Option<Bytes>)>,
-    /// The counters as they will be.
+    /// The counters, including this transaction's changes.
     pub(crate) head: Head,
     clients_before: &'a Clients,
-    /// The clients as they will be, once a command has asked for them.
+    /// A copy of the clients, made when the command first changes them.
     clients: Option<Clients>,
-    /// etcd's keys and leases, in place.
-    user: &'a mut User,
+    /// The etcd store, which is changed in place.
+    kv: &'a mut KvStore,
     /// The log time of the command.
     pub(crate) log_time: LogTime,
 }
 
-/// What an accepted transaction changes.
+/// The changes of an accepted transaction.
 pub(crate) struct Effects {
-    /// In their order.
+    /// In write order.
     pub(crate) writes: Vec<Write>,
     pub(crate) head: Head,
-    /// Absent when no command asked for them.
+    /// `None` if the command did not touch the clients.
     pub(crate) clients: Option<Clients>,
 }
 
@@ -52,12 +53,12 @@ impl<'a> Txn<'a> {
             head: state.head,
             clients_before: &state.clients,
             clients: None,
-            user: &mut state.user,
+            kv: &mut state.kv,
             log_time: state.log_time,
         }
     }
 
-    /// A new id, for whatever kind of object.
+    /// Allocates an id, for any kind of object.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.head.last_id = self
             .head
@@ -67,43 +68,42 @@ impl<'a> Txn<'a> {
         self.head.last_id
     }
 
-    /// A new epoch, larger than every one before.
+    /// Allocates an epoch, which is larger than all earlier ones.
     pub(crate) fn next_epoch(&mut self) -> Epoch {
         let next = Epoch(self.head.last_epoch).next();
         self.head.last_epoch = next.0;
         next
     }
 
-    /// etcd's keys, to be read.
-    pub(crate) fn user_now(&self) -> &User {
-        self.user
+    pub(crate) fn kv(&self) -> &KvStore {
+        self.kv
     }
 
-    /// etcd's keys, to be read and changed: the changes are of one revision, and stay.
-    pub(crate) fn user(&mut self) -> &mut User {
-        self.user
+    /// Changes to the etcd store take effect in place, and cannot be rolled back.
+    pub(crate) fn kv_mut(&mut self) -> &mut KvStore {
+        self.kv
     }
 
-    /// The clients, to be changed.
+    /// The clients, for changing them.
     pub(crate) fn clients(&mut self) -> &mut Clients {
         self.clients.get_or_insert_with(|| self.clients_before.clone())
     }
 
     /// Buffers a write; `None` deletes.
     pub(crate) fn write(&mut self, key: Bytes, value: Option<Bytes>) {
-        let place = self.writes.len();
+        let order = self.writes.len();
         self.writes
             .entry(key)
             .and_modify(|(_, written)| written.clone_from(&value))
-            .or_insert((place, value));
+            .or_insert((order, value));
     }
 
-    /// What the transaction comes to.
+    /// Commits the changes to the etcd store, and returns the others for the caller to apply.
     pub(crate) fn finish(self) -> Effects {
         let mut writes: Vec<_> = self.writes.into_iter().collect();
-        writes.sort_unstable_by_key(|(_, (place, _))| *place);
+        writes.sort_unstable_by_key(|(_, (order, _))| *order);
         let writes = writes.into_iter().map(|(key, (_, value))| (key, value));
-        self.user.close();
+        self.kv.close();
         Effects {
             writes: writes.collect(),
             head: self.head,
@@ -155,7 +155,7 @@ impl<'t> Rows for Txn<'t> {
     }
 }
 
-/// Two ascending streams as one; a written key hides the row under it, and a deleted one shows nothing.
+/// Merges rows and writes in key order. A write replaces the row with its key, and a deletion hides it.
 struct Merged<R: Iterator, W: Iterator> {
     rows: Peekable<R>,
     written: Peekable<W>,
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_keep_the_order_of_their_first_making() {
+    fn writes_are_ordered_by_the_first_write_of_each_key() {
         let mut state = State::empty();
         let mut txn = Txn::begin(&mut state);
         write(&mut txn, "b", Some("1"));

@@ -1,4 +1,4 @@
-//! The state machine as a whole: golden logs, laws that hold for random commands, and scripts.
+//! Tests of the whole state machine: golden logs, property tests over random commands, and scripts.
 #![allow(clippy::unwrap_used)]
 
 mod golden;

@@ -1,4 +1,5 @@
-//! What etcd's keys take in memory is about what the machine says: a quota hangs on it.
+//! Checks that the memory that the machine reports for etcd keys is close to what they use, because the quota
+//! depends on it.
 
 #![allow(unsafe_code, reason = "an allocator that counts is one")]
 
@@ -9,20 +10,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quorate_machine::{Command, KvOp, KvPut, KvTxn, Machine};
 use quorate_types::Index;
 
-/// Bytes that are asked for and not given back. Nothing else runs in this process.
-static TAKEN: AtomicU64 = AtomicU64::new(0);
+/// The bytes currently allocated. No other test runs in this process.
+static ALLOCATED: AtomicU64 = AtomicU64::new(0);
 
 struct Counting;
 
 // Safety: memory is the system allocator's, asked for and given back as it is here.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        TAKEN.fetch_add(layout.size() as u64, Ordering::Relaxed);
+        ALLOCATED.fetch_add(layout.size() as u64, Ordering::Relaxed);
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        TAKEN.fetch_sub(layout.size() as u64, Ordering::Relaxed);
+        ALLOCATED.fetch_sub(layout.size() as u64, Ordering::Relaxed);
         unsafe { System.dealloc(memory, layout) }
     }
 }
@@ -33,7 +34,7 @@ static ALLOCATOR: Counting = Counting;
 const VERSIONS: u64 = 50_000;
 
 #[test]
-fn a_version_takes_about_what_is_said() {
+fn reported_memory_is_close_to_allocated_memory() {
     for (name, keys, key_bytes, value_bytes) in [
         ("each of its own key", VERSIONS, 22, 0),
         ("each of its own long key", VERSIONS, 1_024, 1),
@@ -52,9 +53,9 @@ fn a_version_takes_about_what_is_said() {
         for level in 2..=4 {
             apply(&Command::RaiseFeatureLevel { level });
         }
-        let before = TAKEN.load(Ordering::Relaxed);
+        let before = ALLOCATED.load(Ordering::Relaxed);
         for version in 0..VERSIONS {
-            // Keys come in no order, as clients' do.
+            // Write the keys in no particular order, as clients do.
             let key = version.wrapping_mul(7_919) % keys;
             let put = KvPut {
                 key: format!("{key:0key_bytes$}").into(),
@@ -68,21 +69,21 @@ fn a_version_takes_about_what_is_said() {
         }
         check(name, &machine, before);
 
-        let before = TAKEN.load(Ordering::Relaxed);
+        let before = ALLOCATED.load(Ordering::Relaxed);
         let records = machine.image().snapshot_records().map(Ok::<_, Infallible>);
         let restored = Machine::restore_own(records).expect("its own snapshot");
         check(&format!("{name}, restored"), &restored, before);
     }
 }
 
-/// What was taken since `before` is what the machine says of its keys.
+/// Checks that the memory allocated since `before` is about what the machine reports.
 fn check(name: &str, machine: &Machine, before: u64) {
-    let taken = TAKEN.load(Ordering::Relaxed) - before;
-    let said = machine.image().kv_bytes();
-    // An allocator rounds up what is asked for, so what is said is a little more.
-    let percent = said * 100 / taken;
+    let allocated = ALLOCATED.load(Ordering::Relaxed) - before;
+    let reported = machine.image().kv_bytes();
+    // A real allocator rounds sizes up, so the reported figure is a little higher.
+    let percent = reported * 100 / allocated;
     assert!(
         (95..=140).contains(&percent),
-        "{name}: {said} bytes are said, {taken} taken ({percent} %)"
+        "{name}: {reported} bytes reported, {allocated} allocated ({percent} %)"
     );
 }

@@ -1,5 +1,5 @@
-//! What applying, reading and copying cost. Not a benchmark, a measurement to look at:
-//! `cargo test --release -p quorate-machine --test speed -- --ignored --nocapture`.
+//! Informal measurements of applying, reading and copying state. Run them with `cargo test --release -p
+//! quorate-machine --test speed -- --ignored --nocapture`.
 
 #![allow(clippy::unwrap_used)]
 
@@ -16,7 +16,7 @@ use quorate_machine::{
 };
 use quorate_types::{ClientId, Epoch, Index};
 
-/// Nanoseconds that this thread has spent on a processor, so that neighbours on a busy machine do not count.
+/// The CPU time of this thread in nanoseconds, which other processes on a busy machine do not affect.
 fn on_cpu_ns() -> u64 {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split(' ').next().unwrap().parse().unwrap()
@@ -54,8 +54,8 @@ struct Log {
 }
 
 impl Log {
-    /// Applies entries and says how long each took; with `publish` an image is taken and held after each, as a replica
-    /// that publishes after every entry would.
+    /// Applies entries and prints the mean time of each. With `publish`, takes and holds an image after each,
+    /// as a replica that publishes after every entry would.
     fn run(&mut self, name: &str, publish: bool, entries: Vec<Bytes>) {
         let mut image: Option<Image> = None;
         let count = entries.len();
@@ -77,7 +77,7 @@ fn entries(count: u64, command: impl Fn(u64) -> Command) -> Vec<Bytes> {
     (0..count).map(|n| command(n).encode(n, None)).collect()
 }
 
-fn numbered(count: u64, from: u64, command: impl Fn(u64) -> Command) -> Vec<Bytes> {
+fn with_request_ids(count: u64, from: u64, command: impl Fn(u64) -> Command) -> Vec<Bytes> {
     let request = |sequence: u64| RequestId {
         client: CLIENT,
         sequence,
@@ -98,7 +98,7 @@ fn time<T>(name: &str, count: usize, mut run: impl FnMut(usize) -> T) {
 
 #[test]
 #[ignore = "a measurement; run it in release"]
-fn what_things_cost() {
+fn catalog_session_and_snapshot_costs() {
     let mut log = Log {
         machine: Machine::genesis(),
         next: 0,
@@ -165,11 +165,11 @@ fn what_things_cost() {
     log.run("allocate ids", false, entries(100_000, ids));
     let register = Command::RegisterClient { client: CLIENT };
     log.run("register client", false, vec![register.encode(0, None)]);
-    log.run("allocate ids, numbered", false, numbered(100_000, 1, ids));
+    log.run("allocate ids, numbered", false, with_request_ids(100_000, 1, ids));
     log.run(
         "create collection, numbered, image after each",
         true,
-        numbered(300, 300_000, collection),
+        with_request_ids(300, 300_000, collection),
     );
 
     let image = log.machine.image();
@@ -203,7 +203,7 @@ fn what_things_cost() {
 
 #[test]
 #[ignore = "a measurement; run it in release"]
-fn what_the_largest_commands_cost() {
+fn largest_command_costs() {
     let mut log = Log {
         machine: Machine::genesis(),
         next: 0,
@@ -225,14 +225,14 @@ fn what_the_largest_commands_cost() {
     log.run("create or drop 4,096 partitions at once", true, entries(20, both));
 }
 
-/// Memory of this process, bytes.
+/// The resident memory of this process, in bytes.
 fn resident() -> u64 {
     let statm = fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
     pages * 4096
 }
 
-/// What a data node writes at one time, statistics beside the rows.
+/// The binlogs of one flush: rows and statistics.
 fn binlogs(id: u64, rows: u64) -> Vec<Binlog> {
     let log = |id, kind| Binlog {
         id,
@@ -250,7 +250,7 @@ fn binlogs(id: u64, rows: u64) -> Vec<Binlog> {
 
 #[test]
 #[ignore = "a measurement; run it in release"]
-fn what_segments_cost() {
+fn segment_costs() {
     const EACH: u64 = 256;
     let mut log = Log {
         machine: Machine::genesis(),
@@ -270,7 +270,7 @@ fn what_segments_cost() {
         resource_group: String::new(),
         capacity: [].into(),
     };
-    let given = WorkMove {
+    let planned = WorkMove {
         work: Work::DataChannel { collection, shard },
         from: None,
         to: WorkerId(4),
@@ -293,7 +293,7 @@ fn what_segments_cost() {
                 worker,
                 ttl_ms: 10_000,
             }),
-            Command::Work(WorkCommand::Assign { moves: vec![given] }),
+            Command::Work(WorkCommand::Assign { moves: vec![planned] }),
             assign(),
             Command::Data(DataCommand::Flush {
                 collection,
@@ -328,7 +328,7 @@ fn what_segments_cost() {
     let ids = first.0 + 1..;
     let mut ids = ids.map(SegmentId);
     let mut split = vec![(first, 1u32, u64::MAX >> 8)];
-    // The memory that applying takes is there before the last round, so that round shows what the segments take.
+    // Earlier rounds have allocated the working memory, so the last round measures only the segments.
     let mut each = 0;
     for segments in [1, EACH as usize, 384, 384] {
         let mut next = Vec::new();

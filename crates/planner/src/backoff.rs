@@ -7,9 +7,10 @@ use quorate_types::LogTime;
 
 use crate::profile::Utilization;
 
-/// After a search that found nothing, milliseconds.
+/// The delay after a search that found nothing.
 const BACKOFF_MS: u64 = 1_000;
-/// After many that saw the same. What changes without a trace in how full the fullest and the least full are waits for so long.
+/// The longest delay, reached after many searches that saw the same extremes. A change that does not affect
+/// the extremes waits at most this long.
 const BACKOFF_MS_MAX: u64 = 32_000;
 
 /// The lowest and highest utilization, for each kind of assignment that is unbalanced.
@@ -19,17 +20,17 @@ pub(crate) type Extremes = BTreeMap<WorkKind, (Utilization, Utilization)>;
 /// takes tens of milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct BalanceBackoff {
-    /// When the last search found nothing, and what it saw.
+    /// When the last search found nothing, and the extremes that it saw.
     since: LogTime,
     seen: Extremes,
-    /// For as long as that is all there is to see, milliseconds.
+    /// The delay while the extremes stay the same.
     length_ms: u64,
-    /// When it ends, if somebody waits for that.
+    /// When the delay ends, if a search is waiting for that.
     pub(crate) due: Option<LogTime>,
 }
 
 impl BalanceBackoff {
-    /// Whether to look now.
+    /// Whether to search now.
     pub(crate) fn should_search(&mut self, now: LogTime, uneven: &Extremes) -> bool {
         let length_ms = match *uneven == self.seen {
             true => self.length_ms,
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_that_finds_nothing_is_repeated_ever_more_rarely_while_nothing_changes() {
+    fn the_delay_doubles_while_searches_find_nothing_and_nothing_changes() {
         let seen = |full| Extremes::from([(WorkKind::QuerySegment, (Utilization(1), Utilization(full)))]);
         let mut backoff = BalanceBackoff::default();
         let mut now = LogTime(5_000);

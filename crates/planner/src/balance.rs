@@ -17,10 +17,10 @@ use crate::context::Context;
 use crate::profile::Utilization;
 use crate::state::PlannerState;
 
-/// Workers are even when the fullest is fuller than the others by less than one part in so many.
-const PARTS: u64 = 10;
-/// Workers that one search looks into.
-const FULLEST: usize = 3;
+/// Two workers are balanced if their utilizations differ by at most the higher one divided by this.
+const TOLERANCE_DIVISOR: u64 = 10;
+/// A search tries to move assignments off this many of the most utilized workers.
+const SOURCES_MAX: usize = 3;
 
 /// Plans moves for each kind of assignment that is unbalanced.
 pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
@@ -35,8 +35,8 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     ];
     let uneven = kinds.into_iter().filter_map(|kind| {
         let (least, most) = context.pool.extremes(kind)?;
-        let is_one = !context.placed.contains(&kind) && is_uneven(most, least);
-        is_one.then_some((kind, (least, most)))
+        let needs_balancing = !context.placed.contains(&kind) && is_uneven(most, least);
+        needs_balancing.then_some((kind, (least, most)))
     });
     let uneven: Extremes = uneven.collect();
     if !state.balance.should_search(context.now, &uneven) {
@@ -44,29 +44,35 @@ pub(crate) fn balance(context: &mut Context<'_>, state: &mut PlannerState) {
     }
     let mut found = false;
     for kind in uneven.keys() {
-        found |= level(context, state, *kind);
+        found |= balance_kind(context, state, *kind);
     }
     if !found {
         state.balance.found_nothing(context.now, uneven);
     }
 }
 
-/// Whether one worker is so much fuller than another that a move may be worth it.
-pub(crate) fn is_uneven(full: Utilization, empty: Utilization) -> bool {
-    full.0.saturating_sub(empty.0) > full.0 / PARTS
+/// Whether two utilizations differ by enough to consider a move.
+pub(crate) fn is_uneven(high: Utilization, low: Utilization) -> bool {
+    high.0.saturating_sub(low.0) > high.0 / TOLERANCE_DIVISOR
 }
 
-/// Whether it is worth it to move a work of this weight.
-pub(crate) fn is_worth(context: &mut Context<'_>, work: Work, from: usize, to: usize, weight: u64) -> bool {
+/// Whether moving an assignment of this weight improves the balance.
+pub(crate) fn is_worth_moving(
+    context: &mut Context<'_>,
+    work: Work,
+    from: usize,
+    to: usize,
+    weight: u64,
+) -> bool {
     let kind = work.kind();
-    let (full, empty) = (&context.pool.live[from], &context.pool.live[to]);
-    is_uneven(full.utilization(kind), empty.utilization(kind))
-        && empty.utilization_with(kind, weight) <= full.utilization_without(kind, weight)
+    let (source, target) = (&context.pool.live[from], &context.pool.live[to]);
+    is_uneven(source.utilization(kind), target.utilization(kind))
+        && target.utilization_with(kind, weight) <= source.utilization_without(kind, weight)
         && context.keeps_apart(work, from, to)
 }
 
-/// Moves what is worth it; whether there is anything.
-fn level(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) -> bool {
+/// Plans the worthwhile moves of one kind. Returns false if the search finished without finding any.
+fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) -> bool {
     let image = context.image;
     let mut arriving: BTreeMap<WorkerId, usize> = BTreeMap::new();
     for moving in state.in_flight.values() {
@@ -74,35 +80,35 @@ fn level(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) ->
     }
     context.pool.sort_by_utilization(kind);
     let mut found = false;
-    let fullest: Vec<_> = context.pool.in_order(kind).rev().take(FULLEST).collect();
+    let fullest: Vec<_> = context.pool.in_order(kind).rev().take(SOURCES_MAX).collect();
     for from in fullest {
         let worker = context.pool.live[from].id;
-        let given = image.assignments_of_kind(worker, kind, None);
-        for assignment in given.take(context.limits.balance_looks) {
+        let assignments = image.assignments_of_kind(worker, kind, None);
+        for assignment in assignments.take(context.limits.balance_looks) {
             let work = assignment.work;
             if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
                 return true;
             }
-            if assignment.release || state.leaves(work) {
+            if assignment.release || state.is_moving_or_cooling_down(work) {
                 continue;
             }
             let holding = image.holding(work).filter(|holding| !holding.is_moving());
             let Some(holding) = holding else { continue };
             if holding.stays_until > context.now {
-                context.due_at(holding.stays_until);
+                context.wake_at(holding.stays_until);
                 continue;
             }
             let Some(to) = context.choose(work, 0) else {
                 continue;
             };
-            if !is_worth(context, work, from, to, holding.weight) {
+            if !is_worth_moving(context, work, from, to, holding.weight) {
                 continue;
             }
             found = true;
             let arriving = arriving.entry(context.pool.live[to].id).or_default();
             if *arriving < context.limits.to_one {
                 *arriving += 1;
-                context.hand_over(state, work, worker, to, holding.weight);
+                context.start_move(state, work, worker, to, holding.weight);
             }
         }
     }
@@ -119,13 +125,13 @@ mod tests {
     use crate::plan;
 
     #[test]
-    fn workers_are_evened_out_and_then_left_alone() {
+    fn workers_are_balanced_and_then_left_alone() {
         let cases: &[(&str, u64, &[&str], &str)] = &[
-            ("nobody to give to", 12, &[], "d1:12"),
+            ("no other worker", 12, &[], "d1:12"),
             ("one more", 12, &["d2"], "d1:6 d2:6"),
             ("two more", 12, &["d2", "d3"], "d1:4 d2:4 d3:4"),
-            ("it does not come out even", 3, &["d2"], "d1:2 d2:1"),
-            ("one work moves nowhere", 1, &["d2"], "d1:1"),
+            ("an odd number of assignments", 3, &["d2"], "d1:2 d2:1"),
+            ("a single assignment does not move", 1, &["d2"], "d1:1"),
         ];
         for (name, works, later, want) in cases {
             let mut world = World::new();
@@ -143,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_below_a_tenth_is_none() {
+    fn a_difference_of_up_to_a_tenth_is_tolerated() {
         let cases = [
             (100, 95, false),
             (100, 89, true),
@@ -169,7 +175,7 @@ mod tests {
         for collection in 0..3 {
             world.create(&format!("c{collection}"), 1);
         }
-        // Three works do not come out even; the last run comes during the rest after that was found.
+        // Three assignments cannot be balanced on two workers, so the next run falls into the backoff.
         world.settle();
         assert_eq!(world.run(), 0);
         assert!(world.state.balance.due.is_some());
@@ -182,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_go_to_one_worker_at_once() {
+    fn moves_to_one_worker_are_limited() {
         let mut world = World::new();
         world.limits.to_one = 2;
         world.join("d1", "", &[]);
@@ -197,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_moved_by_hand_stays_for_its_time() {
+    fn a_manually_moved_assignment_stays_for_its_set_time() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         let works: Vec<_> = (0..4)
@@ -220,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_while_it_is_paused() {
+    fn nothing_moves_while_balancing_is_paused() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         for collection in 0..4 {

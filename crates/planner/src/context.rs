@@ -20,44 +20,45 @@ pub(crate) struct Context<'a> {
     pub(crate) limits: &'a Limits,
     pub(crate) pool: WorkerPool,
     pub(crate) moves: Vec<WorkMove>,
-    /// A limit stopped a rule: there is more to do at once.
+    /// A limit stopped a rule, so the planner should run again at once.
     pub(crate) more: bool,
-    /// When there is something to do though nothing changes.
+    /// When to run again even if the state does not change.
     pub(crate) due: Option<LogTime>,
-    /// Workers that are for one replica of a collection, and have something of another one still.
+    /// Workers that still have assignments of a collection's replica to which they no longer belong.
     pub(crate) misplaced: Vec<(usize, CollectionId)>,
-    /// Kinds of which this plan places something.
+    /// The kinds of assignment that this plan places.
     pub(crate) placed: Vec<WorkKind>,
-    /// The resource groups of query nodes, by their places; empty while there is only one group.
+    /// The resource group of each query node, by worker index. Empty while there is only one group.
     groups: Vec<String>,
-    shares: BTreeMap<CollectionId, Rc<ReplicaSplit>>,
+    splits: BTreeMap<CollectionId, Rc<ReplicaSplit>>,
     divided: usize,
-    /// Who has channels of the same collection or replica, by the workers' places.
+    /// The indexes of the workers that have channels of each collection or replica.
     neighbours: BTreeMap<(WorkKind, CollectionId, u64), Vec<usize>>,
 }
 
 /// Which workers belong to which replica of a collection.
 #[derive(Debug)]
 pub(crate) enum ReplicaSplit {
-    /// There is one replica: whoever serves no other one may serve it, if it is in this group.
-    Sole(Option<String>),
-    /// There are several: by the workers' places, whom each is for, and whom it serves.
-    Divided(Vec<ReplicaRole>),
-    /// This run has divided enough; the next one goes on.
-    Later,
+    /// There is one replica. A worker may serve it if it serves no other and is in this resource group, if
+    /// any.
+    Single(Option<String>),
+    /// There are several replicas. Holds the role of each worker, by worker index.
+    Multiple(Vec<ReplicaRole>),
+    /// This run has reached its limit of splits; the next run continues.
+    Deferred,
 }
 
 /// The replica that a worker belongs to, and the one that it currently serves.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ReplicaRole {
-    /// `None`: it is in another group than all of them.
+    /// `None` if the worker is in none of the replicas' resource groups.
     pub(crate) replica: Option<QueryReplicaId>,
     pub(crate) serves: Option<QueryReplicaId>,
 }
 
 impl<'a> Context<'a> {
     pub(crate) fn new(image: &'a Image, now: LogTime, state: &mut PlannerState, limits: &'a Limits) -> Self {
-        state.follow(image, now);
+        state.update_moves(image, now);
         let pool = WorkerPool::new(image, state);
         let group = |worker: &LiveWorker| match worker.kind {
             WorkerKind::QueryNode => image.resource_group_of(worker.id).unwrap_or_default(),
@@ -77,34 +78,34 @@ impl<'a> Context<'a> {
             misplaced: Vec::new(),
             placed: Vec::new(),
             groups,
-            shares: BTreeMap::new(),
+            splits: BTreeMap::new(),
             divided: 0,
             neighbours: BTreeMap::new(),
         }
     }
 
-    /// Something is to be done at `at`.
-    pub(crate) fn due_at(&mut self, at: LogTime) {
-        self.due = Some(self.due.map_or(at, |due| due.min(at)));
+    /// Schedules another run no later than `time`.
+    pub(crate) fn wake_at(&mut self, time: LogTime) {
+        self.due = Some(self.due.map_or(time, |due| due.min(time)));
     }
 
-    /// Whether this plan has room for another move; if not, there is more to do.
+    /// Whether this plan can take another move. If not, it sets `more`.
     pub(crate) fn has_capacity(&mut self) -> bool {
         let has_capacity = self.moves.len() < self.limits.moves;
         self.more |= !has_capacity;
         has_capacity
     }
 
-    /// Gives a work to the worker at `to`.
+    /// Gives an assignment to the worker with index `to`.
     pub(crate) fn assign(&mut self, work: Work, from: Option<WorkerId>, to: usize, weight: u64) {
         let kind = work.kind();
         let before = from.and_then(|from| self.pool.find(from));
-        self.pool.give(to, kind, weight);
+        self.pool.add_load(to, kind, weight);
         if let Some(before) = before {
-            self.pool.take(before, kind, weight);
+            self.pool.remove_load(before, kind, weight);
         }
         if let Some(neighbours) = self.neighbours.get_mut(&neighbourhood(work)) {
-            let left = neighbours.iter().position(|at| Some(*at) == before);
+            let left = neighbours.iter().position(|index| Some(*index) == before);
             left.map(|left| neighbours.swap_remove(left));
             neighbours.push(to);
         }
@@ -112,8 +113,8 @@ impl<'a> Context<'a> {
         self.moves.push(WorkMove { work, from, to });
     }
 
-    /// The same for a work that somebody has, and that is watched until it has arrived.
-    pub(crate) fn hand_over(
+    /// Like [`Self::assign`], for an assignment that has a holder. The move is tracked until it completes.
+    pub(crate) fn start_move(
         &mut self,
         state: &mut PlannerState,
         work: Work,
@@ -126,26 +127,26 @@ impl<'a> Context<'a> {
         state.in_flight.insert(work, InFlightMove { from, to, weight });
     }
 
-    /// Who is for which replica of a collection.
-    pub(crate) fn shares(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {
-        if let Some(shares) = self.shares.get(&collection) {
-            return Rc::clone(shares);
+    /// Returns which workers belong to which replica of a collection.
+    pub(crate) fn split(&mut self, collection: CollectionId) -> Rc<ReplicaSplit> {
+        if let Some(split) = self.splits.get(&collection) {
+            return Rc::clone(split);
         }
-        let shares = Rc::new(self.divide(collection));
-        if !matches!(*shares, ReplicaSplit::Later) {
-            self.shares.insert(collection, Rc::clone(&shares));
+        let split = Rc::new(self.divide(collection));
+        if !matches!(*split, ReplicaSplit::Deferred) {
+            self.splits.insert(collection, Rc::clone(&split));
         }
-        shares
+        split
     }
 
-    /// Whether this run has divided workers for as many collections as it may.
-    pub(crate) fn is_spent(&self) -> bool {
+    /// Whether this run has split the workers for as many collections as it may.
+    pub(crate) fn is_split_limit_reached(&self) -> bool {
         self.divided >= self.limits.divided
     }
 
     /// Whether a worker is in a resource group.
-    pub(crate) fn is_in(&self, at: usize, group: &str) -> bool {
-        self.groups.get(at).is_none_or(|is_in| is_in == group)
+    pub(crate) fn is_in_group(&self, index: usize, group: &str) -> bool {
+        self.groups.get(index).is_none_or(|own| own == group)
     }
 
     /// Whether there are several resource groups.
@@ -158,28 +159,28 @@ impl<'a> Context<'a> {
         let replicas = load.map_or_else(Vec::new, |load| load.replicas);
         if let [] | [_] = &replicas[..] {
             let group = replicas.into_iter().next().map(|replica| replica.resource_group);
-            return ReplicaSplit::Sole(group.filter(|_| self.is_grouped()));
+            return ReplicaSplit::Single(group.filter(|_| self.is_grouped()));
         }
-        if self.is_spent() {
+        if self.is_split_limit_reached() {
             self.more = true;
-            return ReplicaSplit::Later;
+            return ReplicaSplit::Deferred;
         }
         self.divided += 1;
         let serving = self.serving(collection);
-        let mut shares = vec![ReplicaRole::default(); self.pool.live.len()];
+        let mut roles = vec![ReplicaRole::default(); self.pool.live.len()];
         let mut groups: BTreeMap<&str, Vec<QueryReplicaId>> = BTreeMap::new();
         for QueryReplica { id, resource_group } in &replicas {
             groups.entry(resource_group).or_default().push(*id);
         }
         for (group, replicas) in groups {
-            self.divide_group(group, &replicas, collection, &serving, &mut shares);
+            self.divide_group(group, &replicas, collection, &serving, &mut roles);
         }
-        for (at, share) in shares.iter().enumerate() {
-            if share.serves.is_some() && share.serves != share.replica {
-                self.misplaced.push((at, collection));
+        for (index, role) in roles.iter().enumerate() {
+            if role.serves.is_some() && role.serves != role.replica {
+                self.misplaced.push((index, collection));
             }
         }
-        ReplicaSplit::Divided(shares)
+        ReplicaSplit::Multiple(roles)
     }
 
     fn divide_group(
@@ -188,12 +189,14 @@ impl<'a> Context<'a> {
         replicas: &[QueryReplicaId],
         collection: CollectionId,
         serving: &BTreeMap<WorkerId, QueryReplicaId>,
-        shares: &mut [ReplicaRole],
+        roles: &mut [ReplicaRole],
     ) {
         let live = self.pool.live.iter().enumerate();
-        let takes = live.filter(|(_, worker)| worker.kind == WorkerKind::QueryNode && !worker.draining);
-        let there: Vec<_> = takes.filter(|(at, _)| self.is_in(*at, group)).collect();
-        let candidates: Vec<_> = there
+        let query_nodes = live.filter(|(_, worker)| worker.kind == WorkerKind::QueryNode && !worker.draining);
+        let in_group: Vec<_> = query_nodes
+            .filter(|(index, _)| self.is_in_group(*index, group))
+            .collect();
+        let candidates: Vec<_> = in_group
             .iter()
             .map(|(_, worker)| Candidate {
                 zone: &worker.profile.zone,
@@ -201,23 +204,24 @@ impl<'a> Context<'a> {
             })
             .collect();
         let divided = divide(&candidates, replicas, collection.0);
-        for (((at, _), candidate), replica) in there.iter().zip(&candidates).zip(divided) {
+        for (((index, _), candidate), replica) in in_group.iter().zip(&candidates).zip(divided) {
             let serves = candidate.serves;
-            shares[*at] = ReplicaRole { replica, serves };
+            roles[*index] = ReplicaRole { replica, serves };
         }
     }
 
-    /// Who has something of which replica. A small collection is read, for a large one the workers are asked.
+    /// Returns the replica of a collection that each worker serves. Scans the assignments of a small
+    /// collection; for a large one, looks up each worker instead.
     pub(crate) fn serving(&self, collection: CollectionId) -> BTreeMap<WorkerId, QueryReplicaId> {
         let live = &self.pool.live;
-        let few = 2 * live.len();
+        let scan_max = 2 * live.len();
         let kinds = [WorkKind::QueryChannel, WorkKind::QuerySegment];
         let works = kinds
             .into_iter()
             .flat_map(|kind| self.image.works(kind, collection));
         let mut serving = BTreeMap::new();
         for (read, (work, holding)) in works.enumerate() {
-            if read == few {
+            if read == scan_max {
                 let served =
                     |worker: &LiveWorker| Some((worker.id, self.image.replica_at(worker.id, collection)?));
                 return live.iter().filter_map(served).collect();
@@ -229,17 +233,18 @@ impl<'a> Context<'a> {
         serving
     }
 
-    /// Whether a channel that moves leaves those of its collection, or of its replica, as much apart as they are.
+    /// Whether moving a channel keeps the channels of its collection or replica at least as spread out as
+    /// they are.
     pub(crate) fn keeps_apart(&mut self, work: Work, from: usize, to: usize) -> bool {
         if matches!(work.kind(), WorkKind::QuerySegment | WorkKind::IndexTask) {
             return true;
         }
         let neighbours = self.neighbours(work);
-        let has = |worker| neighbours.iter().filter(|at| **at == worker).count();
-        has(to) < has(from).max(1)
+        let channels_on = |worker| neighbours.iter().filter(|index| **index == worker).count();
+        channels_on(to) < channels_on(from).max(1)
     }
 
-    /// Who has a channel of the same collection, or of the same replica of it, once for each.
+    /// The workers that have a channel of the same collection or replica as `work`, listed once per channel.
     pub(crate) fn neighbours(&mut self, work: Work) -> &[usize] {
         let key = neighbourhood(work);
         let (image, pool) = (self.image, &self.pool);

@@ -8,29 +8,29 @@ use quorate_machine::{Assignment, WorkKind};
 use crate::context::Context;
 use crate::state::{InFlightMove, PlannerState};
 
-/// Works of one worker that a run looks at.
-const LOOKED_AT_MAX: usize = 1_024;
+/// The most assignments of one worker that a run examines.
+const SCAN_MAX: usize = 1_024;
 
 /// Plans moves off all draining workers.
 pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
     let image = context.image;
-    for at in 0..context.pool.live.len() {
-        let worker = &context.pool.live[at];
+    for index in 0..context.pool.live.len() {
+        let worker = &context.pool.live[index];
         if !worker.draining {
             continue;
         }
-        let (worker, mut hopeless) = (worker.id, None);
-        let lasting = WorkKind::ALL.iter().filter(|kind| **kind != WorkKind::IndexTask);
-        let given = lasting.flat_map(|kind| image.assignments_of_kind(worker, *kind, None));
-        for assignment in given.take(LOOKED_AT_MAX) {
+        let (worker, mut unplaceable) = (worker.id, None);
+        let movable = WorkKind::ALL.iter().filter(|kind| **kind != WorkKind::IndexTask);
+        let assignments = movable.flat_map(|kind| image.assignments_of_kind(worker, *kind, None));
+        for assignment in assignments.take(SCAN_MAX) {
             let (collection, scope, _) = assignment.work.parts();
             let group = (assignment.work.kind(), collection, scope);
-            if hopeless == Some(group) {
+            if unplaceable == Some(group) {
                 continue;
             }
-            match move_away(context, state, at, &assignment) {
+            match move_away(context, state, index, &assignment) {
                 MoveOutcome::Handled => {}
-                MoveOutcome::NoWorker => hopeless = Some(group),
+                MoveOutcome::NoWorker => unplaceable = Some(group),
                 MoveOutcome::LimitReached => return,
             }
         }
@@ -40,15 +40,15 @@ pub(crate) fn drain(context: &mut Context<'_>, state: &mut PlannerState) {
 /// The result of trying to move an assignment off its worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MoveOutcome {
-    /// It leaves, now or already, or it is not to be moved.
+    /// The assignment is moving, now or already, or must not be moved.
     Handled,
-    /// Nobody can take it.
+    /// No worker can take it.
     NoWorker,
-    /// Too much is under way.
+    /// The limit on moves in flight, or on moves in this plan, is reached.
     LimitReached,
 }
 
-/// Finds another worker for what the one at `from` was given.
+/// Finds another worker for an assignment of the worker with index `from`.
 pub(crate) fn move_away(
     context: &mut Context<'_>,
     state: &mut PlannerState,
@@ -56,7 +56,7 @@ pub(crate) fn move_away(
     assignment: &Assignment,
 ) -> MoveOutcome {
     let work = assignment.work;
-    if assignment.release || state.leaves(work) {
+    if assignment.release || state.is_moving_or_cooling_down(work) {
         return MoveOutcome::Handled;
     }
     if state.in_flight.len() >= context.limits.in_flight || !context.has_capacity() {
@@ -67,7 +67,7 @@ pub(crate) fn move_away(
         return MoveOutcome::Handled;
     };
     if holding.is_moving() || holding.holder != Some(worker) {
-        // Another leader's move, or on its way to here.
+        // An earlier leader started this move, or the assignment is moving to this worker.
         if let (Some(from), Some(to)) = (holding.holder, holding.next) {
             let weight = holding.weight;
             state.in_flight.insert(work, InFlightMove { from, to, weight });
@@ -76,7 +76,7 @@ pub(crate) fn move_away(
     }
     match context.choose(work, holding.failures) {
         Some(to) if to != from => {
-            context.hand_over(state, work, worker, to, holding.weight);
+            context.start_move(state, work, worker, to, holding.weight);
             MoveOutcome::Handled
         }
         _ => MoveOutcome::NoWorker,
@@ -90,11 +90,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_that_is_emptied_loses_all_if_somebody_can_take_it() {
+    fn a_draining_worker_loses_all_assignments_that_others_can_take() {
         let cases: &[(&str, &[&str], &[&str], &str)] = &[
             ("to the others", &["d1", "d2", "d3"], &["d1"], "d2:6 d3:6"),
             ("two at once", &["d1", "d2", "d3"], &["d1", "d2"], "d3:12"),
-            ("nobody else is there", &["d1"], &["d1"], "d1:12"),
+            ("no other worker", &["d1"], &["d1"], "d1:12"),
         ];
         for (name, workers, drained, want) in cases {
             let mut world = World::new();
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_are_under_way() {
+    fn moves_in_flight_are_limited() {
         let mut world = World::new();
         world.limits.in_flight = 5;
         world.join("d1", "", &[]);
@@ -123,11 +123,11 @@ mod tests {
         let mut moves = Vec::new();
         for _ in 0..3 {
             moves.push(world.run());
-            assert_eq!(world.run(), 0, "they are not there yet");
+            assert_eq!(world.run(), 0, "the moves are still in flight");
             world.report();
         }
         assert_eq!(moves, [5, 5, 2]);
-        // A new leader knows nothing of the moves, and makes them no second time.
+        // A new leader has no record of the moves, but does not repeat them.
         world.state = PlannerState::default();
         assert_eq!(world.run(), 0);
     }

@@ -13,7 +13,7 @@ use quorate_types::{Index, LogTime};
 
 use crate::{Limits, PlannerState, plan};
 
-/// A machine, a clock, and a planner that has run for as long.
+/// A state machine, a clock and the planner's state.
 pub(crate) struct World {
     machine: Machine,
     next: u64,
@@ -55,10 +55,11 @@ impl World {
         let entry = command.encode(self.now_ms, None);
         let applied = self.machine.apply(Index(self.next), &entry).expect("it applies");
         self.next += 1;
-        applied.outcome.unwrap_or_else(|refusal| panic!("{refusal}"))
+        applied.outcome.unwrap_or_else(|rejection| panic!("{rejection}"))
     }
 
-    /// Opens a session for `name`, whose first letter says what it does, in `zone`, with `capacity`.
+    /// Opens a session for a worker. The first letter of `name` gives its kind: `q` for query, `d` for data,
+    /// and otherwise index.
     pub(crate) fn join(&mut self, name: &str, zone: &str, capacity: &[(&str, u64)]) {
         let kind = match name.as_bytes()[0] {
             b'q' => WorkerKind::QueryNode,
@@ -87,9 +88,9 @@ impl World {
 
     /// Ends a worker's session.
     pub(crate) fn leave(&mut self, name: &str) {
-        let worker = self.image().worker(self.ids[name]).expect("it is there");
-        let session = worker.session.expect("it lives");
-        let epoch = self.image().session(session).expect("it lives").epoch;
+        let worker = self.image().worker(self.ids[name]).expect("it exists");
+        let session = worker.session.expect("the session is live");
+        let epoch = self.image().session(session).expect("the session is live").epoch;
         self.apply(&Command::CloseSession(CloseSession { session, epoch }));
     }
 
@@ -98,7 +99,7 @@ impl World {
         self.apply(&Command::Work(WorkCommand::Drain { worker, draining }));
     }
 
-    /// Loads a collection in so many replicas, or in one for each group.
+    /// Loads a collection with this many replicas, or with one for each resource group.
     pub(crate) fn load(&mut self, collection: &str, replicas: u32, resource_groups: &[&str]) {
         let load = LoadCollection {
             collection: collection.to_owned(),
@@ -109,13 +110,14 @@ impl World {
         self.apply(&Command::Query(QueryCommand::Load(load)));
     }
 
-    /// The replicas of a collection that each query node serves, by name, as `q1:a q2:b`: letters in the order of their ids.
+    /// The replica of a collection that each query node serves, as `q1:a q2:b`. Letters follow the order of
+    /// the replica ids.
     pub(crate) fn served(&self, collection: CollectionId) -> String {
         let image = self.image();
         let load = image.load(collection).expect("it is loaded");
         let letter = |replica| {
-            let at = load.replicas.iter().position(|known| known.id == replica)?;
-            Some(char::from(b'a' + at as u8))
+            let index = load.replicas.iter().position(|known| known.id == replica)?;
+            Some(char::from(b'a' + index as u8))
         };
         let served = |(name, id): (&String, &WorkerId)| {
             Some(format!("{name}:{}", letter(image.replica_at(*id, collection)?)?))
@@ -144,10 +146,12 @@ impl World {
     pub(crate) fn session(&self, worker: WorkerId) -> Session {
         let image = self.image();
         let session = image.worker(worker).and_then(|worker| worker.session);
-        session.and_then(|id| image.session(id)).expect("it lives")
+        session
+            .and_then(|id| image.session(id))
+            .expect("the session is live")
     }
 
-    /// Has the data node of a collection's first channel write a segment with so many rows.
+    /// Writes and flushes a segment of `rows` rows on a collection's first channel.
     pub(crate) fn flush(&mut self, collection: CollectionId, rows: u64) -> SegmentId {
         let segment = self.grow(collection);
         self.seal(collection, segment);
@@ -155,12 +159,12 @@ impl World {
         segment
     }
 
-    /// A segment of a collection's first channel that takes rows.
+    /// Returns a growing segment of a collection's first channel.
     pub(crate) fn grow(&mut self, collection: CollectionId) -> SegmentId {
         let image = self.image();
         let name = image
             .describe_collection_by_id(collection)
-            .expect("it is there")
+            .expect("it exists")
             .name;
         let partitions = image.list_partitions("", &name, &PageRequest::default());
         let wanted = vec![WantedRows {
@@ -176,15 +180,15 @@ impl World {
         assigned[0].segment
     }
 
-    /// The segment takes no more rows.
+    /// Seals a segment, so that it takes no more rows.
     pub(crate) fn seal(&mut self, collection: CollectionId, segment: SegmentId) {
         let segments = vec![segment];
         self.apply(&Command::Data(DataCommand::Flush { collection, segments }));
-        // Until then promised rows may come.
+        // Rows that were already allocated may arrive until then.
         self.now_ms += ASSIGNMENT_MS;
     }
 
-    /// The data node says that it has written so many rows of a segment, and in which state that is now.
+    /// Reports, as the data node, that a segment has `rows` rows written and is in `state`.
     pub(crate) fn save(
         &mut self,
         collection: CollectionId,
@@ -220,7 +224,7 @@ impl World {
         })));
     }
 
-    /// Has the vectors of the collection `a` indexed.
+    /// Creates an index on the vectors of the collection `a`.
     pub(crate) fn index(&mut self) {
         self.apply(&Command::Index(IndexCommand::Create(CreateIndex {
             database: String::new(),
@@ -233,7 +237,7 @@ impl World {
         })));
     }
 
-    /// Plans once and applies what came out; how many works change hands.
+    /// Plans once and applies the commands. Returns the number of moves.
     pub(crate) fn run(&mut self) -> usize {
         let image = self.image();
         let plan = plan(&image, self.now(), &mut self.state, &self.limits);
@@ -242,12 +246,12 @@ impl World {
         plan.moves
     }
 
-    /// Every live worker says of everything what it is to say.
+    /// Makes every live worker report each of its assignments as held or released, as the cluster asked.
     pub(crate) fn report(&mut self) {
         for worker in self.image().workers().collect::<Vec<_>>() {
             let Some(session) = worker.session else { continue };
             let image = self.image();
-            let epoch = image.session(session).expect("it lives").epoch;
+            let epoch = image.session(session).expect("the session is live").epoch;
             let reports = image.assignments(worker.id).map(|assignment| WorkReport {
                 work: assignment.work,
                 said: match assignment.release {
@@ -266,7 +270,7 @@ impl World {
         }
     }
 
-    /// Plans and reports until nothing is left to do; how many works changed hands.
+    /// Plans and reports until nothing changes. Returns the number of moves.
     pub(crate) fn settle(&mut self) -> usize {
         let mut moves = 0;
         for _ in 0..1_000 {
@@ -277,21 +281,21 @@ impl World {
                 return moves;
             }
         }
-        panic!("the plans do not come to an end");
+        panic!("the planner does not converge");
     }
 
-    /// How many works of a kind each worker has, by name: `d1:2 d2:1`.
+    /// How many assignments of a kind each worker has, as `d1:2 d2:1`.
     pub(crate) fn spread(&self, kind: WorkKind) -> String {
         let image = self.image();
         let count = |(name, id): (&String, &WorkerId)| {
             let count = image.worker(*id)?.load(kind).count;
             (count > 0).then(|| format!("{name}:{count}"))
         };
-        let words: Vec<_> = self.ids.iter().filter_map(count).collect();
-        words.join(" ")
+        let counts: Vec<_> = self.ids.iter().filter_map(count).collect();
+        counts.join(" ")
     }
 
-    /// Who holds a work, by name.
+    /// The name of the worker that holds an assignment.
     pub(crate) fn holder(&self, work: Work) -> Option<&str> {
         let holder = self.image().holding(work)?.holder?;
         let (name, _) = self.ids.iter().find(|(_, id)| **id == holder)?;

@@ -6,8 +6,8 @@
 //! of date. A new leader starts with an empty [`PlannerState`] and reaches the same placement. When workers
 //! are scarce, assignments are placed by priority, and then by how long they have waited.
 //!
-//! A run reads every worker, the unassigned assignments (up to the [`Limits`]) and its own moves in flight. It
-//! never scans all assignments.
+//! A run reads every worker, the unassigned assignments (up to the [`Limits`]) and its own moves in flight.
+//! It never scans all assignments.
 //!
 //! The caller decides when to plan. The planner enforces no memory limit: a worker without capacity rejects
 //! the assignment, and the next worker is tried.
@@ -44,26 +44,26 @@ pub use explain::{Explanation, Standing, explain, objection};
 pub use limits::Limits;
 pub use state::PlannerState;
 
-/// What is to be done now.
+/// The result of one planner run.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
-    /// To be proposed; none of them waits for another.
+    /// The commands to propose. None depends on the result of another.
     pub commands: Vec<Command>,
-    /// How many works change hands in them.
+    /// The number of moves in the commands.
     pub moves: usize,
-    /// There is more to do than fitted in: plan again once the commands are applied.
+    /// A limit was reached, so plan again once the commands are applied.
     pub more: bool,
-    /// When to plan again though nothing has changed; `None`: not before something does.
+    /// When to plan again even if the state does not change; `None` to wait for a change.
     pub due: Option<LogTime>,
 }
 
-/// Plans the next commands. `now` is the clock of whoever proposes them, in the measure of log time.
+/// Plans the next commands. `now` is the proposing leader's clock, as log time.
 #[must_use]
 pub fn plan(image: &Image, now: LogTime, state: &mut PlannerState, limits: &Limits) -> Plan {
     let mut context = Context::new(image, now, state, limits);
     let mut commands = maintenance::reclaim(&mut context);
     commands.extend(maintenance::step(&mut context));
-    commands.extend(maintenance::tidy(&mut context, state));
+    commands.extend(maintenance::seal_and_purge(&mut context, state));
     for kind in WorkKind::ALL {
         placement::place(&mut context, state, *kind);
     }

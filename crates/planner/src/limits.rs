@@ -3,23 +3,23 @@
 /// How much one plan may read and change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Moves in one command: what applying it may take, some milliseconds.
+    /// Moves in one command, so that applying it takes only a few milliseconds.
     pub moves_per_command: usize,
     /// Moves in one plan.
     pub moves: usize,
-    /// Commands of one plan that take works back from workers that are gone.
+    /// Commands in one plan that reclaim the assignments of lost workers.
     pub reclaims: usize,
-    /// Steps of chores in one plan.
+    /// Steps of background jobs in one plan.
     pub steps: usize,
-    /// Free works of a kind that one plan looks at.
+    /// Unassigned assignments of one kind that a plan examines.
     pub looked_at: usize,
-    /// Collections with several replicas that one plan divides workers for.
+    /// Collections with several replicas for which one plan splits the workers.
     pub divided: usize,
-    /// Works that are on their way from one live worker to another at once.
+    /// Moves in flight between live workers.
     pub in_flight: usize,
-    /// Works that the balancer has on their way to one worker at once.
+    /// Moves in flight to one worker, beyond which the balancer starts no more.
     pub to_one: usize,
-    /// Works of one worker that the balancer looks at before it tries the next worker.
+    /// Assignments of one worker that the balancer examines before it tries the next worker.
     pub balance_looks: usize,
 }
 

@@ -8,60 +8,57 @@ use quorate_types::limits::{RECLAIMED_PER_COMMAND_MAX, SEGMENTS_PER_COMMAND_MAX}
 use crate::context::Context;
 use crate::state::PlannerState;
 
-/// Between two looks at segments whose time may have come, milliseconds. A look goes through those that take rows now.
-const TIDY_INTERVAL_MS: u64 = 1_000;
+/// The interval between scans for segments to seal or purge. A scan visits all growing segments.
+const SEGMENT_SCAN_INTERVAL_MS: u64 = 1_000;
 
-/// Takes back what was given to workers that are gone.
+/// Reclaims the assignments of lost workers.
 pub(crate) fn reclaim(context: &mut Context<'_>) -> Vec<Command> {
-    let commands = |&(worker, left): &(_, u64)| {
-        let commands = left.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;
+    let commands = |&(worker, remaining): &(_, u64)| {
+        let commands = remaining.div_ceil(RECLAIMED_PER_COMMAND_MAX as u64) as usize;
         std::iter::repeat_n(WorkCommand::Reclaim { worker }, commands)
     };
     let mut all = context.pool.gone.iter().flat_map(commands);
-    let now = all
+    let batch = all
         .by_ref()
         .take(context.limits.reclaims)
         .map(Command::Work)
         .collect();
     let more = all.next().is_some();
     context.more |= more;
-    now
+    batch
 }
 
-/// Goes on with the chores: a few steps of each, all in flight at once, since where one stops the next one goes on.
+/// Advances each background job by a few steps. The steps can be in flight together, because each continues
+/// where the previous one stopped.
 pub(crate) fn step(context: &mut Context<'_>) -> Vec<Command> {
-    let chores: Vec<_> = context.image.chores().take(context.limits.steps).collect();
-    let all = chores.iter().copied().cycle();
-    let steps = if chores.is_empty() {
-        0
-    } else {
-        context.limits.steps
-    };
+    let jobs: Vec<_> = context.image.chores().take(context.limits.steps).collect();
+    let all = jobs.iter().copied().cycle();
+    let steps = if jobs.is_empty() { 0 } else { context.limits.steps };
     all.take(steps)
-        .map(|chore| Command::Work(WorkCommand::Step(chore)))
+        .map(|job| Command::Work(WorkCommand::Step(job)))
         .collect()
 }
 
-/// Seals segments that are old, idle or promised to nobody, and forgets those that were dropped long ago.
-pub(crate) fn tidy(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<Command> {
+/// Seals segments that are old, idle or have no rows allocated, and purges those that were dropped long ago.
+pub(crate) fn seal_and_purge(context: &mut Context<'_>, state: &mut PlannerState) -> Vec<Command> {
     let (image, now) = (context.image, context.now);
-    if now < state.tidy_from {
-        context.due_at(state.tidy_from);
+    if now < state.segment_scan_at {
+        context.wake_at(state.segment_scan_at);
         return Vec::new();
     }
     let segments: Vec<_> = image
         .segments_to_seal(now)
         .take(SEGMENTS_PER_COMMAND_MAX)
         .collect();
-    let forgets = image.has_segments_to_forget(now);
-    let is_all = segments.len() < SEGMENTS_PER_COMMAND_MAX && !forgets;
-    if is_all {
-        state.tidy_from = LogTime(now.0.saturating_add(TIDY_INTERVAL_MS));
-        context.due_at(state.tidy_from);
+    let must_purge = image.has_segments_to_forget(now);
+    let is_complete = segments.len() < SEGMENTS_PER_COMMAND_MAX && !must_purge;
+    if is_complete {
+        state.segment_scan_at = LogTime(now.0.saturating_add(SEGMENT_SCAN_INTERVAL_MS));
+        context.wake_at(state.segment_scan_at);
     }
     let seal = (!segments.is_empty()).then_some(DataCommand::SealSegments { segments });
-    let forget = forgets.then_some(DataCommand::ForgetSegments);
-    seal.into_iter().chain(forget).map(Command::Data).collect()
+    let purge = must_purge.then_some(DataCommand::ForgetSegments);
+    seal.into_iter().chain(purge).map(Command::Data).collect()
 }
 
 #[cfg(test)]
@@ -73,7 +70,7 @@ mod tests {
     use crate::plan;
 
     #[test]
-    fn a_segment_that_nobody_fills_is_sealed_after_a_while() {
+    fn an_idle_segment_is_sealed_after_a_while() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         let collection = world.create("a", 1);
@@ -86,14 +83,14 @@ mod tests {
         world.run();
         assert_eq!(state(&world), Some(SegmentState::Growing));
         let plan = plan(&world.image(), world.now(), &mut world.state, &world.limits);
-        assert!(plan.due.is_some(), "it looks again by itself");
+        assert!(plan.due.is_some(), "the planner schedules its next scan");
         world.now_ms += SEGMENT_AGE_MS_MAX;
         world.run();
         assert_ne!(state(&world), Some(SegmentState::Growing));
     }
 
     #[test]
-    fn what_a_worker_left_is_taken_back_and_given_to_others() {
+    fn assignments_of_a_lost_worker_are_reclaimed_and_reassigned() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         for collection in 0..600 {
@@ -106,6 +103,9 @@ mod tests {
         world.join("d2", "", &[]);
         world.settle();
         assert_eq!(world.spread(WorkKind::DataChannel), "d2:600");
-        assert!(world.image().worker(world.ids["d1"]).is_none(), "it is forgotten");
+        assert!(
+            world.image().worker(world.ids["d1"]).is_none(),
+            "the worker is removed"
+        );
     }
 }

@@ -9,14 +9,14 @@ use crate::state::PlannerState;
 /// Plans moves off the workers in [`Context::misplaced`], to other workers of the same replica.
 pub(crate) fn relocate(context: &mut Context<'_>, state: &mut PlannerState) {
     let image = context.image;
-    // Moving one may divide for another collection and find more.
+    // A move may split the workers for another collection, which can add to the list.
     let mut next = 0;
-    while let Some(&(at, collection)) = context.misplaced.get(next) {
+    while let Some(&(index, collection)) = context.misplaced.get(next) {
         next += 1;
-        let worker = context.pool.live[at].id;
+        let worker = context.pool.live[index].id;
         for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
             for assignment in image.assignments_of_kind(worker, kind, Some(collection)) {
-                match move_away(context, state, at, &assignment) {
+                match move_away(context, state, index, &assignment) {
                     MoveOutcome::Handled => {}
                     MoveOutcome::NoWorker => break,
                     MoveOutcome::LimitReached => return,
@@ -31,7 +31,7 @@ mod tests {
     use crate::fixture::World;
 
     #[test]
-    fn a_replica_that_came_later_gets_a_worker() {
+    fn a_replica_added_later_gets_a_worker() {
         let mut world = World::new();
         world.join("q1", "", &[]);
         world.join("q2", "", &[]);

@@ -13,25 +13,25 @@ use crate::state::PlannerState;
 /// Assigns the unassigned assignments of one kind.
 pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkKind) {
     let image = context.image;
-    let mut last = state.reached.remove(&kind);
-    let mut hopeless: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
-    for (looked, free) in image.free_works_after(kind, last).enumerate() {
+    let mut last = state.placement_cursors.remove(&kind);
+    let mut unplaceable: BTreeSet<(CollectionId, u64)> = BTreeSet::new();
+    for (examined, free) in image.free_works_after(kind, last).enumerate() {
         if !context.has_capacity() {
             return;
         }
-        if looked >= context.limits.looked_at || context.is_spent() {
-            state.reached.extend(last.map(|last| (kind, last)));
+        if examined >= context.limits.looked_at || context.is_split_limit_reached() {
+            state.placement_cursors.extend(last.map(|last| (kind, last)));
             context.more = true;
             return;
         }
         last = Some(free);
         if free.free_at > context.now {
-            context.due_at(free.free_at);
+            context.wake_at(free.free_at);
             continue;
         }
         let (collection, scope, _) = free.work.parts();
         let is_served = matches!(kind, WorkKind::QueryChannel | WorkKind::QuerySegment);
-        if is_served && hopeless.contains(&(collection, scope)) {
+        if is_served && unplaceable.contains(&(collection, scope)) {
             continue;
         }
         let Some(holding) = image.holding(free.work) else {
@@ -45,9 +45,9 @@ pub(crate) fn place(context: &mut Context<'_>, state: &mut PlannerState, kind: W
                 }
             }
             None if is_served => {
-                hopeless.insert((collection, scope));
+                unplaceable.insert((collection, scope));
             }
-            // What is true of this one is true of all others.
+            // No worker can take this one, so none can take the others of its kind.
             None => return,
         }
     }
@@ -62,11 +62,11 @@ mod tests {
     use crate::fixture::World;
 
     #[test]
-    fn channels_are_spread_by_size() {
+    fn channels_are_spread_by_capacity() {
         let small: &[(&str, u64)] = &[("memory_mb", 1_000)];
         let large: &[(&str, u64)] = &[("memory_mb", 3_000)];
         let cases: &[(&str, &[(&str, &[(&str, u64)])], u32, u32, &str)] = &[
-            ("nobody is there", &[], 2, 2, ""),
+            ("no workers", &[], 2, 2, ""),
             ("workers of another kind do not count", &[("q1", &[])], 2, 2, ""),
             ("one has all", &[("d1", &[])], 2, 2, "d1:4"),
             ("two share them", &[("d1", &[]), ("d2", &[])], 3, 2, "d1:3 d2:3"),
@@ -78,7 +78,7 @@ mod tests {
                 "d1:2 d2:6",
             ),
             (
-                "those of one collection stay apart first of all",
+                "spreading the channels of one collection comes first",
                 &[("d1", small), ("d2", large)],
                 4,
                 2,
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_there_first_is_placed_when_somebody_comes() {
+    fn a_waiting_assignment_is_placed_when_a_worker_joins() {
         let mut world = World::new();
         world.create("a", 3);
         assert_eq!(world.run(), 0);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_a_plan_only_makes_it_take_longer() {
+    fn a_limit_on_moves_spreads_placement_over_several_plans() {
         let mut world = World::new();
         (world.limits.moves, world.limits.moves_per_command) = (3, 2);
         world.join("d1", "", &[]);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_rests_and_goes_to_another_one() {
+    fn a_failed_assignment_waits_and_then_goes_to_another_worker() {
         let mut world = World::new();
         world.join("d1", "", &[]);
         world.join("d2", "", &[]);
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn replicas_have_workers_of_their_own() {
         let cases: &[(&str, &[(&str, &str)], u32, &str)] = &[
-            ("nobody is there", &[], 2, ""),
+            ("no workers", &[], 2, ""),
             ("the second one waits", &[("q1", "")], 2, "q1:a"),
             ("one each", &[("q1", ""), ("q2", "")], 2, "q1:a q2:b"),
             (
@@ -161,7 +161,7 @@ mod tests {
             workers
                 .iter()
                 .for_each(|(name, zone)| world.join(name, zone, &[]));
-            // An even id, so that the first replica is the first in turn.
+            // With an even collection id, ties go to the first replica.
             let mut collection = world.create("a", 2);
             while !collection.0.is_multiple_of(2) {
                 world.apply(&Command::AllocId(quorate_machine::AllocId { count: 1 }));
@@ -187,7 +187,7 @@ mod tests {
         let collection = world.create("a", 2);
         world.load("a", 1, &["west"]);
         world.settle();
-        assert_eq!(world.served(collection), "", "nobody is in the group");
+        assert_eq!(world.served(collection), "", "no worker is in the group");
         let transfer = |node: &str, group: &str| {
             let (node, resource_group) = (node.to_owned(), group.to_owned());
             Command::Query(QueryCommand::TransferNode(TransferNode { node, resource_group }))

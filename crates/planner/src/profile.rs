@@ -4,9 +4,9 @@
 
 use quorate_machine::{LeaseId, Session, WorkKind};
 
-/// The size of a worker that does not name its memory, megabytes.
+/// The capacity of a worker that does not report its memory.
 const MEMORY_MB: u64 = 16_384;
-/// Index tasks at once of a worker that does not name its slots.
+/// The number of concurrent index tasks of a worker that does not report its slots.
 const SLOTS: u64 = 1;
 
 /// What a worker reported when it opened its session.
@@ -21,8 +21,8 @@ pub(crate) struct WorkerProfile {
 
 impl WorkerProfile {
     pub(crate) fn of(session: Session) -> Self {
-        let capacity = |unit, without| match session.worker.capacity.get(unit) {
-            None | Some(0) => without,
+        let capacity = |unit, default| match session.worker.capacity.get(unit) {
+            None | Some(0) => default,
             Some(&size) => size,
         };
         Self {

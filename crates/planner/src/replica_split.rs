@@ -1,9 +1,9 @@
 //! Splits the query nodes among the replicas of one collection.
 //!
-//! No worker serves two replicas of a collection, because its failure would affect both. Each replica gets its
-//! share of the workers before anything is assigned, so the first cannot take them all. With at least as many
-//! zones as replicas, each zone serves one replica, so a zone outage leaves the others intact. A replica with
-//! less than half of its share takes workers from the largest, even across zones.
+//! No worker serves two replicas of a collection, because its failure would affect both. Each replica gets
+//! its share of the workers before anything is assigned, so the first cannot take them all. With at least as
+//! many zones as replicas, each zone serves one replica, so a zone outage leaves the others intact. A replica
+//! with less than half of its share takes workers from the largest, even across zones.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +12,27 @@ use quorate_machine::QueryReplicaId;
 /// A worker that may serve a replica of the collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Candidate<'a> {
-    /// Where it runs; may be empty.
+    /// The worker's zone; may be empty.
     pub(crate) zone: &'a str,
-    /// The replica that it has something of.
+    /// The replica of which the worker has assignments.
     pub(crate) serves: Option<QueryReplicaId>,
 }
 
-/// The replica that each of `candidates` is for. `replicas` ascend, and `turn` says which of them comes first among equals: it differs
-/// between collections, so that odd workers do not always fall to the first replicas.
+/// Returns the replica that each of `candidates` belongs to. `replicas` must be in ascending order.
+/// `rotation` selects the replica that wins ties; it differs between collections, so that leftover workers do
+/// not always go to the first replicas.
 pub(crate) fn divide(
     candidates: &[Candidate<'_>],
     replicas: &[QueryReplicaId],
-    turn: u64,
+    rotation: u64,
 ) -> Vec<Option<QueryReplicaId>> {
     let count = replicas.len();
     if count == 0 {
         return vec![None; candidates.len()];
     }
-    let first = (turn % count as u64) as usize;
+    let first = (rotation % count as u64) as usize;
     let mut allocation = Allocation {
-        // In places among `replicas`.
+        // The index in `replicas` for each candidate.
         to: candidates
             .iter()
             .map(|candidate| replicas.binary_search(&candidate.serves?).ok())
@@ -39,88 +40,97 @@ pub(crate) fn divide(
         counts: vec![0; count],
         order: (first..count).chain(0..first).collect(),
     };
-    for place in allocation.to.iter().flatten() {
-        allocation.counts[*place] += 1;
+    for replica in allocation.to.iter().flatten() {
+        allocation.counts[*replica] += 1;
     }
     let mut zones: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for (at, candidate) in candidates.iter().enumerate() {
-        zones.entry(candidate.zone).or_default().push(at);
+    for (index, candidate) in candidates.iter().enumerate() {
+        zones.entry(candidate.zone).or_default().push(index);
     }
     if zones.len() >= count {
         let mut zones: Vec<_> = zones.into_values().collect();
         zones.sort_by_key(|zone| std::cmp::Reverse(zone.len()));
-        zones.iter().for_each(|zone| allocation.hand_out_zone(zone));
+        zones.iter().for_each(|zone| allocation.allocate_zone(zone));
     } else {
-        allocation.hand_out(0..candidates.len());
+        allocation.allocate(0..candidates.len());
     }
-    allocation.even_out(candidates);
+    allocation.rebalance(candidates);
     allocation
         .to
         .iter()
-        .map(|place| Some(replicas[(*place)?]))
+        .map(|replica| Some(replicas[(*replica)?]))
         .collect()
 }
 
 struct Allocation {
     to: Vec<Option<usize>>,
     counts: Vec<usize>,
-    /// Who comes first among equals.
+    /// The order in which replicas win ties.
     order: Vec<usize>,
 }
 
 impl Allocation {
-    fn poorest(&self) -> usize {
-        let poorest = self.order.iter().copied().min_by_key(|place| self.counts[*place]);
-        poorest.expect("there is a replica")
+    fn smallest(&self) -> usize {
+        let smallest = self
+            .order
+            .iter()
+            .copied()
+            .min_by_key(|replica| self.counts[*replica]);
+        smallest.expect("there is a replica")
     }
 
-    fn give(&mut self, at: usize, place: usize) {
-        if let Some(before) = self.to[at].replace(place) {
+    fn give(&mut self, index: usize, replica: usize) {
+        if let Some(before) = self.to[index].replace(replica) {
             self.counts[before] -= 1;
         }
-        self.counts[place] += 1;
+        self.counts[replica] += 1;
     }
 
-    /// One by one, each to whom has the fewest.
-    fn hand_out(&mut self, candidates: impl Iterator<Item = usize>) {
-        for at in candidates {
-            if self.to[at].is_none() {
-                self.give(at, self.poorest());
+    /// Gives each unallocated worker to the replica that has the fewest.
+    fn allocate(&mut self, candidates: impl Iterator<Item = usize>) {
+        for index in candidates {
+            if self.to[index].is_none() {
+                self.give(index, self.smallest());
             }
         }
     }
 
-    /// All to whom has the most of the zone already, or else to whom has the fewest workers.
-    fn hand_out_zone(&mut self, zone: &[usize]) {
-        let mut there = vec![0; self.counts.len()];
-        for place in zone.iter().filter_map(|at| self.to[*at]) {
-            there[place] += 1;
+    /// Gives a zone's unallocated workers to the replica that has the most workers in that zone, or, if none
+    /// has any, to the smallest replica.
+    fn allocate_zone(&mut self, zone: &[usize]) {
+        let mut in_zone = vec![0; self.counts.len()];
+        for replica in zone.iter().filter_map(|index| self.to[*index]) {
+            in_zone[replica] += 1;
         }
-        let settled = self.order.iter().copied().max_by_key(|place| there[*place]);
-        let owner = settled.filter(|place| there[*place] > 0);
-        let owner = owner.unwrap_or_else(|| self.poorest());
-        for &at in zone {
-            if self.to[at].is_none() {
-                self.give(at, owner);
+        let dominant = self.order.iter().copied().max_by_key(|replica| in_zone[*replica]);
+        let owner = dominant.filter(|replica| in_zone[*replica] > 0);
+        let owner = owner.unwrap_or_else(|| self.smallest());
+        for &index in zone {
+            if self.to[index].is_none() {
+                self.give(index, owner);
             }
         }
     }
 
-    /// Takes from whom has the most for whom has less than half of its share: first who has nothing of the collection yet, then
-    /// the youngest.
-    fn even_out(&mut self, candidates: &[Candidate<'_>]) {
+    /// Moves workers from the largest replica to each replica with less than half of its share. Prefers
+    /// workers that have no assignments of the collection yet, and then the newest.
+    fn rebalance(&mut self, candidates: &[Candidate<'_>]) {
         let share = candidates.len() / self.counts.len();
         loop {
-            let poorest = self.poorest();
-            let richest = self.order.iter().copied().max_by_key(|place| self.counts[*place]);
-            let richest = richest.expect("there is a replica");
-            let (has, most) = (self.counts[poorest], self.counts[richest]);
-            if has >= share.div_ceil(2).max(1) || most < has + 2 {
+            let smallest = self.smallest();
+            let largest = self
+                .order
+                .iter()
+                .copied()
+                .max_by_key(|replica| self.counts[*replica]);
+            let largest = largest.expect("there is a replica");
+            let (fewest, most) = (self.counts[smallest], self.counts[largest]);
+            if fewest >= share.div_ceil(2).max(1) || most < fewest + 2 {
                 return;
             }
-            let theirs = (0..candidates.len()).filter(|at| self.to[*at] == Some(richest));
-            let at = theirs.max_by_key(|at| (candidates[*at].serves.is_none(), *at));
-            self.give(at.expect("it has some"), poorest);
+            let donors = (0..candidates.len()).filter(|index| self.to[*index] == Some(largest));
+            let index = donors.max_by_key(|index| (candidates[*index].serves.is_none(), *index));
+            self.give(index.expect("the largest replica has workers"), smallest);
         }
     }
 }
@@ -129,7 +139,7 @@ impl Allocation {
 mod tests {
     use super::*;
 
-    /// `a1 a- b2`: workers by zone and by the replica that they serve.
+    /// Parses workers such as `a1 a- b2`: each has a zone, and then the replica that it serves.
     fn candidates(text: &str) -> Vec<Candidate<'_>> {
         text.split_whitespace()
             .map(|word| {
@@ -145,13 +155,23 @@ mod tests {
     #[test]
     fn workers_are_divided() {
         let cases: &[(&str, &str, u64, &str)] = &[
-            ("nobody is there", "", 2, ""),
+            ("no workers", "", 2, ""),
             ("no replicas", "_- _-", 0, "- -"),
             ("one replica has all", "_- _1 _-", 1, "1 1 1"),
             ("equal shares", "_- _- _- _-", 2, "1 2 1 2"),
             ("more replicas than workers", "_- _-", 3, "1 2"),
-            ("who serves stays", "_2 _2 _- _-", 2, "2 2 1 1"),
-            ("the newest fill up the poorest", "_1 _1 _2 _-", 2, "1 1 2 2"),
+            (
+                "a worker keeps the replica that it serves",
+                "_2 _2 _- _-",
+                2,
+                "2 2 1 1",
+            ),
+            (
+                "a new worker goes to the smallest replica",
+                "_1 _1 _2 _-",
+                2,
+                "1 1 2 2",
+            ),
             ("a zone each", "a- a- b- b-", 2, "1 1 2 2"),
             (
                 "the third zone goes to one of them whole",
@@ -159,7 +179,12 @@ mod tests {
                 2,
                 "1 1 2 2 1 1",
             ),
-            ("a zone that is settled goes on so", "a2 a- b- b-", 2, "2 2 1 1"),
+            (
+                "a zone stays with the replica that it serves",
+                "a2 a- b- b-",
+                2,
+                "2 2 1 1",
+            ),
             ("too few zones for all replicas", "a- a- b- b-", 3, "1 2 3 1"),
             ("the first one had taken all", "_1 _1 _1 _1", 2, "1 1 1 2"),
             (
@@ -174,26 +199,31 @@ mod tests {
                 2,
                 "1 1 1 1 1 1 2 2",
             ),
-            ("who is free goes before who serves", "a1 a- a1 b1", 2, "1 2 1 1"),
-            ("a replica that is no more", "_9 _1", 2, "2 1"),
+            (
+                "an unused worker moves before one that serves",
+                "a1 a- a1 b1",
+                2,
+                "1 2 1 1",
+            ),
+            ("a replica that no longer exists", "_9 _1", 2, "2 1"),
         ];
-        for (name, has, replicas, want) in cases {
+        for (name, workers, replicas, want) in cases {
             let replicas: Vec<_> = (1..=*replicas).map(QueryReplicaId).collect();
-            let divided = divide(&candidates(has), &replicas, 0);
+            let divided = divide(&candidates(workers), &replicas, 0);
             let show = |replica: &Option<QueryReplicaId>| {
                 replica.map_or_else(|| "-".to_owned(), |replica| replica.to_string())
             };
-            let words: Vec<_> = divided.iter().map(show).collect();
-            assert_eq!(words.join(" "), *want, "{name}");
+            let labels: Vec<_> = divided.iter().map(show).collect();
+            assert_eq!(labels.join(" "), *want, "{name}");
         }
     }
 
     #[test]
-    fn odd_workers_fall_to_another_replica_of_another_collection() {
+    fn leftover_workers_go_to_a_different_replica_for_each_collection() {
         let replicas = [QueryReplicaId(1), QueryReplicaId(2)];
-        for turn in 0..4 {
-            let divided = divide(&candidates("_- _- _-"), &replicas, turn);
-            let first = replicas[(turn % 2) as usize];
+        for rotation in 0..4 {
+            let divided = divide(&candidates("_- _- _-"), &replicas, rotation);
+            let first = replicas[(rotation % 2) as usize];
             assert_eq!(divided.iter().filter(|has| **has == Some(first)).count(), 2);
         }
     }

@@ -10,9 +10,9 @@ use quorate_types::LogTime;
 use crate::context::Context;
 use crate::state::PlannerState;
 
-/// Collections that one run looks at.
+/// The number of collections that one run checks.
 const COLLECTIONS: usize = 32;
-/// Between two looks, milliseconds.
+/// The interval between two scans.
 const INTERVAL_MS: u64 = 100;
 
 /// Checks the next few collections, if the scan is due.
@@ -21,7 +21,7 @@ pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
         return;
     }
     if context.now < state.group_scan_at {
-        context.due_at(state.group_scan_at);
+        context.wake_at(state.group_scan_at);
         return;
     }
     let image = context.image;
@@ -33,11 +33,11 @@ pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
             .map(|replica| (replica.id, &replica.resource_group))
             .collect();
         for (worker, replica) in context.serving(load.collection) {
-            let (Some(at), Some(group)) = (context.pool.find(worker), groups.get(&replica)) else {
+            let (Some(index), Some(group)) = (context.pool.find(worker), groups.get(&replica)) else {
                 continue;
             };
-            if !context.is_in(at, group) {
-                context.misplaced.push((at, load.collection));
+            if !context.is_in_group(index, group) {
+                context.misplaced.push((index, load.collection));
             }
         }
     }
@@ -45,5 +45,5 @@ pub(crate) fn scan(context: &mut Context<'_>, state: &mut PlannerState) {
         state.group_scan_cursor = 0.into();
     }
     state.group_scan_at = LogTime(context.now.0.saturating_add(INTERVAL_MS));
-    context.due_at(state.group_scan_at);
+    context.wake_at(state.group_scan_at);
 }

@@ -4,11 +4,11 @@ use quorate_machine::{BuiltIndex, CollectionId, Command, Said, WorkCommand, Work
 
 use crate::fixture::World;
 
-/// Workers with so many units of what their kind is measured in.
+/// Workers with their capacities: slots for index nodes, and memory for the others.
 type Workers<'a> = &'a [(&'a str, u64)];
 
 impl World {
-    /// A data node, a collection, and these others.
+    /// A world with a data node, a collection and these other workers.
     fn with(workers: Workers<'_>) -> (Self, CollectionId) {
         let mut world = Self::new();
         world.join("d1", "", &[]);
@@ -29,7 +29,7 @@ impl World {
         }
     }
 
-    /// An index node is done with all that it was given.
+    /// Reports all tasks of an index node as built.
     fn built(&mut self, name: &str) {
         let worker = self.ids[name];
         let session = self.session(worker);
@@ -51,10 +51,10 @@ impl World {
 #[test]
 fn index_nodes_build_as_many_at_once_as_they_have_slots() {
     let cases: &[(&str, Workers<'_>, usize, &str)] = &[
-        ("nobody is there", &[], 2, ""),
+        ("no workers", &[], 2, ""),
         ("query nodes build none", &[("q1", 9)], 2, ""),
         ("one after the other", &[("i1", 1)], 3, "i1:1"),
-        ("to the least full", &[("i1", 2), ("i2", 4)], 3, "i1:1 i2:2"),
+        ("to the least utilized", &[("i1", 2), ("i2", 4)], 3, "i1:1 i2:2"),
         ("until all are busy", &[("i1", 1), ("i2", 3)], 9, "i1:1 i2:3"),
     ];
     for (name, workers, segments, want) in cases {
@@ -69,7 +69,7 @@ fn index_nodes_build_as_many_at_once_as_they_have_slots() {
 }
 
 #[test]
-fn an_index_node_that_is_done_gets_the_next_task_and_one_that_stops_none() {
+fn an_index_node_gets_the_next_task_when_it_finishes_unless_it_is_draining() {
     let (mut world, collection) = World::with(&[("i1", 2), ("i2", 2)]);
     world.index();
     for _ in 0..7 {
@@ -89,7 +89,7 @@ fn an_index_node_that_is_done_gets_the_next_task_and_one_that_stops_none() {
 }
 
 #[test]
-fn segments_are_served_by_the_least_full_and_evened_out_by_their_rows() {
+fn segments_go_to_the_least_utilized_node_and_are_balanced_by_rows() {
     let cases: &[(&str, Workers<'_>, Workers<'_>, &[u64], &str)] = &[
         ("by one", &[("q1", 8)], &[], &[1_000; 8], "q1:8"),
         ("by two", &[("q1", 8), ("q2", 8)], &[], &[1_000; 8], "q1:4 q2:4"),
@@ -122,7 +122,7 @@ fn segments_are_served_by_the_least_full_and_evened_out_by_their_rows() {
             "q1:4 q2:1",
         ),
         (
-            "one segment moves nowhere",
+            "a single segment does not move",
             &[("q1", 8)],
             &[("q2", 8)],
             &[1_000],
@@ -145,7 +145,7 @@ fn segments_are_served_by_the_least_full_and_evened_out_by_their_rows() {
 }
 
 #[test]
-fn a_segment_of_large_rows_outweighs_others_with_as_many() {
+fn a_segment_of_large_rows_outweighs_others_with_the_same_row_count() {
     let (mut world, collection) = World::with(&[("q1", 8)]);
     world.load("a", 1, &[]);
     for row_bytes in [4_096, 32, 32, 32] {

@@ -10,56 +10,57 @@ use quorate_machine::{QueryReplicaId, Work};
 
 use crate::context::{Context, ReplicaRole, ReplicaSplit};
 
-/// A work that fails goes round among so many workers.
+/// A failing assignment rotates among this many workers.
 const TRIED_MAX: usize = 4;
 
 /// Why a worker of the right kind is not eligible for an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Obstacle {
-    /// It is being emptied.
+    /// The worker is draining.
     Draining,
-    /// It builds as many indexes as it has slots.
+    /// All its slots for index tasks are in use.
     NoSlot,
-    /// It has something of another replica.
+    /// It has assignments of another replica.
     Serves(QueryReplicaId),
-    /// It is for another replica.
-    IsFor(QueryReplicaId),
+    /// It belongs to another replica.
+    ReservedFor(QueryReplicaId),
     /// It is in another resource group.
     Group,
-    /// This run has not come to it.
-    Later,
+    /// This run has not split the workers for the collection.
+    Deferred,
 }
 
 impl Context<'_> {
-    /// The place of the worker that is to take a work which failed so often; `None` when nobody can.
+    /// Returns the index of the worker that should take an assignment that has failed `failures` times, or
+    /// `None` if no worker can.
     pub(crate) fn choose(&mut self, work: Work, failures: u32) -> Option<usize> {
         let kind = work.kind();
-        let shares = self.shares_for(work);
+        let split = self.split_for(work);
         let neighbours = match work {
             Work::DataChannel { .. } | Work::QueryChannel { .. } => self.neighbours(work).to_vec(),
             Work::QuerySegment { .. } | Work::IndexTask { .. } => Vec::new(),
         };
         self.pool.sort_by_utilization(kind);
-        let may = |at: &usize| self.obstacle(*at, work, &shares).is_none();
+        let is_eligible = |index: &usize| self.obstacle(*index, work, &split).is_none();
         let tries = failures as usize % TRIED_MAX + 1;
-        let apart = |at: &usize| !neighbours.contains(at) && may(at);
+        let apart = |index: &usize| !neighbours.contains(index) && is_eligible(index);
         let best = self.pool.in_order(kind).filter(apart).take(tries).last();
-        best.or_else(|| self.pool.in_order(kind).filter(may).take(tries).last())
+        best.or_else(|| self.pool.in_order(kind).filter(is_eligible).take(tries).last())
     }
 
-    /// The division that matters to a work.
-    pub(crate) fn shares_for(&mut self, work: Work) -> Rc<ReplicaSplit> {
+    /// The split of workers that applies to an assignment.
+    pub(crate) fn split_for(&mut self, work: Work) -> Rc<ReplicaSplit> {
         match work {
             Work::QueryChannel { collection, .. } | Work::QuerySegment { collection, .. } => {
-                self.shares(collection)
+                self.split(collection)
             }
-            Work::DataChannel { .. } | Work::IndexTask { .. } => Rc::new(ReplicaSplit::Sole(None)),
+            Work::DataChannel { .. } | Work::IndexTask { .. } => Rc::new(ReplicaSplit::Single(None)),
         }
     }
 
-    /// Why the worker at `at`, which is of the right kind, does not get a work.
-    pub(crate) fn obstacle(&self, at: usize, work: Work, shares: &ReplicaSplit) -> Option<Obstacle> {
-        let worker = &self.pool.live[at];
+    /// Why the worker at `index`, which is of the right kind, cannot take an assignment.
+    pub(crate) fn obstacle(&self, index: usize, work: Work, split: &ReplicaSplit) -> Option<Obstacle> {
+        let worker = &self.pool.live[index];
         if worker.draining {
             return Some(Obstacle::Draining);
         }
@@ -71,21 +72,21 @@ impl Context<'_> {
             Work::QueryChannel { replica, .. } | Work::QuerySegment { replica, .. } => replica,
         };
         let another = |has: &QueryReplicaId| *has != replica;
-        match shares {
-            ReplicaSplit::Sole(Some(group)) if !self.is_in(at, group) => Some(Obstacle::Group),
-            ReplicaSplit::Sole(_) => {
+        match split {
+            ReplicaSplit::Single(Some(group)) if !self.is_in_group(index, group) => Some(Obstacle::Group),
+            ReplicaSplit::Single(_) => {
                 let served = self.image.replica_at(worker.id, work.collection());
                 served.filter(another).map(Obstacle::Serves)
             }
-            ReplicaSplit::Divided(shares) => {
-                let ReplicaRole { replica, serves } = shares[at];
+            ReplicaSplit::Multiple(roles) => {
+                let ReplicaRole { replica, serves } = roles[index];
                 match (serves.filter(another), replica) {
                     (Some(serves), _) => Some(Obstacle::Serves(serves)),
                     (None, None) => Some(Obstacle::Group),
-                    (None, Some(replica)) => Some(replica).filter(another).map(Obstacle::IsFor),
+                    (None, Some(replica)) => Some(replica).filter(another).map(Obstacle::ReservedFor),
                 }
             }
-            ReplicaSplit::Later => Some(Obstacle::Later),
+            ReplicaSplit::Deferred => Some(Obstacle::Deferred),
         }
     }
 }

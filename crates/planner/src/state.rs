@@ -12,26 +12,28 @@ use quorate_types::LogTime;
 use crate::backoff::BalanceBackoff;
 use crate::profile::WorkerProfile;
 
-/// After a move that came to nothing, its work stays where it is for this long, milliseconds; longer after each further one.
+/// After a failed move, the assignment stays where it is for this long. The time doubles with each of its
+/// failures.
 const COOLDOWN_MS: u64 = 2_000;
 
 /// Caches, scan positions and moves in flight, kept between calls of [`plan`](crate::plan).
 #[derive(Debug, Default)]
 pub struct PlannerState {
-    /// Workers as they described themselves in their present sessions.
+    /// What each worker reported when it opened its current session.
     pub(crate) profiles: BTreeMap<WorkerId, Arc<WorkerProfile>>,
-    /// Works that are on their way from one live worker to another because of a plan of ours.
+    /// The moves between live workers that the planner is tracking.
     pub(crate) in_flight: BTreeMap<Work, InFlightMove>,
-    /// Works that were to move and could not, and until when they stay.
+    /// Assignments whose move failed, and when they may move again.
     cooldowns: BTreeMap<Work, LogTime>,
-    /// Where the next run goes on among the free works of a kind, when the last one did not get through.
-    pub(crate) reached: BTreeMap<WorkKind, FreeWork>,
-    /// The last collection whose workers' groups were looked at, and when to look at the next ones.
+    /// Where the next run continues among the unassigned assignments of each kind, if the last run did not
+    /// finish.
+    pub(crate) placement_cursors: BTreeMap<WorkKind, FreeWork>,
+    /// The last collection that the resource group scan checked, and when the scan continues.
     pub(crate) group_scan_cursor: CollectionId,
     pub(crate) group_scan_at: LogTime,
-    /// When to look next at segments whose time may have come.
-    pub(crate) tidy_from: LogTime,
-    /// When the balancer looks again.
+    /// When to scan next for segments to seal or purge.
+    pub(crate) segment_scan_at: LogTime,
+    /// When the balancer searches again.
     pub(crate) balance: BalanceBackoff,
 }
 
@@ -44,15 +46,16 @@ pub(crate) struct InFlightMove {
 }
 
 impl PlannerState {
-    /// Takes note of what became of the moves since the last run.
-    pub(crate) fn follow(&mut self, image: &Image, now: LogTime) {
+    /// Drops the moves that have ended since the last run, and starts a cooldown for those that failed.
+    pub(crate) fn update_moves(&mut self, image: &Image, now: LogTime) {
         self.cooldowns.retain(|_, until| *until > now);
         let cooldowns = &mut self.cooldowns;
         self.in_flight.retain(|work, moving| {
             let Some(holding) = image.holding(*work) else {
                 return false;
             };
-            // Until the one before has let go, it still counts in both books.
+            // The move is in flight until the previous holder has released the assignment, which counts for
+            // both workers until then.
             if holding.next == Some(moving.to) || holding.former == Some(moving.from) {
                 return true;
             }
@@ -64,12 +67,12 @@ impl PlannerState {
         });
     }
 
-    /// Whether a work that somebody has is to be left alone for now.
-    pub(crate) fn leaves(&self, work: Work) -> bool {
+    /// Whether an assignment must be left where it is for now.
+    pub(crate) fn is_moving_or_cooling_down(&self, work: Work) -> bool {
         self.in_flight.contains_key(&work) || self.cooldowns.contains_key(&work)
     }
 
-    /// When a rest ends that somebody waits for.
+    /// When the next cooldown or the balancer's delay ends.
     pub(crate) fn due(&self) -> Option<LogTime> {
         self.cooldowns.values().copied().chain(self.balance.due).min()
     }

@@ -26,8 +26,8 @@ struct Load {
     weight: u64,
 }
 
-/// A work without a weight takes something all the same, or one worker would get all of them.
-fn weighty(weight: u64) -> u64 {
+/// Every assignment weighs at least 1, or one worker would get all those without a weight.
+fn effective_weight(weight: u64) -> u64 {
     weight.max(1)
 }
 
@@ -46,7 +46,7 @@ impl LiveWorker {
         }
     }
 
-    /// How many works of a kind it has.
+    /// The number of assignments of a kind that the worker has.
     pub(crate) fn count(&self, kind: WorkKind) -> u64 {
         self.loads.get(&kind).map_or(0, |load| load.count)
     }
@@ -56,19 +56,25 @@ impl LiveWorker {
         Utilization::of(weight, self.profile.size(kind))
     }
 
-    /// How full it would be with a work more.
+    /// The utilization with one more assignment of this weight.
     pub(crate) fn utilization_with(&self, kind: WorkKind, weight: u64) -> Utilization {
-        let has = self.loads.get(&kind).map_or(0, |load| load.weight);
-        Utilization::of(has.saturating_add(weighty(weight)), self.profile.size(kind))
+        let current = self.loads.get(&kind).map_or(0, |load| load.weight);
+        Utilization::of(
+            current.saturating_add(effective_weight(weight)),
+            self.profile.size(kind),
+        )
     }
 
-    /// How full it would be with a work less.
+    /// The utilization with one assignment of this weight removed.
     pub(crate) fn utilization_without(&self, kind: WorkKind, weight: u64) -> Utilization {
-        let has = self.loads.get(&kind).map_or(0, |load| load.weight);
-        Utilization::of(has.saturating_sub(weighty(weight)), self.profile.size(kind))
+        let current = self.loads.get(&kind).map_or(0, |load| load.weight);
+        Utilization::of(
+            current.saturating_sub(effective_weight(weight)),
+            self.profile.size(kind),
+        )
     }
 
-    fn is_for(&self, kind: WorkKind) -> bool {
+    fn accepts(&self, kind: WorkKind) -> bool {
         self.kind == kind.worker() && !self.draining
     }
 }
@@ -76,11 +82,11 @@ impl LiveWorker {
 /// The live workers, and the lost ones that still have assignments.
 #[derive(Debug)]
 pub(crate) struct WorkerPool {
-    /// Those that are there, by id.
+    /// The live workers, sorted by id.
     pub(crate) live: Vec<LiveWorker>,
-    /// Those that are gone, and how many works each has left.
+    /// The lost workers, and how many assignments each still has.
     pub(crate) gone: Vec<(WorkerId, u64)>,
-    /// By kind, for those that were asked for: who takes such works, the least full first.
+    /// The workers that accept each kind, least utilized first. Built on first use.
     orders: BTreeMap<WorkKind, BTreeSet<(Utilization, usize)>>,
 }
 
@@ -111,78 +117,85 @@ impl WorkerPool {
             orders: BTreeMap::new(),
         };
         for (work, moving) in &state.in_flight {
-            pool.expect(work.kind(), moving);
+            pool.count_move(work.kind(), moving);
         }
         pool
     }
 
-    /// Counts a work on its way as if it had arrived.
-    fn expect(&mut self, kind: WorkKind, moving: &InFlightMove) {
+    /// Counts a move in flight as if it had completed.
+    fn count_move(&mut self, kind: WorkKind, moving: &InFlightMove) {
         if let Some(from) = self.find(moving.from) {
-            self.take(from, kind, moving.weight);
+            self.remove_load(from, kind, moving.weight);
         }
-        // One that only one worker may hold is not in the next one's books yet.
+        // An exclusive assignment is not in the next worker's load yet.
         if kind.is_exclusive()
             && let Some(to) = self.find(moving.to)
         {
-            self.give(to, kind, moving.weight);
+            self.add_load(to, kind, moving.weight);
         }
     }
 
-    /// The place of a worker that is there.
+    /// The index of a live worker.
     pub(crate) fn find(&self, id: WorkerId) -> Option<usize> {
         self.live.binary_search_by_key(&id, |worker| worker.id).ok()
     }
 
-    /// Puts those who take works of a kind into [`Self::in_order`], from now on.
+    /// Builds the order that [`Self::in_order`] returns for a kind. Later changes of load keep it sorted.
     pub(crate) fn sort_by_utilization(&mut self, kind: WorkKind) {
         let live = &self.live;
         self.orders.entry(kind).or_insert_with(|| {
-            let takes = live.iter().enumerate().filter(|(_, worker)| worker.is_for(kind));
-            takes.map(|(at, worker)| (worker.utilization(kind), at)).collect()
+            let eligible = live.iter().enumerate().filter(|(_, worker)| worker.accepts(kind));
+            eligible
+                .map(|(index, worker)| (worker.utilization(kind), index))
+                .collect()
         });
     }
 
-    /// The places of those who take works of a kind, the least full first; nobody before they are lined up.
+    /// The indexes of the workers that accept a kind, least utilized first. Empty until
+    /// [`Self::sort_by_utilization`] is called.
     pub(crate) fn in_order(&self, kind: WorkKind) -> impl DoubleEndedIterator<Item = usize> + use<'_> {
-        self.orders.get(&kind).into_iter().flatten().map(|(_, at)| *at)
+        self.orders
+            .get(&kind)
+            .into_iter()
+            .flatten()
+            .map(|(_, index)| *index)
     }
 
-    /// How full the least full and the fullest of those are who take works of a kind.
+    /// The lowest and highest utilization among the workers that accept a kind.
     pub(crate) fn extremes(&self, kind: WorkKind) -> Option<(Utilization, Utilization)> {
-        let takes = self.live.iter().filter(|worker| worker.is_for(kind));
-        let mut utilizations = takes.map(|worker| worker.utilization(kind));
+        let eligible = self.live.iter().filter(|worker| worker.accepts(kind));
+        let mut utilizations = eligible.map(|worker| worker.utilization(kind));
         let first = utilizations.next()?;
         Some(utilizations.fold((first, first), |(least, most), utilization| {
             (least.min(utilization), most.max(utilization))
         }))
     }
 
-    /// A worker gets a work.
-    pub(crate) fn give(&mut self, at: usize, kind: WorkKind, weight: u64) {
-        self.change(at, kind, |load| {
+    /// Adds an assignment to a worker's load.
+    pub(crate) fn add_load(&mut self, index: usize, kind: WorkKind, weight: u64) {
+        self.change(index, kind, |load| {
             load.count += 1;
-            load.weight = load.weight.saturating_add(weighty(weight));
+            load.weight = load.weight.saturating_add(effective_weight(weight));
         });
     }
 
-    /// A worker loses a work.
-    pub(crate) fn take(&mut self, at: usize, kind: WorkKind, weight: u64) {
-        self.change(at, kind, |load| {
+    /// Removes an assignment from a worker's load.
+    pub(crate) fn remove_load(&mut self, index: usize, kind: WorkKind, weight: u64) {
+        self.change(index, kind, |load| {
             load.count = load.count.saturating_sub(1);
-            load.weight = load.weight.saturating_sub(weighty(weight));
+            load.weight = load.weight.saturating_sub(effective_weight(weight));
         });
     }
 
-    fn change(&mut self, at: usize, kind: WorkKind, change: impl Fn(&mut Load)) {
-        let worker = &mut self.live[at];
+    fn change(&mut self, index: usize, kind: WorkKind, change: impl Fn(&mut Load)) {
+        let worker = &mut self.live[index];
         let before = worker.utilization(kind);
         change(worker.loads.entry(kind).or_default());
         let after = worker.utilization(kind);
         if let Some(order) = self.orders.get_mut(&kind)
-            && order.remove(&(before, at))
+            && order.remove(&(before, index))
         {
-            order.insert((after, at));
+            order.insert((after, index));
         }
     }
 }

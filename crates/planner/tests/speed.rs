@@ -1,4 +1,4 @@
-//! What planning costs on a large state. Not a benchmark, a measurement to look at:
+//! Measures the cost of planning on a large state. It prints the times and asserts no bound on them:
 //! `cargo test --release -p quorate-planner --test speed -- --ignored --nocapture`.
 
 #![allow(clippy::unwrap_used)]
@@ -15,10 +15,10 @@ use quorate_planner::{Limits, PlannerState, plan};
 use quorate_types::{Epoch, Index, LogTime};
 
 const COLLECTIONS: u64 = 10_000;
-/// Of each collection.
+/// Segments per collection.
 const SEGMENTS: u64 = 100;
 
-/// Nanoseconds that this thread has spent on a processor, so that neighbours on a busy machine do not count.
+/// The CPU time of this thread, which other load on the machine does not affect.
 fn on_cpu_ns() -> u64 {
     let stat = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     stat.split(' ').next().unwrap().parse().unwrap()
@@ -36,9 +36,9 @@ struct World {
     limits: Limits,
 }
 
-/// What a planner did until there was nothing left to do.
+/// The totals of all planner runs until nothing was left to do.
 #[derive(Debug, Default)]
-struct Done {
+struct Totals {
     plans: usize,
     moves: usize,
     planning_ms: f64,
@@ -51,7 +51,7 @@ impl World {
         let entry = command.encode(self.now_ms, None);
         let applied = self.machine.apply(Index(self.next), &entry).unwrap();
         self.next += 1;
-        applied.outcome.unwrap_or_else(|refusal| panic!("{refusal}"))
+        applied.outcome.unwrap_or_else(|rejection| panic!("{rejection}"))
     }
 
     fn join(&mut self, kind: WorkerKind, number: usize) -> (LeaseId, Epoch) {
@@ -71,31 +71,31 @@ impl World {
     }
 
     /// Plans until a plan is empty, as the leader does.
-    fn settle(&mut self) -> Done {
-        let mut done = Done::default();
+    fn settle(&mut self) -> Totals {
+        let mut totals = Totals::default();
         loop {
             let image = self.machine.image();
-            let begun = on_cpu_ns();
+            let started = on_cpu_ns();
             let plan = plan(&image, LogTime(self.now_ms), &mut self.state, &self.limits);
-            let took = since_ms(begun);
+            let took = since_ms(started);
             drop(image);
-            done.plans += 1;
-            done.moves += plan.moves;
-            done.planning_ms += took;
-            done.longest_ms = done.longest_ms.max(took);
+            totals.plans += 1;
+            totals.moves += plan.moves;
+            totals.planning_ms += took;
+            totals.longest_ms = totals.longest_ms.max(took);
             if plan.commands.is_empty() && !plan.more {
-                return done;
+                return totals;
             }
-            let begun = on_cpu_ns();
+            let started = on_cpu_ns();
             for command in &plan.commands {
                 self.apply(command);
             }
-            done.applying_ms += since_ms(begun);
+            totals.applying_ms += since_ms(started);
         }
     }
 
-    /// A flushed segment, and in its place many.
-    fn utilization(&mut self, collection: CollectionId, (session, epoch): (LeaseId, Epoch), segments: u64) {
+    /// Flushes one segment, and compacts it into `segments` new ones.
+    fn add_segments(&mut self, collection: CollectionId, (session, epoch): (LeaseId, Epoch), segments: u64) {
         let partition = self
             .machine
             .image()
@@ -111,7 +111,7 @@ impl World {
             panic!("{assigned:?}")
         };
         let segment = rows[0].segment;
-        // Until then the room is promised.
+        // Wait until the allocation of rows has expired.
         self.now_ms += 10_000;
         let flush = DataCommand::Flush {
             collection,
@@ -180,7 +180,7 @@ fn create(name: String) -> Command {
 
 #[test]
 #[ignore = "a measurement; run it in release"]
-fn what_planning_costs() {
+fn planning_cost_on_a_large_state() {
     let (collections, segments, replicas) = (COLLECTIONS, SEGMENTS, 1);
     let mut world = World {
         machine: Machine::genesis(),
@@ -195,7 +195,7 @@ fn what_planning_costs() {
     let writer = world.join(WorkerKind::DataNode, 0);
     let mut all = Vec::new();
     for _ in 0..collections {
-        // Named by the id that it gets.
+        // The collection is named after the id that it will get.
         let Reply::IdsAllocated { first, .. } = world.apply(&Command::AllocId(AllocId { count: 1 })) else {
             panic!("no ids")
         };
@@ -205,7 +205,7 @@ fn what_planning_costs() {
     }
     println!("channels: {:.0?}", world.settle());
     for collection in &all {
-        world.utilization(*collection, writer, segments);
+        world.add_segments(*collection, writer, segments);
     }
     println!("{:?}", world.machine.image().counts());
     for node in 1..400 {
@@ -245,7 +245,7 @@ fn what_planning_costs() {
     );
 }
 
-/// A worker holds all that it was given.
+/// Reports all assignments of a worker as held.
 fn report(world: &mut World, session: LeaseId, epoch: Epoch) {
     let image = world.machine.image();
     let worker = image.session(session).unwrap().work_as.unwrap();

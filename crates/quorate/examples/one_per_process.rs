@@ -55,7 +55,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("{name}: waiting for the cluster");
 
     let mut leadership = coordinator.leadership();
-    let tell = async {
+    let report = async {
         while let Some(now) = leadership.next().await {
             match now.leader {
                 Some(leader) => println!("{name}: node {} is the leader of term {}", leader.node, now.term),
@@ -77,7 +77,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     });
     let fault = tokio::select! {
         fault = coordinator.fault() => Some(fault),
-        () = tell => None,
+        () = report => None,
         () = lead => None,
         _ = tokio::signal::ctrl_c() => None,
     };

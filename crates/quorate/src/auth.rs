@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 
-/// Nothing announces `auth enable`, so it is polled for.
+/// There is no notification of `auth enable`, so the task polls for it.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct EtcdUsers {

@@ -10,7 +10,7 @@ use quorate_etcd::limits::TOKEN_TTL;
 use quorate_etcd::{LeasePolicy, TokenChecker};
 use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
-use quorate_server::{Environment, Life, Options, Server};
+use quorate_server::{Environment, Keepalive, Life, Options, Server};
 use quorate_store::{DiskOptions, DiskStore, Store};
 use quorate_tls::{ClientPortSettings, ReplicaFiles};
 use quorate_types::MemberName;
@@ -24,7 +24,7 @@ use crate::etcd_directory;
 use crate::listen::{self, Addresses, Bound};
 use crate::tls::TlsSettings;
 
-/// A session whose stream broke dies after this, unless its worker resumes it.
+/// A session whose stream broke expires after this time, unless its worker resumes it.
 const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 
 /// The settings of a [`Coordinator`]. Create it with [`Coordinator::builder`].
@@ -34,6 +34,7 @@ pub struct Builder {
     name: Option<String>,
     replicas: Vec<Listed>,
     joins: bool,
+    etcd_membership: bool,
     peers_dns: Option<String>,
     data: Option<Data>,
     local: Addresses,
@@ -53,7 +54,7 @@ pub struct Builder {
     clock: Arc<dyn Clock>,
 }
 
-/// Where the durable side is.
+/// Where the replica stores its data.
 #[derive(Clone)]
 enum Data {
     Directory(PathBuf),
@@ -66,6 +67,7 @@ impl Builder {
             name: None,
             replicas: Vec::new(),
             joins: false,
+            etcd_membership: false,
             peers_dns: None,
             data: None,
             local: Addresses::default(),
@@ -109,9 +111,17 @@ impl Builder {
         self
     }
 
-    /// Declares that the replicas are the pods of a StatefulSet, whose headless Service has this domain: `NAME-N` is at
-    /// `NAME-N.DOMAIN`. An empty replica then also asks the pods that [`Self::replicas`] does not list, and joins their
-    /// cluster instead of forming another.
+    /// If true, the replica follows etcd's rules for members. It stops with a fault instead of joining a
+    /// cluster to which it was not added. Its name and client address may change between two starts, and a
+    /// new cluster may also have two or four members. The default is false.
+    pub fn etcd_membership(mut self, enabled: bool) -> Self {
+        self.etcd_membership = enabled;
+        self
+    }
+
+    /// Declares that the replicas are the pods of a StatefulSet, whose headless Service has this domain:
+    /// `NAME-N` is at `NAME-N.DOMAIN`. An empty replica then also asks the pods that [`Self::replicas`] does
+    /// not list, and joins their cluster instead of forming another.
     pub fn peers_dns(mut self, domain: impl Into<String>) -> Self {
         self.peers_dns = Some(domain.into());
         self
@@ -131,15 +141,15 @@ impl Builder {
         self
     }
 
-    /// The local address for the client, peer and liveness ports. The default is `0.0.0.0` if this replica's listed
-    /// addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
+    /// The local address for the client, peer and liveness ports. The default is `0.0.0.0` if this replica's
+    /// listed addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
     pub fn bind(mut self, host: impl Into<String>) -> Self {
         self.local.bind = Some(host.into());
         self
     }
 
-    /// Accepts peers at these local addresses instead of the listed port on [`Self::bind`]. Each is `host:port`, or
-    /// `:port` for all interfaces. A separate liveness port opens on the same hosts.
+    /// Accepts peers at these local addresses instead of the listed port on [`Self::bind`]. Each is
+    /// `host:port`, or `:port` for all interfaces. A separate liveness port opens on the same hosts.
     pub fn listen_peers(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
         self.local.peers = addresses.into_iter().collect();
         self
@@ -209,8 +219,8 @@ impl Builder {
         self
     }
 
-    /// Sets the largest etcd request that this replica accepts for a write. The default is 1.5 MiB, and a value
-    /// above 10 MiB is lowered to that.
+    /// Sets the largest etcd request that this replica accepts for a write. The default is 1.5 MiB, and a
+    /// value above 10 MiB is lowered to that.
     pub fn max_request_bytes(mut self, bytes: usize) -> Self {
         self.etcd.request_bytes_max = bytes;
         self
@@ -223,24 +233,31 @@ impl Builder {
         self
     }
 
-    /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status and
-    /// topology stay open. By default only backups and changes of members or leader need one. Use the same value on
-    /// every replica.
+    /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status
+    /// and topology stay open. By default only backups and changes of members or leader need one. Use the
+    /// same value on every replica.
     pub fn require_login(mut self, required: bool) -> Self {
         self.is_login_required = required;
         self
     }
 
-    /// If true, a request without a token acts as the etcd user that the common name of its client certificate
-    /// names. Only a certificate that the client CA verified counts, so this has no effect without one. The
-    /// default is false.
+    /// If true, a request without a token acts as the etcd user that the common name of its client
+    /// certificate names. Only a certificate that the client CA verified counts, so this has no effect
+    /// without one. The default is false.
     pub fn client_cert_user(mut self, enabled: bool) -> Self {
         self.client_cert_user = enabled;
         self
     }
 
-    /// Sets how long a token stays valid after its issue, or after its last use at this replica. The default is five
-    /// minutes, and a value below one second is raised to that. Use the same value on every replica.
+    /// If true, etcd's `MemberList` needs no login, as in etcd 3.5.16. Patroni calls it before it logs in.
+    /// The default is false.
+    pub fn open_member_list(mut self, open: bool) -> Self {
+        self.etcd.open_member_list = open;
+        self
+    }
+
+    /// Sets how long a token stays valid after its issue, or after its last use at this replica. The default
+    /// is five minutes, and a value below one second is raised to that. Use the same value on every replica.
     pub fn auth_token_ttl(mut self, ttl: Duration) -> Self {
         self.token_ttl = ttl.max(Duration::from_secs(1));
         self
@@ -279,6 +296,15 @@ impl Builder {
         self
     }
 
+    /// Closes the connection of a client that has been silent for `interval` plus `timeout`, as etcd's
+    /// `--grpc-keepalive-interval` and `--grpc-keepalive-timeout` do. A client that is receiving a response
+    /// is not silent. The defaults are two hours and 20 seconds, and a value below one second is raised to
+    /// that.
+    pub fn grpc_keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
+        self.options.keepalive = Keepalive::new(interval, timeout);
+        self
+    }
+
     /// Enables TLS on the client, peer and liveness ports; replicas authenticate each other with mutual TLS.
     /// Enable it on all replicas or on none. The files are reloaded when they change. The HTTP port does not
     /// use TLS.
@@ -295,8 +321,8 @@ impl Builder {
         self
     }
 
-    /// Enables TLS on the client port with its own certificate, whether or not the other ports use TLS. The files are
-    /// reloaded when they change.
+    /// Enables TLS on the client port with its own certificate, whether or not the other ports use TLS. The
+    /// files are reloaded when they change.
     pub fn client_tls(mut self, settings: ClientPortSettings) -> Self {
         self.tls.clients = Some(settings);
         self
@@ -344,9 +370,9 @@ impl Builder {
         if let Data::Directory(path) = &data {
             etcd_directory::reject(path, &config)?;
         }
-        let below = self.network.first_to_end();
-        let below = below.unwrap_or_else(|| Arc::clone(&self.network));
-        let replicas = tls.replicas(below);
+        let transport = self.network.first_to_end();
+        let transport = transport.unwrap_or_else(|| Arc::clone(&self.network));
+        let replicas = tls.replicas(transport);
         let Bound {
             replica: listeners,
             clients,
@@ -414,6 +440,7 @@ impl Builder {
             name,
             listed: self.replicas.clone(),
             joins: self.joins,
+            etcd_membership: self.etcd_membership,
             peers_dns: self.peers_dns.clone(),
             profile: self.profile,
             snapshot: self.snapshot,
@@ -450,7 +477,7 @@ fn default_quota(memory_bytes: u64) -> u64 {
     (memory_bytes.saturating_sub(PROCESS_BYTES) / 3).max(QUOTA_BYTES_MIN)
 }
 
-/// The replica itself in its list.
+/// Returns this replica's entry in the list of replicas.
 fn entry(config: &ReplicaConfig) -> Listed {
     let entry = config.listed.iter().find(|listed| listed.name == config.name);
     entry.expect("a checked list names the replica itself").clone()
@@ -480,24 +507,30 @@ mod tests {
 
     #[test]
     fn settings_are_checked_before_anything_is_opened() {
-        let whole = || {
+        let valid = || {
             Builder::new()
                 .name("a")
                 .replicas([listed("a", 2_379)])
                 .data_dir("/tmp/none")
         };
-        assert!(whole().checked().is_ok());
-        let wrong = |builder: Builder| builder.checked().map(|_| ()).expect_err("wrong").to_string();
+        assert!(valid().checked().is_ok());
+        let error_of = |builder: Builder| {
+            builder
+                .checked()
+                .map(|_| ())
+                .expect_err("the settings are invalid")
+                .to_string()
+        };
         let cases = [
             (
                 Builder::new().replicas([listed("a", 1)]),
                 "the replica has no name",
             ),
-            (whole().name(""), "a replica's name is empty"),
-            (whole().name("b"), "this replica's name, b, is not in the list"),
-            (whole().replicas([]), "0 replicas are listed"),
+            (valid().name(""), "a replica's name is empty"),
+            (valid().name("b"), "this replica's name, b, is not in the list"),
+            (valid().replicas([]), "0 replicas are listed"),
             (
-                whole().replicas([listed("a", 0)]),
+                valid().replicas([listed("a", 0)]),
                 "the address a:0 of replica a has port 0",
             ),
             (
@@ -506,10 +539,10 @@ mod tests {
             ),
         ];
         for (builder, want) in cases {
-            let line = wrong(builder);
+            let line = error_of(builder);
             assert!(line.starts_with(want), "{line}");
         }
-        let two = whole()
+        let two = valid()
             .replicas([listed("a", 1), listed("b", 1)])
             .checked()
             .map(|_| ());

@@ -20,14 +20,14 @@ pub struct Coordinator {
     server: Server,
     entry: Listed,
     http_address: Option<String>,
-    /// What runs beside the replica and ends with it.
+    /// Background tasks that stop with the replica.
     tasks: JoinSet<()>,
 }
 
 impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("Coordinator");
-        shown
+        let mut debug = f.debug_struct("Coordinator");
+        debug
             .field("replica", &self.entry)
             .field("http_address", &self.http_address)
             .finish_non_exhaustive()
@@ -96,7 +96,7 @@ impl Coordinator {
                 return fault;
             }
             if faults.changed().await.is_err() {
-                // Stopped in order: there will be none.
+                // The replica stopped cleanly, so no fault will come.
                 std::future::pending::<()>().await;
             }
         }
@@ -123,7 +123,7 @@ impl Coordinator {
     }
 }
 
-/// The present value, then each newer one.
+/// Streams the current value, then each newer one.
 fn values<T: Clone + Send + Sync + 'static>(
     receiver: watch::Receiver<T>,
 ) -> impl Stream<Item = T> + Send + Unpin + use<T> {
@@ -146,13 +146,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_begins_with_what_is_and_ends_with_its_source() {
+    async fn a_stream_starts_with_the_current_value_and_ends_with_its_sender() {
         let (sender, receiver) = watch::channel(1);
         let mut seen = values(receiver);
         assert_eq!(seen.next().await, Some(1));
         sender.send_replace(2);
         sender.send_replace(3);
-        assert_eq!(seen.next().await, Some(3), "the newest counts");
+        assert_eq!(seen.next().await, Some(3), "intermediate values are skipped");
         drop(sender);
         assert_eq!(seen.next().await, None);
     }

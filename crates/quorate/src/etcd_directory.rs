@@ -1,4 +1,5 @@
-//! Detects etcd's files in a data directory. Starting empty there would look to clients like the loss of all data.
+//! Detects etcd's files in a data directory. Starting empty there would look to clients like the loss of all
+//! data.
 
 use std::io;
 use std::path::Path;
@@ -48,7 +49,8 @@ pub(crate) fn reject(directory: &Path, config: &ReplicaConfig) -> Result<(), Ope
     })
 }
 
-/// The replica as `--replicas` takes it. That form has one host, and clients need theirs more than a single replica does.
+/// Formats the replica for `--replicas`. That form has only one host, so it uses the client host: a single
+/// replica has no peers.
 fn list_entry(listed: &Listed) -> String {
     let (peers, liveness) = (port(&listed.peer_address), port(&listed.liveness_address));
     quoted(&format!(
@@ -57,7 +59,7 @@ fn list_entry(listed: &Listed) -> String {
     ))
 }
 
-/// `word` as a shell reads it.
+/// Quotes `word` for a shell, if necessary.
 fn quoted(word: &str) -> String {
     match word.chars().all(|c| c.is_alphanumeric() || "/._-=:".contains(c)) {
         true => word.to_owned(),

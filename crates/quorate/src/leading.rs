@@ -67,12 +67,12 @@ impl LeaderGuard {
     }
 
     /// Confirms with a majority that this replica was the leader of this term at some point after the call
-    /// began. `patience` is the timeout.
+    /// began. Waits at most `timeout`.
     ///
     /// # Errors
     /// [`NotLeading`] if leadership was lost or could not be confirmed. The task should then stop.
-    pub async fn confirm(&self, patience: Duration) -> Result<(), NotLeading> {
-        match self.replica.confirm_leadership(Instant::now() + patience).await {
+    pub async fn confirm(&self, timeout: Duration) -> Result<(), NotLeading> {
+        match self.replica.confirm_leadership(Instant::now() + timeout).await {
             Ok(term) if term == self.term => Ok(()),
             Ok(_) | Err(Unavailable::NotLeader { .. } | Unavailable::Stopped) => {
                 Err(NotLeading::Lost(self.term))

@@ -55,9 +55,10 @@ pub mod backup {
     pub use quorate_store::data_directory_around;
 }
 
-/// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of one.
+/// Recovers from a permanent loss of quorum: turns a surviving replica's data directory into a cluster of
+/// one. Also makes copies of a cluster's directories a cluster of their own.
 pub mod recovery {
-    pub use quorate_replica::{RecoverError, Recovered, Recovery};
+    pub use quorate_replica::{ForkError, Forked, RecoverError, Recovered, Recovery};
     pub use quorate_store::{Identity, LogState};
 }
 

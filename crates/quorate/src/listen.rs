@@ -1,4 +1,5 @@
-//! Opens the ports of a replica. The liveness port comes first: peers take it as proof that the process is alive.
+//! Opens the ports of a replica. The liveness port comes first: peers take it as proof that the process is
+//! alive.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,15 +17,15 @@ use crate::error::{Port, StartError};
 use crate::tls::Tls;
 
 /// A killed replica holds its ports until the kernel has freed its memory, and a restart may come sooner.
-const PREDECESSOR_ENDS_WITHIN: Duration = Duration::from_secs(1);
-const TRY_EVERY: Duration = Duration::from_millis(10);
+const BIND_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// A slow DNS server must not delay the start.
 const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 const ANY_IPV4: &str = "0.0.0.0";
 const ANY_IPV6: &str = "[::]";
 
-/// Local addresses, each `host:port`, or `:port` for all interfaces. Without any for peers or for clients, the listed
-/// port is opened on `bind`.
+/// Local addresses, each `host:port`, or `:port` for all interfaces. If there are none for peers or for
+/// clients, the listed port is opened on `bind`.
 #[derive(Clone, Default)]
 pub(crate) struct Addresses {
     pub(crate) bind: Option<String>,
@@ -40,7 +41,7 @@ pub(crate) struct Bound {
     pub(crate) replica: Listeners,
     pub(crate) clients: Listener,
     pub(crate) http: Option<Listener>,
-    /// Takes the replica's view of the membership, for [`stored_liveness_port`].
+    /// The channel for passing the replica's view of the membership to [`stored_liveness_port`].
     pub(crate) members: oneshot::Sender<watch::Receiver<Vec<Member>>>,
 }
 
@@ -120,21 +121,24 @@ async fn open(
     let mut listeners = Vec::new();
     for address in addresses {
         let host = if address.starts_with(':') { any } else { "" };
-        listeners.push(match bound(network, what, format!("{host}{address}")).await {
-            // The kernel has no IPv6. A port in use is an error in both families.
-            Err(StartError::Listen { cause, .. })
-                if host == ANY_IPV6 && cause.kind() != io::ErrorKind::AddrInUse =>
-            {
-                bound(network, what, format!("{ANY_IPV4}{address}")).await?
-            }
-            listener => listener?,
-        });
+        listeners.push(
+            match bind_with_retry(network, what, format!("{host}{address}")).await {
+                // The kernel has no IPv6. A port in use is an error in both families.
+                Err(StartError::Listen { cause, .. })
+                    if host == ANY_IPV6 && cause.kind() != io::ErrorKind::AddrInUse =>
+                {
+                    bind_with_retry(network, what, format!("{ANY_IPV4}{address}")).await?
+                }
+                listener => listener?,
+            },
+        );
     }
     Ok(listeners)
 }
 
-/// Opens the replica's separate liveness port once the membership shows one, as it does in a data directory that was
-/// restored or formed with one. Peers dial the stored address, whatever this process was configured with.
+/// Opens the replica's separate liveness port once the membership shows one, as it does in a data directory
+/// that was restored or formed with one. Peers dial the stored address, whatever this process was configured
+/// with.
 async fn stored_liveness_port(
     network: Arc<dyn Network>,
     name: MemberName,
@@ -181,7 +185,7 @@ fn merge(mut listeners: Vec<Listener>) -> Listener {
     }
 }
 
-/// Several listeners as one, which has the address of the first.
+/// Several listeners merged into one, which reports the address of the first.
 struct Merged {
     connections: Connections,
     address: Option<String>,
@@ -212,7 +216,8 @@ impl Listen for Merged {
     }
 }
 
-/// Whether all addresses of `entry` are known to be reachable over IPv4. A name may not resolve yet: a new pod's does not.
+/// Whether all addresses of `entry` are known to be reachable over IPv4. A name may not resolve yet: a new
+/// pod's does not.
 async fn is_ipv4(network: &dyn Network, entry: &Listed) -> bool {
     for address in [
         &entry.liveness_address,
@@ -227,15 +232,15 @@ async fn is_ipv4(network: &dyn Network, entry: &Listed) -> bool {
     true
 }
 
-async fn bound(network: &dyn Network, what: Port, address: String) -> Result<Listener, StartError> {
+async fn bind_with_retry(network: &dyn Network, what: Port, address: String) -> Result<Listener, StartError> {
     let began = Instant::now();
     loop {
         match network.listen(&address).await {
             Ok(listener) => return Ok(listener),
             Err(cause)
-                if cause.kind() == io::ErrorKind::AddrInUse && began.elapsed() < PREDECESSOR_ENDS_WITHIN =>
+                if cause.kind() == io::ErrorKind::AddrInUse && began.elapsed() < BIND_RETRY_TIMEOUT =>
             {
-                sleep(TRY_EVERY).await;
+                sleep(BIND_RETRY_INTERVAL).await;
             }
             Err(cause) => return Err(StartError::Listen { what, address, cause }),
         }

@@ -55,10 +55,10 @@ impl Tls {
     }
 
     /// The network between replicas.
-    pub(crate) fn replicas(&self, below: Arc<dyn Network>) -> Arc<dyn Network> {
+    pub(crate) fn replicas(&self, transport: Arc<dyn Network>) -> Arc<dyn Network> {
         match &self.replica {
-            Some(tls) => tls.replicas(below),
-            None => below,
+            Some(tls) => tls.replicas(transport),
+            None => transport,
         }
     }
 

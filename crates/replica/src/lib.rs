@@ -1,14 +1,16 @@
 //! One running member of a Quorate cluster.
 //!
-//! - [`Replica::propose`] returns after a majority has the command on disk. A command is executed at most once for each
-//!   request id. If there is no result, [`Unavailable`] tells whether the command may have been executed.
+//! - [`Replica::propose`] returns after a majority has the command on disk. A command is executed at most
+//!   once for each request id. If there is no result, [`Unavailable`] tells whether the command may have been
+//!   executed.
 //! - [`Replica::read`] returns a state with every write that was acknowledged before the call.
-//! - [`Replica::propose_anywhere`], [`Replica::read_anywhere`] and [`Replica::change_members_anywhere`] also work on a
-//!   follower, which forwards them to the leader.
+//! - [`Replica::propose_anywhere`], [`Replica::read_anywhere`] and [`Replica::change_members_anywhere`] also
+//!   work on a follower, which forwards them to the leader.
 //! - [`Replica::watch`] delivers every change once and in order, and can be resumed on any replica.
 //! - [`Replica::leadership`] tells who leads.
 //!
-//! A replica is given its sockets, clock and store, so that several can run in one process or in a simulation.
+//! A replica is given its sockets, clock and store, so that several can run in one process or in a
+//! simulation.
 //!
 //! # Layers
 //!
@@ -21,7 +23,7 @@
 //! | `consensus` | openraft, the peer transport, liveness, failover and the membership rules |
 //! | `requests` | The proposer, batching, ReadIndex and forwarding |
 //! | `services` | The leader's services: leases, timestamps, ids, members, planning and compaction |
-//! | `backup`, `recover` | Backup files, and recovery from a lost quorum |
+//! | `backup`, `recover` | Backup files, recovery from a lost quorum, and forks of copied directories |
 //! | `replica` | [`Replica`] itself: startup, the peer server and the status |
 
 mod backup;
@@ -44,15 +46,18 @@ pub use base::config::{
 };
 pub use base::decided::Decided;
 pub use base::fault::{Fault, chain};
-pub use base::leadership::{ChangeReason, Leader, LeaderChange, Leadership, Role, Step};
+pub use base::leadership::{ChangeReason, Contact, Leader, LeaderChange, Leadership, Role, Step};
 pub use base::profile::{Profile, Timing, UnknownProfile};
 pub use base::unavailable::Unavailable;
+pub use consensus::failover::detector::Detector;
 pub use consensus::failover::transfer::TransferError;
 pub use consensus::membership::{MemberChange, MemberError, Relocation};
-pub use recover::{RecoverError, Recovered, Recovery};
+pub use recover::{ForkError, Forked, RecoverError, Recovered, Recovery};
 pub use replica::handle::{Replica, Stale};
 pub use replica::reports::NoReport;
 pub use replica::status::{PeerStatus, Readiness, Status};
+pub use requests::forward::request_ids::{Number as OpenRequest, RequestIds};
+pub use services::leases::fenced::fenced_lease_id;
 pub use services::leases::kv::{KeeperNews, KeeperNewsKind, KvLeaseTime};
 pub use services::leases::sessions::{Grant, Sessions};
 pub use services::roles::Roles;

@@ -1,26 +1,32 @@
 //! Recovers from a permanent loss of quorum: turns a surviving replica into a new cluster of one.
 //!
-//! Every entry of the survivor's log is kept, because one that is not known to be committed may have been acknowledged. The
-//! operator has to choose the survivor with the longest log. The old data is kept beside the new, and a crash leaves one or
-//! the other in place.
+//! Every entry of the survivor's log is kept, because one that is not known to be committed may have been
+//! acknowledged. The operator has to choose the survivor with the longest log. The old data is kept beside
+//! the new, and a crash leaves one or the other in place.
 //!
-//! The cluster gets a new id, so the old members can neither vote in it nor send it entries. The directory keeps its
-//! incarnation: a new member replays the log from the first entry, and would reject the same node with another incarnation.
+//! The cluster gets a new id, so the old members can neither vote in it nor send it entries. The directory
+//! keeps its incarnation: a new member replays the log from the first entry, and would reject the same node
+//! with another incarnation.
 //!
-//! To Raft, this is a membership change by the leader of a later term. It is committed without the other members, which is
-//! safe only because the operator has decided that they are gone.
+//! To Raft, this is a membership change by the leader of a later term. It is committed without the other
+//! members, which is safe only because the operator has decided that they are gone.
+
+mod fork;
 
 use std::path::{Path, PathBuf};
 
 use quorate_format::raft::{Membership, Small};
 use quorate_host::entropy;
+use quorate_machine::Command;
 use quorate_store::{
-    Entry, EntryKind, Identity, LogState, OfflineDirectory, OpenError, Store, StoreError, Vote,
+    Entry, EntryKind, Identity, LogState, MembershipFact, OfflineDirectory, OpenError, Snapshot, Store,
+    StoreError, Vote,
 };
 use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
 
 use crate::backup::durable;
 use crate::base::config::Listed;
+pub use fork::{ForkError, Forked};
 
 /// A surviving replica's data directory, locked and ready to be recovered into a new cluster of one.
 #[derive(Debug)]
@@ -105,15 +111,10 @@ impl Recovery {
                 wanted: name.clone(),
             });
         }
-        // Only to tell who the members were, and where this one is reached.
-        let snapshot = contents.snapshot.as_ref();
-        let known = contents.memberships.last().map(|fact| &fact.membership);
-        let known = known.or(snapshot.map(|snapshot| &snapshot.meta.membership));
-        let members = known.and_then(|known| Membership::open(known).ok());
         Ok(Self {
             identity,
             last,
-            members: members.map(|known| known.members).unwrap_or_default(),
+            members: applied_members(&contents.memberships, contents.snapshot.as_ref()),
             directory,
         })
     }
@@ -148,6 +149,15 @@ impl Recovery {
     /// # Errors
     /// [`RecoverError`] if the addresses are unknown or the new data cannot be written.
     pub async fn run(self, listed: Option<&Listed>) -> Result<Recovered, RecoverError> {
+        self.run_with(listed, &[]).await
+    }
+
+    /// Like [`Self::run`]; the new cluster applies `commands` first.
+    async fn run_with(
+        self,
+        listed: Option<&Listed>,
+        commands: &[Command],
+    ) -> Result<Recovered, RecoverError> {
         let state = self.log();
         let identity = Identity {
             cluster: ClusterId(entropy::random_u128()),
@@ -160,11 +170,25 @@ impl Recovery {
         let store = new.open().await?;
         let written = async {
             durable(|done| store.save_vote(vote, done)).await?;
-            // For who recovers once more before a replica has run.
+            // In case the directory is recovered again before a replica has run on it.
             store
                 .save_membership(entry.position, entry.payload.clone())
                 .await?;
-            durable(|done| store.append(vec![entry], done)).await
+            let start = entry.position;
+            let commands = commands
+                .iter()
+                .zip(start.index.0 + 1..)
+                .map(|(command, index)| Entry {
+                    position: Position {
+                        index: Index(index),
+                        ..start
+                    },
+                    kind: EntryKind::Command,
+                    // Log time never goes back, so 0 leaves it as it is.
+                    payload: command.encode(0, None),
+                });
+            let entries = std::iter::once(entry).chain(commands).collect();
+            durable(|done| store.append(entries, done)).await
         };
         let written = written.await;
         store.close().await;
@@ -178,7 +202,30 @@ impl Recovery {
     }
 }
 
-/// The only member: where the operator says, or else where it was.
+/// The latest members that a directory has applied, from its membership history or its snapshot. Empty if it
+/// has neither.
+pub(crate) fn applied_members(history: &[MembershipFact], snapshot: Option<&Snapshot>) -> Vec<Member> {
+    let recorded = history
+        .last()
+        .map(|fact| (Some(fact.position.index), &fact.membership));
+    let installed = snapshot.map(|snapshot| {
+        let meta = &snapshot.meta;
+        (
+            meta.membership_position.map(|position| position.index),
+            &meta.membership,
+        )
+    });
+    let latest = installed
+        .into_iter()
+        .chain(recorded)
+        .max_by_key(|(index, _)| *index);
+    let membership = latest.and_then(|(_, membership)| Membership::open(membership).ok());
+    membership
+        .map(|membership| membership.members)
+        .unwrap_or_default()
+}
+
+/// The only member, with the addresses in `listed`, or else its old ones.
 fn member(
     identity: &Identity,
     listed: Option<&Listed>,
@@ -206,7 +253,7 @@ fn member(
     })
 }
 
-/// The vote and the entry of a leader of a later term than any that the survivor has seen.
+/// The vote and first entry of a leader in a later term than the survivor has seen.
 fn takeover(vote: Option<Vote>, last: Position, member: &Member) -> (Vote, Entry) {
     let seen = vote.map_or(Term(0), |vote| vote.term).max(last.term);
     let vote = Vote {
@@ -255,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_member_is_where_the_operator_says_or_where_it_was() {
+    fn the_member_has_the_listed_addresses_or_its_old_ones() {
         let listed = Listed {
             name: MemberName::new("b").expect("a good name"),
             peer_address: "new:1".to_owned(),
@@ -265,7 +312,7 @@ mod tests {
         let cases = [
             ("as it was", None, Some(known("old:1")), Some("old:1")),
             ("moved", Some(&listed), Some(known("old:1")), Some("new:1")),
-            ("told", Some(&listed), None, Some("new:1")),
+            ("listed only", Some(&listed), None, Some("new:1")),
             ("unknown", None, None, None),
         ];
         for (case, listed, known, want) in cases {
@@ -353,7 +400,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everything_is_there_under_another_identity_and_the_old_is_kept() {
+    async fn recovery_keeps_all_entries_and_the_old_directory() {
         let dir = tempfile::tempdir().unwrap();
         survivor(dir.path()).await;
         let recovery = Recovery::open(dir.path(), &name()).unwrap();
@@ -391,38 +438,38 @@ mod tests {
         assert_eq!(kept.log_state().last, Some(at(2)));
         assert_eq!(kept.facts().identity.unwrap().cluster, ClusterId(1));
         kept.close().await;
-        // And once more: it is a directory as any other.
+        // A recovered directory can be recovered again.
         let again = Recovery::open(dir.path(), &name()).unwrap();
         assert_eq!(again.last().index, Index(3));
         assert_ne!(again.run(None).await.unwrap().cluster, recovered.cluster);
     }
 
     #[tokio::test]
-    async fn what_cannot_be_recovered_is_told_and_left_alone() {
+    async fn a_failed_recovery_reports_why_and_changes_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        let place = |name: &str| dir.path().join(name);
+        let path_of = |name: &str| dir.path().join(name);
         let line = |path: &Path, name: &str| {
             let opened = Recovery::open(path, &MemberName::new(name).unwrap());
             crate::base::fault::chain(&opened.expect_err("refused"))
         };
-        assert!(line(&place("none"), "b").contains("holds no replica data"));
-        assert!(!place("none").exists(), "nothing is made");
-        std::fs::create_dir(place("empty")).unwrap();
-        assert!(line(&place("empty"), "b").contains("holds no replica data"));
-        assert_eq!(std::fs::read_dir(place("empty")).unwrap().count(), 0);
-        std::fs::write(place("file"), b"mine").unwrap();
-        assert!(line(&place("file"), "b").contains("is not a directory"));
+        assert!(line(&path_of("none"), "b").contains("holds no replica data"));
+        assert!(!path_of("none").exists(), "nothing is made");
+        std::fs::create_dir(path_of("empty")).unwrap();
+        assert!(line(&path_of("empty"), "b").contains("holds no replica data"));
+        assert_eq!(std::fs::read_dir(path_of("empty")).unwrap().count(), 0);
+        std::fs::write(path_of("file"), b"mine").unwrap();
+        assert!(line(&path_of("file"), "b").contains("is not a directory"));
 
-        let fresh = DiskStore::open(&place("fresh"), DiskOptions::default())
+        let fresh = DiskStore::open(&path_of("fresh"), DiskOptions::default())
             .await
             .unwrap();
-        assert!(line(&place("fresh"), "b").contains("is in use by process"));
+        assert!(line(&path_of("fresh"), "b").contains("is in use by process"));
         fresh.close().await;
-        assert!(line(&place("fresh"), "b").contains("holds no log entries"));
+        assert!(line(&path_of("fresh"), "b").contains("holds no log entries"));
 
-        survivor(&place("b")).await;
-        assert!(line(&place("b"), "a").contains("is the directory of replica b, not of a"));
-        let log = std::fs::read_dir(place("b").join("log"))
+        survivor(&path_of("b")).await;
+        assert!(line(&path_of("b"), "a").contains("is the directory of replica b, not of a"));
+        let log = std::fs::read_dir(path_of("b").join("log"))
             .unwrap()
             .next()
             .unwrap()
@@ -430,12 +477,12 @@ mod tests {
         let mut bytes = std::fs::read(log.path()).unwrap();
         bytes[100] ^= 1;
         std::fs::write(log.path(), &bytes).unwrap();
-        let damaged = line(&place("b"), "b");
+        let damaged = line(&path_of("b"), "b");
         assert!(
             damaged.contains("nothing was changed") && damaged.contains("the log is damaged"),
             "{damaged}"
         );
         assert_eq!(std::fs::read(log.path()).unwrap(), bytes);
-        assert!(!place("b").join("next.tmp").exists());
+        assert!(!path_of("b").join("next.tmp").exists());
     }
 }

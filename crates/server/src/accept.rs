@@ -1,7 +1,7 @@
-//! Accepting connections, a bounded number of them, each in a task that somebody joins.
+//! Accepts a bounded number of connections, and serves each in a tracked task.
 //!
-//! Promises: a connection beyond the bound is closed at once; a listener that cannot accept (out of file descriptors, most
-//! likely) is tried again after a pause and does not spin. Left out on purpose: what is spoken on a connection.
+//! A connection over the limit is closed at once. If accepting fails, most likely because the process is out
+//! of file descriptors, the loop waits before it retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::limits::{CLIENT_CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, RESERVED_FILES};
 
-/// After a failed accept.
-const PAUSE: Duration = Duration::from_millis(50);
-/// Between two warnings that a port has too many connections.
+/// The delay after a failed accept.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The minimum interval between warnings that a port has too many connections.
 const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// How many connections each port accepts.
@@ -26,8 +26,8 @@ pub(crate) struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// The limits for a process that may open this many files. A replica stops if it cannot open a log file, so
-    /// connections must never take them all.
+    /// The limits for a process that may open this many files. A replica stops if it cannot open a log file,
+    /// so connections must never take them all.
     pub(crate) fn within(open_files: usize) -> Self {
         let available = open_files - RESERVED_FILES.min(open_files / 2);
         let http = HTTP_CONNECTIONS_MAX.min(available / 4);
@@ -39,7 +39,7 @@ impl ConnectionLimits {
 }
 
 /// Accepts until `stop`, then closes the listener. Each connection runs `serve` as a task of `tasks`.
-pub(crate) async fn accept<F>(
+pub async fn accept<F>(
     mut listener: Listener,
     connections_max: usize,
     tasks: TaskTracker,
@@ -48,8 +48,8 @@ pub(crate) async fn accept<F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let seats = Arc::new(Semaphore::new(connections_max));
-    let mut warned: Option<Instant> = None;
+    let permits = Arc::new(Semaphore::new(connections_max));
+    let mut last_warning: Option<Instant> = None;
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -59,13 +59,13 @@ pub(crate) async fn accept<F>(
             Ok(stream) => stream,
             Err(error) => {
                 tracing::warn!(%error, "could not accept a connection");
-                sleep(PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let Ok(seat) = Arc::clone(&seats).try_acquire_owned() else {
-            if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
-                warned = Some(Instant::now());
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+            if last_warning.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                last_warning = Some(Instant::now());
                 let address = listener.local_address().unwrap_or_default();
                 tracing::warn!(
                     address,
@@ -75,10 +75,10 @@ pub(crate) async fn accept<F>(
             }
             continue;
         };
-        let served = serve(stream);
+        let connection = serve(stream);
         tasks.spawn(async move {
-            served.await;
-            drop(seat);
+            connection.await;
+            drop(permit);
         });
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_beyond_the_bound_is_closed_and_its_seat_comes_free_again() {
+    async fn connection_over_the_limit_is_closed_and_permits_are_released() {
         let listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_address().expect("an address");
         let (tasks, stop, release) = (

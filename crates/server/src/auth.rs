@@ -1,4 +1,4 @@
-//! How the server asks who may make a request. Users and tokens belong to the etcd API.
+//! The interface through which the server authorizes requests. The etcd API owns the users and tokens.
 
 use quorate_host::BoxFuture;
 use quorate_replica::Unavailable;
@@ -11,7 +11,8 @@ pub trait Authorizer: Send + Sync + 'static {
     /// Whether the catalog, the workers and the rest of `quorate.v1` need a login. Read once, at startup.
     fn is_login_required(&self) -> bool;
 
-    /// Wraps the routes of all services, so that a client certificate can stand for a token. Called once, at startup.
+    /// Wraps the routes of all services, so that a client certificate can stand for a token. Called once, at
+    /// startup.
     fn with_certificate_users(&self, routes: Routes) -> Routes;
 
     /// Checks that the caller is logged in as any user.
@@ -32,12 +33,12 @@ pub trait Authorizer: Send + Sync + 'static {
 /// Why a request is not authorised.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rejection {
-    /// It has no token.
+    /// The request has no token.
     NoToken,
-    /// Its token is invalid or has expired.
+    /// The token is invalid or has expired.
     InvalidToken,
-    /// Its user lacks the root role.
+    /// The user lacks the root role.
     NotRoot,
-    /// There is no current state to check it against.
+    /// The replica has no current state to check the token against.
     Unavailable(Unavailable),
 }

@@ -1,8 +1,9 @@
 //! Repairs the `:authority` header of gRPC clients that send something other than `host:port`.
 //!
-//! `h2` resets such a request, with no way to opt out. Nothing here reads the header, so an invalid value is replaced
-//! before `h2` sees it. The replacement has the same length, which keeps both sides' HPACK tables in step (RFC 7541,
-//! section 4.1). If the first request of a connection needs no repair, the rest of the connection is not inspected.
+//! `h2` resets such a request, with no way to opt out. Nothing here reads the header, so an invalid value is
+//! replaced before `h2` sees it. The replacement has the same length, which keeps both sides' HPACK tables in
+//! step (RFC 7541, section 4.1). If the first request of a connection needs no repair, the rest of the
+//! connection is not inspected.
 
 use std::ops::Range;
 
@@ -21,15 +22,15 @@ const AUTHORITY_INDEX: usize = 1;
 /// A filter over the frames that a client sends after the connection preface.
 #[derive(Default)]
 pub(crate) struct Repair {
-    /// The beginning of a frame.
+    /// The bytes of an incomplete frame.
     input: Vec<u8>,
     /// The client sends the value again whenever its table evicts it, so all later frames are inspected.
     has_repaired: bool,
 }
 
 impl Repair {
-    /// Appends the frames that `bytes` complete to `output`. Returns false once the filter is no longer needed; it then
-    /// holds nothing back.
+    /// Appends the frames that `bytes` complete to `output`. Returns false once the filter is no longer
+    /// needed; it then holds nothing back.
     pub(crate) fn filter(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> bool {
         self.input.extend_from_slice(bytes);
         let mut rest = self.input.as_slice();
@@ -61,7 +62,8 @@ impl Repair {
     }
 }
 
-/// The HEADERS frame with a valid authority. `None` if it needs no repair, or is malformed, which `h2` then reports.
+/// The HEADERS frame with a valid authority. `None` if it needs no repair, or is malformed, which `h2` then
+/// reports.
 fn repaired(frame: &[u8]) -> Option<Vec<u8>> {
     let (span, value) = find_authority(frame)?;
     if value.is_empty() || Authority::try_from(value.as_slice()).is_ok() {
@@ -77,8 +79,8 @@ fn repaired(frame: &[u8]) -> Option<Vec<u8>> {
     Some(repaired)
 }
 
-/// The position and the decoded value of a literal `:authority`. Pseudo-headers come first, so CONTINUATION frames need
-/// no attention.
+/// The position and the decoded value of a literal `:authority`. Pseudo-headers come first, so CONTINUATION
+/// frames need no attention.
 fn find_authority(frame: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
     let flags = frame[4];
     let mut block = Block {

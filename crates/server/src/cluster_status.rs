@@ -1,6 +1,6 @@
-//! What the statuses of all replicas mean together, for `quorate status` and the console.
+//! Combines the statuses of all replicas into a cluster status, for `quorate status` and the console.
 //!
-//! A replica that reports nonsense changes what is shown of it, and no more.
+//! An invalid status from a replica affects only what is displayed for that replica.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use quorate_types::ClusterId;
 /// A member, and its status.
 #[derive(Debug)]
 pub struct MemberStatus {
-    /// Its entry in the list of members.
+    /// The member's entry in the member list.
     pub member: MemberInfo,
-    /// Its status, or why it sent none.
+    /// The member's status, or the reason that it is missing.
     pub answer: Result<StatusResponse, String>,
 }
 
@@ -26,26 +26,26 @@ pub struct ClusterStatus {
 /// Whether replicas that applied the same entries have the same state.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Digests {
-    /// All that could be compared do; names of replicas at the highest index that more than one shows.
+    /// All comparable digests match. Holds the highest index that at least two replicas report.
     Equal {
         /// The log index.
         index: u64,
         /// The names of the replicas at that index.
         replicas: Vec<String>,
     },
-    /// Some do not, at this index.
+    /// The digests at this index differ.
     Different {
         /// The log index.
         index: u64,
         /// The names of the replicas at that index.
         replicas: Vec<String>,
     },
-    /// No two replicas showed the same index.
+    /// No two replicas reported the same index.
     Unknown,
 }
 
 impl MemberStatus {
-    /// Its name, or its node id when it has none.
+    /// The member's name, or its node id if it has no name.
     pub fn name(&self) -> String {
         if self.member.name.is_empty() {
             format!("node {}", self.member.node_id)
@@ -54,12 +54,12 @@ impl MemberStatus {
         }
     }
 
-    /// Its status, if it responded.
+    /// The member's status, if it responded.
     pub fn status(&self) -> Option<&StatusResponse> {
         self.answer.as_ref().ok()
     }
 
-    /// The term that it is in.
+    /// The member's current term, or 0 if it did not respond.
     pub fn term(&self) -> u64 {
         let topology = self.status().and_then(|status| status.topology.as_ref());
         topology.map_or(0, |topology| topology.term)
@@ -67,7 +67,8 @@ impl MemberStatus {
 }
 
 impl ClusterStatus {
-    /// The replica that says that it leads; of several, the one in the highest term: the others do not know yet.
+    /// The replica that reports itself as leader. If several do, the one with the highest term; the others
+    /// are stale.
     pub fn leading(&self) -> Option<&MemberStatus> {
         let leads = |replica: &&MemberStatus| {
             replica
@@ -80,15 +81,16 @@ impl ClusterStatus {
             .max_by_key(|replica| replica.term())
     }
 
-    /// The leader, when a majority of the voters is with it: a leader that lost them cannot do anything, and may not have
-    /// noticed.
+    /// The leader, if a majority of the voters supports it. A leader that has lost its majority cannot make
+    /// progress, and may not have noticed yet.
     pub fn in_power(&self) -> Option<&MemberStatus> {
         let leading = self.leading()?;
-        (self.followers_of(leading) >= self.majority()).then_some(leading)
+        (self.supporter_count(leading) >= self.majority()).then_some(leading)
     }
 
-    /// Voters that are with this leader, itself included: linked to it, or naming it as their leader.
-    fn followers_of(&self, leading: &MemberStatus) -> usize {
+    /// Counts the voters that support this leader: itself, those linked to it, and those that report it as
+    /// their leader.
+    fn supporter_count(&self, leading: &MemberStatus) -> usize {
         let peers = leading.status().map_or(&[][..], |status| &status.peers);
         let linked = |node_id| peers.iter().any(|peer| peer.node_id == node_id && peer.linked);
         let agrees = |replica: &MemberStatus| {
@@ -113,29 +115,29 @@ impl ClusterStatus {
 
     /// The voters that respond and have not been stopped by a fault.
     pub(crate) fn working_voters(&self) -> usize {
-        let works = |voter: &&MemberStatus| {
+        let is_working = |voter: &&MemberStatus| {
             voter
                 .status()
                 .is_some_and(|status| status.role() != Role::Stopped)
         };
-        self.voters().filter(works).count()
+        self.voters().filter(is_working).count()
     }
 
     /// The leader according to the replicas that responded, in the highest term.
     pub fn believed(&self) -> Option<&v1::LeaderHint> {
-        let topologies = self.answered().filter_map(|status| status.topology.as_ref());
+        let topologies = self.statuses().filter_map(|status| status.topology.as_ref());
         let hints = topologies.filter_map(|topology| topology.leader.as_ref());
         hints.max_by_key(|hint| hint.term)
     }
 
     /// The cluster's id, in hexadecimal digits.
     pub fn cluster_id(&self) -> String {
-        let mut ids = self.answered().filter_map(|status| status.topology.as_ref());
+        let mut ids = self.statuses().filter_map(|status| status.topology.as_ref());
         let id = ids.find_map(|topology| ClusterId::from_bytes(&topology.cluster_id));
         id.map(|id| id.to_string()).unwrap_or_default()
     }
 
-    /// The name of a node, for people.
+    /// The display name of a node.
     pub fn name_of(&self, node_id: u64) -> String {
         let found = self
             .replicas
@@ -144,44 +146,46 @@ impl ClusterStatus {
         found.map_or_else(|| format!("node {node_id}"), MemberStatus::name)
     }
 
-    /// The last change of leader: as the leader saw it, which knows its steps, or else the newest that any replica saw.
+    /// The last leader change. Prefers the leader's own record, which has the phases, to the newest record of
+    /// any replica.
     pub fn last_change(&self) -> Option<&LeaderChange> {
         let leader = self.leading().and_then(MemberStatus::status);
         let own = leader.and_then(|status| status.last_leader_change.as_ref());
         own.or_else(|| {
             let changes = self
-                .answered()
+                .statuses()
                 .filter_map(|status| status.last_leader_change.as_ref());
             changes.max_by_key(|change| change.term)
         })
     }
 
-    /// Compares the digests of the replicas that show the same log index.
+    /// Compares the digests of replicas that report the same applied index.
     pub fn digests(&self) -> Digests {
-        let mut at: BTreeMap<u64, Vec<(String, &[u8])>> = BTreeMap::new();
+        let mut by_index: BTreeMap<u64, Vec<(String, &[u8])>> = BTreeMap::new();
         for replica in &self.replicas {
             if let Some(status) = replica.status().filter(|status| !status.state_digest.is_empty()) {
                 let digest = status.state_digest.as_slice();
-                at.entry(status.applied_index)
+                by_index
+                    .entry(status.applied_index)
                     .or_default()
                     .push((replica.name(), digest));
             }
         }
-        let mut equal = Digests::Unknown;
-        for (index, said) in at.into_iter().filter(|(_, said)| said.len() > 1) {
-            let is_one = said
+        let mut result = Digests::Unknown;
+        for (index, reported) in by_index.into_iter().filter(|(_, reported)| reported.len() > 1) {
+            let all_equal = reported
                 .iter()
-                .all(|(_, digest)| Some(*digest) == said.first().map(|first| first.1));
-            let replicas = said.into_iter().map(|(name, _)| name).collect();
-            if !is_one {
+                .all(|(_, digest)| Some(*digest) == reported.first().map(|first| first.1));
+            let replicas = reported.into_iter().map(|(name, _)| name).collect();
+            if !all_equal {
                 return Digests::Different { index, replicas };
             }
-            equal = Digests::Equal { index, replicas };
+            result = Digests::Equal { index, replicas };
         }
-        equal
+        result
     }
 
-    /// Why there is no leader, as far as it can be told, and what to do.
+    /// Explains why there is no leader, as far as the statuses show, and what to do.
     pub fn why_leaderless(&self) -> String {
         let working = self.working_voters();
         let (voters, needed) = (self.voters().count(), self.majority());
@@ -191,7 +195,7 @@ impl ClusterStatus {
                 "no leader with a majority: {} is the leader, but it has only {} of {voters} voters and \
                  needs {needed}; start the others",
                 leading.name(),
-                self.followers_of(leading)
+                self.supporter_count(leading)
             );
         }
         match self.believed() {
@@ -207,7 +211,7 @@ impl ClusterStatus {
         }
     }
 
-    fn answered(&self) -> impl Iterator<Item = &StatusResponse> {
+    fn statuses(&self) -> impl Iterator<Item = &StatusResponse> {
         self.replicas.iter().filter_map(MemberStatus::status)
     }
 }
@@ -273,10 +277,10 @@ mod tests {
         }
     }
 
-    fn silent(node_id: u64, why: &str) -> MemberStatus {
+    fn unreachable_member(node_id: u64, reason: &str) -> MemberStatus {
         MemberStatus {
             member: member(node_id),
-            answer: Err(why.to_owned()),
+            answer: Err(reason.to_owned()),
         }
     }
 
@@ -285,14 +289,21 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_who_says_so_in_the_highest_term() {
+    fn leader_is_the_self_reported_leader_with_the_highest_term() {
         let mut deposed = replica(1, Role::Leader, 9, 1);
         if let Ok(status) = &mut deposed.answer {
             status.topology.as_mut().unwrap().term = 6;
         }
-        let both = cluster(vec![deposed, replica(2, Role::Leader, 9, 1), silent(3, "")]);
+        let both = cluster(vec![
+            deposed,
+            replica(2, Role::Leader, 9, 1),
+            unreachable_member(3, ""),
+        ]);
         assert_eq!(both.leading().map(MemberStatus::name).as_deref(), Some("b"));
-        let none = cluster(vec![replica(1, Role::Follower, 9, 1), silent(2, "refused")]);
+        let none = cluster(vec![
+            replica(1, Role::Follower, 9, 1),
+            unreachable_member(2, "refused"),
+        ]);
         assert!(none.leading().is_none());
         assert_eq!(none.believed().map(|hint| hint.node_id), Some(2));
         assert_eq!(none.name_of(2), "b");
@@ -300,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_majority_is_none() {
+    fn leader_needs_a_majority() {
         let leader = |linked| {
             let mut leader = replica(2, Role::Leader, 9, 1);
             if let Ok(status) = &mut leader.answer {
@@ -308,7 +319,7 @@ mod tests {
             }
             leader
         };
-        let elsewhere = || {
+        let stale_follower = || {
             let mut follower = replica(1, Role::Follower, 9, 1);
             if let Ok(status) = &mut follower.answer {
                 status.topology.as_mut().unwrap().leader.as_mut().unwrap().term = 6;
@@ -317,26 +328,34 @@ mod tests {
         };
         let cases = [
             (
-                "a link to one",
-                vec![silent(1, ""), leader(true), silent(3, "")],
+                "linked to one follower",
+                vec![unreachable_member(1, ""), leader(true), unreachable_member(3, "")],
                 true,
             ),
             (
-                "one agrees",
-                vec![replica(1, Role::Follower, 9, 1), leader(false), silent(3, "")],
+                "one follower reports the leader",
+                vec![
+                    replica(1, Role::Follower, 9, 1),
+                    leader(false),
+                    unreachable_member(3, ""),
+                ],
                 true,
             ),
             (
-                "one is of another mind",
-                vec![elsewhere(), leader(false), silent(3, "")],
+                "the follower reports an older term",
+                vec![stale_follower(), leader(false), unreachable_member(3, "")],
                 false,
             ),
             (
-                "alone of three",
-                vec![silent(1, ""), leader(false), silent(3, "")],
+                "one of three voters",
+                vec![
+                    unreachable_member(1, ""),
+                    leader(false),
+                    unreachable_member(3, ""),
+                ],
                 false,
             ),
-            ("alone of one", vec![leader(false)], true),
+            ("single voter", vec![leader(false)], true),
         ];
         for (name, replicas, want) in cases {
             assert_eq!(cluster(replicas).in_power().is_some(), want, "{name}");
@@ -348,9 +367,9 @@ mod tests {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let follower = |node_id, applied, digest| replica(node_id, Role::Follower, applied, digest);
         let cases = [
-            ("nobody", vec![silent(1, "")], Digests::Unknown),
+            ("no responses", vec![unreachable_member(1, "")], Digests::Unknown),
             (
-                "all on the move",
+                "all at different indexes",
                 vec![follower(1, 8, 1), follower(2, 9, 2), follower(3, 10, 3)],
                 Digests::Unknown,
             ),
@@ -382,38 +401,42 @@ mod tests {
     }
 
     #[test]
-    fn why_there_is_no_leader() {
+    fn missing_leader_is_explained() {
         let mut stopped = replica(2, Role::Stopped, 9, 1);
         stopped.member.voter = true;
         let mut alone = replica(2, Role::Leader, 9, 1);
         if let Ok(status) = &mut alone.answer {
             status.peers.clear();
         }
-        let mut looking = replica(1, Role::Candidate, 9, 1);
-        if let Ok(status) = &mut looking.answer {
+        let mut candidate = replica(1, Role::Candidate, 9, 1);
+        if let Ok(status) = &mut candidate.answer {
             status.topology.as_mut().unwrap().leader = None;
         }
         let cases = [
             (
-                cluster(vec![replica(1, Role::Follower, 9, 1), stopped, silent(3, "")]),
+                cluster(vec![
+                    replica(1, Role::Follower, 9, 1),
+                    stopped,
+                    unreachable_member(3, ""),
+                ]),
                 "no leader: 1 of 3 voters are responding, and 2 are needed to elect one; start the others",
             ),
             (
                 cluster(vec![
                     replica(1, Role::Follower, 9, 1),
-                    silent(2, ""),
+                    unreachable_member(2, ""),
                     replica(3, Role::Follower, 9, 1),
                 ]),
                 "no leader is responding: 2 of 3 voters are responding and report b as the leader, but \
                  it does not confirm that; try again shortly",
             ),
             (
-                cluster(vec![silent(1, ""), alone, silent(3, "")]),
+                cluster(vec![unreachable_member(1, ""), alone, unreachable_member(3, "")]),
                 "no leader with a majority: b is the leader, but it has only 1 of 3 voters and needs 2; \
                  start the others",
             ),
             (
-                cluster(vec![looking]),
+                cluster(vec![candidate]),
                 "no leader: 1 of 1 voters are responding, and an election is in progress; try again \
                  shortly",
             ),
@@ -424,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leaders_own_account_of_its_election_counts() {
+    fn last_change_prefers_the_leaders_own_record() {
         let mut other = replica(1, Role::Follower, 9, 1);
         if let Ok(status) = &mut other.answer {
             status.last_leader_change.as_mut().unwrap().took_us = 1;

@@ -1,7 +1,7 @@
-//! Until when a call is worth working on.
+//! Derives a call's deadline from its `grpc-timeout` header.
 //!
-//! Promises: a call is never held for longer than [`PATIENCE_MAX`], and its answer leaves a little before the caller stops
-//! waiting, so that a caller is told why rather than left to guess. A `grpc-timeout` that cannot be read counts as none.
+//! A call is never held longer than [`TIMEOUT_MAX`]. The deadline is slightly earlier than the client's, so
+//! that the client gets an error with a reason instead of its own timeout. An invalid header is ignored.
 
 use std::time::Duration;
 
@@ -9,25 +9,25 @@ use quorate_api::timeout_of;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
-/// Without a `grpc-timeout`.
-const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
-/// However long the caller would wait.
-pub(crate) const PATIENCE_MAX: Duration = Duration::from_secs(60);
-/// The answer's way back gets a tenth of the time, at most this.
-const WAY_BACK_MAX: Duration = Duration::from_millis(100);
+/// The timeout of a call without a `grpc-timeout`.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+/// The upper limit, whatever the client's timeout.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// A tenth of the client's timeout, but no more than this, is reserved for sending the response.
+const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The deadline of a call that arrives now.
 pub(crate) fn of(metadata: &MetadataMap) -> Instant {
-    Instant::now() + patience(timeout_of(metadata))
+    Instant::now() + server_timeout(timeout_of(metadata))
 }
 
-fn patience(waits: Option<Duration>) -> Duration {
-    let Some(waits) = waits else {
-        return PATIENCE_DEFAULT;
+fn server_timeout(client_timeout: Option<Duration>) -> Duration {
+    let Some(client_timeout) = client_timeout else {
+        return TIMEOUT_DEFAULT;
     };
-    waits
-        .saturating_sub((waits / 10).min(WAY_BACK_MAX))
-        .min(PATIENCE_MAX)
+    client_timeout
+        .saturating_sub((client_timeout / 10).min(RESPONSE_MARGIN_MAX))
+        .min(TIMEOUT_MAX)
 }
 
 #[cfg(test)]
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_held_for_as_long_as_the_caller_waits_and_no_longer_than_a_minute() {
+    fn timeout_is_slightly_below_the_clients_and_at_most_a_minute() {
         let ms = Duration::from_millis;
         let cases = [
             (None, ms(10_000)),
@@ -47,15 +47,15 @@ mod tests {
             (Some(ms(120_000)), ms(60_000)),
             (Some(Duration::MAX), ms(60_000)),
         ];
-        for (waits, want) in cases {
-            assert_eq!(patience(waits), want, "{waits:?}");
+        for (client_timeout, want) in cases {
+            assert_eq!(server_timeout(client_timeout), want, "{client_timeout:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_header_is_found() {
+    async fn deadline_comes_from_the_header() {
         let mut metadata = MetadataMap::new();
-        assert_eq!(of(&metadata), Instant::now() + PATIENCE_DEFAULT);
+        assert_eq!(of(&metadata), Instant::now() + TIMEOUT_DEFAULT);
         metadata.insert("grpc-timeout", "1S".parse().expect("a value"));
         assert_eq!(of(&metadata), Instant::now() + Duration::from_millis(900));
     }

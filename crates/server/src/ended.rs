@@ -1,8 +1,7 @@
-//! How a client's connection ended: by the client, by silence, or by us.
+//! Classifies how a client's connection ended: closed by the client, timed out, or closed by the server.
 //!
-//! Promises: an end of file or a reset is the client's doing only if nothing of ours came first: neither the end of the server,
-//! nor our having taken offence. A client whose pings go unanswered is silent, not gone. Left out on purpose: what follows from
-//! it.
+//! An end of file or a reset is attributed to the client only if the server was not shutting the connection
+//! down and saw no protocol error. A client that does not respond to pings counts as silent, not as gone.
 
 use std::error::Error as _;
 use std::io;
@@ -14,144 +13,143 @@ use std::task::{Context, Poll, ready};
 use quorate_host::Ended;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What the transport met first.
+/// The first terminal event on the transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Met {
+pub(crate) enum TransportEnd {
     /// End of file, or a reset.
-    Gone = 1,
-    /// The network gave up on the other side.
+    Disconnected = 1,
+    /// The network reported the client unreachable, or the client did not respond to a ping.
     Unreachable = 2,
 }
 
-/// What [`Seen`] has met so far.
+/// Holds the first [`TransportEnd`] that an [`Observed`] stream encounters.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sight(Arc<AtomicU8>);
+pub(crate) struct EndRecorder(Arc<AtomicU8>);
 
-impl Sight {
-    pub(crate) fn met(&self) -> Option<Met> {
+impl EndRecorder {
+    pub(crate) fn end(&self) -> Option<TransportEnd> {
         match self.0.load(Ordering::Relaxed) {
-            1 => Some(Met::Gone),
-            2 => Some(Met::Unreachable),
+            1 => Some(TransportEnd::Disconnected),
+            2 => Some(TransportEnd::Unreachable),
             _ => None,
         }
     }
 
-    fn note(&self, met: Met) {
-        // What came first counts.
+    fn record(&self, end: TransportEnd) {
+        // Only the first event is kept.
         let _ = self
             .0
-            .compare_exchange(0, met as u8, Ordering::Relaxed, Ordering::Relaxed);
+            .compare_exchange(0, end as u8, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    fn note_error(&self, error: &io::Error) {
+    fn record_error(&self, error: &io::Error) {
         use io::ErrorKind as Kind;
         match error.kind() {
             Kind::UnexpectedEof | Kind::ConnectionReset | Kind::ConnectionAborted | Kind::BrokenPipe => {
-                self.note(Met::Gone);
+                self.record(TransportEnd::Disconnected);
             }
             Kind::TimedOut | Kind::HostUnreachable | Kind::NetworkUnreachable | Kind::NetworkDown => {
-                self.note(Met::Unreachable);
+                self.record(TransportEnd::Unreachable);
             }
             _ => {}
         }
     }
 }
 
-/// How serving ended.
+/// The result of serving a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Served {
-    /// In order, with whatever the client said or closed.
+pub(crate) enum ServeOutcome {
+    /// The connection ended without an error.
     Done,
-    /// Our ping was not answered.
-    Unanswered,
     /// The transport failed.
     Failed,
-    /// The client broke the rules.
-    Offended,
+    /// The client violated the protocol.
+    ProtocolError,
 }
 
-impl From<&Result<(), hyper::Error>> for Served {
+impl From<&Result<(), hyper::Error>> for ServeOutcome {
     fn from(served: &Result<(), hyper::Error>) -> Self {
         match served {
             Ok(()) => Self::Done,
-            Err(error) if error.is_timeout() => Self::Unanswered,
             Err(error) => match error.source().is_some_and(|source| source.is::<io::Error>()) {
                 true => Self::Failed,
-                false => Self::Offended,
+                false => Self::ProtocolError,
             },
         }
     }
 }
 
-/// How it ended, when the server itself is ending or not.
-pub(crate) fn judge(met: Option<Met>, served: Served, is_ending: bool) -> Ended {
-    match (is_ending, served, met) {
-        (true, ..) | (_, Served::Offended, _) => Ended::Closed,
-        (_, Served::Unanswered, _) | (.., Some(Met::Unreachable)) => Ended::Silent,
-        (.., Some(Met::Gone)) => Ended::Broken,
-        // It said goodbye, and nothing was left to be done.
-        (_, Served::Done, None) => Ended::Broken,
-        (_, Served::Failed, None) => Ended::Closed,
+/// Decides how a connection ended. `is_shutting_down` is true if the server was closing it.
+pub(crate) fn classify(end: Option<TransportEnd>, served: ServeOutcome, is_shutting_down: bool) -> Ended {
+    match (is_shutting_down, served, end) {
+        (true, ..) | (_, ServeOutcome::ProtocolError, _) => Ended::Closed,
+        (.., Some(TransportEnd::Unreachable)) => Ended::Silent,
+        (.., Some(TransportEnd::Disconnected)) => Ended::Broken,
+        // The client shut the connection down gracefully.
+        (_, ServeOutcome::Done, None) => Ended::Broken,
+        (_, ServeOutcome::Failed, None) => Ended::Closed,
     }
 }
 
-/// A connection that notes how it ends.
-pub(crate) struct Seen<S> {
+/// A stream that records how its transport ends.
+pub(crate) struct Observed<S> {
     stream: S,
-    sight: Sight,
+    recorder: EndRecorder,
 }
 
-impl<S> Seen<S> {
-    pub(crate) fn new(stream: S) -> (Self, Sight) {
-        let sight = Sight::default();
-        let seen = Self {
+impl<S> Observed<S> {
+    pub(crate) fn new(stream: S) -> (Self, EndRecorder) {
+        let recorder = EndRecorder::default();
+        let observed = Self {
             stream,
-            sight: sight.clone(),
+            recorder: recorder.clone(),
         };
-        (seen, sight)
+        (observed, recorder)
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Seen<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (before, has_room) = (buffer.filled().len(), buffer.remaining() > 0);
+        let (before, has_capacity) = (buffer.filled().len(), buffer.remaining() > 0);
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
         match &read {
-            Ok(()) if has_room && buffer.filled().len() == before => self.sight.note(Met::Gone),
+            Ok(()) if has_capacity && buffer.filled().len() == before => {
+                self.recorder.record(TransportEnd::Disconnected)
+            }
             Ok(()) => {}
-            Err(error) => self.sight.note_error(error),
+            Err(error) => self.recorder.record_error(error),
         }
         Poll::Ready(read)
     }
 }
 
-impl<S: AsyncWrite + Unpin> Seen<S> {
-    fn noted<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+impl<S: AsyncWrite + Unpin> Observed<S> {
+    fn recorded<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(error)) = &polled {
-            self.sight.note_error(error);
+            self.recorder.record_error(error);
         }
         polled
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Seen<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.noted(polled)
+        self.recorded(polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(cx);
-        self.noted(polled)
+        self.recorded(polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.noted(polled)
+        self.recorded(polled)
     }
 
     fn poll_write_vectored(
@@ -160,7 +158,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Seen<S> {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
-        self.noted(polled)
+        self.recorded(polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -175,98 +173,106 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whose_doing_an_end_was() {
+    fn connection_ends_are_classified() {
         let cases = [
             (
                 "closed by the client",
-                Some(Met::Gone),
-                Served::Done,
+                Some(TransportEnd::Disconnected),
+                ServeOutcome::Done,
                 false,
                 Ended::Broken,
             ),
             (
-                "reset by it",
-                Some(Met::Gone),
-                Served::Failed,
+                "reset by the client",
+                Some(TransportEnd::Disconnected),
+                ServeOutcome::Failed,
                 false,
                 Ended::Broken,
             ),
-            ("it said goodbye", None, Served::Done, false, Ended::Broken),
+            ("graceful close", None, ServeOutcome::Done, false, Ended::Broken),
             (
-                "no answer to a ping",
+                "unreachable",
+                Some(TransportEnd::Unreachable),
+                ServeOutcome::Failed,
+                false,
+                Ended::Silent,
+            ),
+            (
+                "protocol error",
                 None,
-                Served::Unanswered,
-                false,
-                Ended::Silent,
-            ),
-            (
-                "no answer, and reset later",
-                Some(Met::Gone),
-                Served::Unanswered,
-                false,
-                Ended::Silent,
-            ),
-            (
-                "the network gave up",
-                Some(Met::Unreachable),
-                Served::Failed,
-                false,
-                Ended::Silent,
-            ),
-            ("we took offence", None, Served::Offended, false, Ended::Closed),
-            (
-                "we did, and it went",
-                Some(Met::Gone),
-                Served::Offended,
+                ServeOutcome::ProtocolError,
                 false,
                 Ended::Closed,
             ),
-            ("a failure of ours", None, Served::Failed, false, Ended::Closed),
             (
-                "we are ending",
-                Some(Met::Gone),
-                Served::Done,
+                "protocol error, then disconnected",
+                Some(TransportEnd::Disconnected),
+                ServeOutcome::ProtocolError,
+                false,
+                Ended::Closed,
+            ),
+            (
+                "server-side failure",
+                None,
+                ServeOutcome::Failed,
+                false,
+                Ended::Closed,
+            ),
+            (
+                "shutting down",
+                Some(TransportEnd::Disconnected),
+                ServeOutcome::Done,
                 true,
                 Ended::Closed,
             ),
-            ("and it was silent", None, Served::Unanswered, true, Ended::Closed),
+            (
+                "shutting down, client unreachable",
+                Some(TransportEnd::Unreachable),
+                ServeOutcome::Failed,
+                true,
+                Ended::Closed,
+            ),
         ];
-        for (name, met, served, is_ending, want) in cases {
-            assert_eq!(judge(met, served, is_ending), want, "{name}");
+        for (name, end, served, is_shutting_down, want) in cases {
+            assert_eq!(classify(end, served, is_shutting_down), want, "{name}");
         }
     }
 
     #[tokio::test]
-    async fn an_end_of_file_is_seen_and_bytes_are_not_one() {
+    async fn end_of_file_is_recorded_and_other_reads_are_not() {
         let (near, mut far) = duplex(64);
-        let (mut near, sight) = Seen::new(near);
+        let (mut near, recorder) = Observed::new(near);
         far.write_all(b"bytes").await.expect("written");
         let mut bytes = [0; 5];
         near.read_exact(&mut bytes).await.expect("read");
         near.read_exact(&mut []).await.expect("nothing to read");
-        assert_eq!(sight.met(), None);
+        assert_eq!(recorder.end(), None);
         drop(far);
         assert_eq!(near.read(&mut bytes).await.expect("the end"), 0);
-        assert_eq!(sight.met(), Some(Met::Gone));
-        sight.note_error(&io::ErrorKind::TimedOut.into());
-        assert_eq!(sight.met(), Some(Met::Gone), "what came first");
+        assert_eq!(recorder.end(), Some(TransportEnd::Disconnected));
+        recorder.record_error(&io::ErrorKind::TimedOut.into());
+        assert_eq!(
+            recorder.end(),
+            Some(TransportEnd::Disconnected),
+            "the first event is kept"
+        );
     }
 
     #[test]
-    fn errors_are_told_apart() {
+    fn io_errors_are_classified() {
         use io::ErrorKind as Kind;
         let cases = [
-            (Kind::ConnectionReset, Some(Met::Gone)),
-            (Kind::BrokenPipe, Some(Met::Gone)),
-            (Kind::UnexpectedEof, Some(Met::Gone)),
-            (Kind::TimedOut, Some(Met::Unreachable)),
-            (Kind::HostUnreachable, Some(Met::Unreachable)),
+            (Kind::ConnectionReset, Some(TransportEnd::Disconnected)),
+            (Kind::BrokenPipe, Some(TransportEnd::Disconnected)),
+            (Kind::UnexpectedEof, Some(TransportEnd::Disconnected)),
+            (Kind::TimedOut, Some(TransportEnd::Unreachable)),
+            (Kind::HostUnreachable, Some(TransportEnd::Unreachable)),
             (Kind::InvalidData, None),
         ];
         for (kind, want) in cases {
-            let sight = Sight::default();
-            sight.note_error(&kind.into());
-            assert_eq!(sight.met(), want, "{kind:?}");
+            let recorder = EndRecorder::default();
+            recorder.record_error(&kind.into());
+            assert_eq!(recorder.end(), want, "{kind:?}");
         }
     }
 }

@@ -1,57 +1,60 @@
-//! The redirecting layer: serve here, or say at once who leads.
+//! Serves a request on the leader, or redirects the client to the leader.
 //!
-//! Promises: while another replica leads, a call is answered at once with its id, client address and term, and nothing of
-//! it was executed. While nobody leads, the call is held inside the replica until somebody does or its deadline comes, so
-//! that an election is a slow answer and not a failed one. Left out on purpose: forwarding. A redirect costs one hop more
-//! once; a forwarded call would have two deadlines and an outcome that nobody can tell.
+//! If another replica leads, a call fails at once, unexecuted, with the leader's id, client address and term.
+//! If there is no leader, the replica holds the call until one is elected or the deadline passes, so an
+//! election causes a slow response instead of an error. Calls are not forwarded: a redirect costs one extra
+//! hop once, whereas a forwarded call would have two deadlines and an ambiguous outcome.
 //!
 //! # For clients in other languages
 //!
-//! Any replica can be asked anything; start with whichever answers. To be as robust as `quorate-client`:
+//! A client can send any request to any replica. To be as robust as `quorate-client`:
 //!
-//! 1. **Find the leader.** Open `Cluster.WatchTopology` at every replica you know. The first message comes at once, a
-//!    further one at each change and at least every five seconds. Of all messages believe the one with the highest `term`; an absent
-//!    `leader` says that this replica knows none. `members` are all replicas with their `client_address`. A stream that
-//!    broke or that said nothing for twelve seconds is dead: dial that replica again. When the leader's connection breaks and a call waits, ask
-//!    another replica after some milliseconds: where many listen, the news can take a second.
-//! 2. **Follow redirects.** Every error carries plain trailers (or headers, when there was no answer body):
+//! 1. **Find the leader.** Open `Cluster.WatchTopology` on every known replica. The first message arrives at
+//!    once, and another on each change and at least every five seconds. Trust the message with the highest
+//!    `term`. An absent `leader` means that the replica knows of none. `members` lists all replicas with
+//!    their `client_address`. If a stream breaks or is silent for twelve seconds, reconnect to that replica.
+//!    If the leader's connection breaks while a call is waiting, try another replica after a few
+//!    milliseconds: with many listeners, the topology update can take a second.
+//! 2. **Follow redirects.** Every error carries plain trailers (or headers, if the response has no body):
 //!
 //!    | trailer | meaning |
 //!    |---|---|
-//!    | `quorate-outcome` | `not-executed`: send it again wherever you like. `unknown`: it may have been executed; send it again only with the same request id |
-//!    | `quorate-leader-address` | send it there, now; `host:port` |
-//!    | `quorate-leader-id`, `quorate-leader-term` | who that is. Ignore a redirect whose term is below the highest you have seen |
-//!    | `quorate-reason` | the cluster's answer is no, and why (`Reason` in `error.proto`): do not send it again unchanged |
+//!    | `quorate-outcome` | `not-executed`: retry at any replica. `unknown`: it may have been executed; retry only with the same request id |
+//!    | `quorate-leader-address` | retry at once at this `host:port` |
+//!    | `quorate-leader-id`, `quorate-leader-term` | the leader's node id and term. Ignore a redirect whose term is below the highest you have seen |
+//!    | `quorate-reason` | why the cluster rejected the request (`Reason` in `error.proto`); do not retry it unchanged |
 //!
-//!    The same facts stand in `grpc-status-details-bin` as a `google.rpc.Status` with one `quorate.v1.ErrorDetail`. An error
-//!    without `quorate-outcome` does not come from a replica's handlers but from the transport, a proxy or a dying process:
-//!    take it as `unknown`.
-//! 3. **Number your writes.** Choose 16 random bytes, call `Clients.Register` once, and give every write a `RequestId`: your
-//!    `client_id`, a `sequence` from 1 upwards, and as `floor` the lowest sequence whose answer you do not have yet. A write
-//!    that is sent twice under one number is executed once, and both get the same answer. Without a number, a write whose
-//!    outcome is `unknown` cannot be repeated safely.
-//! 4. **Say how long you wait.** Set the call's deadline (`grpc-timeout`); the replica holds the call that long at most, and one
-//!    minute at most. Without it, ten seconds.
-//! 5. **Wait a little** after an error without `quorate-leader-address` (10 to 100 milliseconds, with jitter), then ask the next
-//!    replica. On `RESOURCE_EXHAUSTED` without a `quorate-reason`, wait and ask the same one again.
+//!    `grpc-status-details-bin` has the same information, as a `google.rpc.Status` with one
+//!    `quorate.v1.ErrorDetail`. An error without `quorate-outcome` comes from the transport, a proxy or a
+//!    dying process, not from a replica's handlers: treat it as `unknown`.
+//! 3. **Give writes a request id.** Choose 16 random bytes and call `Clients.Register` once. Give every write
+//!    a `RequestId`: your `client_id`, a `sequence` that counts up from 1, and as `floor` the lowest sequence
+//!    for which you have no response yet. A write that is sent twice with the same id is executed once, and
+//!    both calls get the same response. Without an id, a write whose outcome is `unknown` cannot be retried
+//!    safely.
+//! 4. **Set a deadline** (`grpc-timeout`). The replica holds the call no longer than that, and at most one
+//!    minute. The default is ten seconds.
+//! 5. **Back off** after an error without `quorate-leader-address` (10 to 100 milliseconds, with jitter),
+//!    then try the next replica. On `RESOURCE_EXHAUSTED` without a `quorate-reason`, wait and retry at the
+//!    same replica.
 //!
 //! ## An example
 //!
-//! Node 1 led and was stopped for an upgrade; node 2 took over. A client still sends to node 1's neighbour, node 3:
+//! Node 1 was the leader and was stopped for an upgrade; node 2 took over. A client sends a write to node 3:
 //!
 //! ```text
 //! > POST /quorate.v1.Root/CreateDatabase         to 10.0.0.3:2379
 //! > grpc-timeout: 2S
 //! >   request { client_id: 8f..1c  sequence: 42  floor: 41 }  name: "books"
 //! < grpc-status: 9                               FAILED_PRECONDITION
-//! < grpc-message: this replica does not lead; node 2 does, at 10.0.0.2:2379
+//! < grpc-message: this replica is not the leader; the leader is node 2 at 10.0.0.2:2379
 //! < quorate-outcome: not-executed
 //! < quorate-leader-id: 2
 //! < quorate-leader-address: 10.0.0.2:2379
 //! < quorate-leader-term: 7
 //!
 //! > POST /quorate.v1.Root/CreateDatabase         to 10.0.0.2:2379, the same message
-//! (the connection breaks: node 2 died; nothing says whether it was executed)
+//! (the connection breaks: node 2 died; the outcome is unknown)
 //!
 //! > POST /quorate.v1.Root/CreateDatabase         to 10.0.0.3:2379, the same message
 //! (held for some milliseconds; node 3 is elected)
@@ -59,7 +62,8 @@
 //! < grpc-status: 0
 //! ```
 //!
-//! Had node 2 executed the write before it died, the last answer would be the same: sequence 42 is executed once.
+//! If node 2 had executed the write before it died, the last response would be the same: sequence 42 is
+//! executed once.
 
 use std::sync::Arc;
 
@@ -77,18 +81,20 @@ use crate::convert::read::Read;
 use crate::convert::write::{Proposal, Write};
 use crate::{deadline, status};
 
-/// Says how long ago the replica last heard from the leader, milliseconds; 0 on the leader.
+/// The response header with the milliseconds since the replica last heard from the leader. It is 0 on the
+/// leader.
 const LEADER_CONTACT_MS: &str = "quorate-leader-contact-ms";
 
-/// A replica as the services see it; cheap to clone.
+/// What the services need to serve a request: the replica, its view of the leader, and the authorizer. Cheap
+/// to clone.
 #[derive(Clone)]
-pub(crate) struct Led {
+pub(crate) struct ServiceContext {
     replica: Replica,
     leadership: watch::Receiver<Leadership>,
     authorizer: Arc<dyn Authorizer>,
 }
 
-impl Led {
+impl ServiceContext {
     pub(crate) fn new(replica: Replica, authorizer: Arc<dyn Authorizer>) -> Self {
         Self {
             leadership: replica.leadership(),
@@ -105,7 +111,7 @@ impl Led {
         &self.authorizer
     }
 
-    /// Who leads, now.
+    /// The current leader and term.
     pub(crate) fn leadership(&self) -> Leadership {
         self.leadership.borrow().clone()
     }
@@ -116,8 +122,8 @@ impl Led {
         required.map_err(|rejection| status::rejected(&rejection))
     }
 
-    /// Fails at once when another replica leads.
-    pub(crate) fn here(&self) -> Result<(), Status> {
+    /// Fails with a redirect if another replica leads. Succeeds if this one leads or no leader is known.
+    pub(crate) fn check_leader(&self) -> Result<(), Status> {
         match status::redirect(&self.leadership.borrow()) {
             Some(redirect) => Err(redirect),
             None => Ok(()),
@@ -125,7 +131,7 @@ impl Led {
     }
 
     /// Waits until another replica leads.
-    pub(crate) async fn elsewhere(&self) -> v1::LeaderHint {
+    pub(crate) async fn wait_for_other_leader(&self) -> v1::LeaderHint {
         let mut leadership = self.leadership.clone();
         loop {
             let hint = status::leader_elsewhere(&leadership.borrow_and_update());
@@ -133,73 +139,73 @@ impl Led {
                 return hint;
             }
             if leadership.changed().await.is_err() {
-                // The replica is gone, and its streams with it.
+                // The replica has shut down, which also ends its streams.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// A write: proposed, decided, answered.
-    pub(crate) async fn write<W: Write>(&self, request: Request<W>) -> Result<Response<W::Answer>, Status> {
+    /// Serves a unary write.
+    pub(crate) async fn write<W: Write>(&self, request: Request<W>) -> Result<Response<W::Response>, Status> {
         let deadline = deadline::of(request.metadata());
         let proposal = request.into_inner().proposal().map_err(status::malformed)?;
-        let reply = self.decide(&proposal, deadline).await?;
-        W::answer(reply)
+        let reply = self.propose(&proposal, deadline).await?;
+        W::response(reply)
             .map(Response::new)
-            .ok_or_else(status::number_used)
+            .ok_or_else(status::sequence_reused)
     }
 
-    /// Proposes, and waits for what the cluster decides.
-    pub(crate) fn decide<'a>(
+    /// Proposes a command and waits for the state machine's reply.
+    pub(crate) fn propose<'a>(
         &'a self,
         proposal: &'a Proposal,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Reply, Status>> {
         // Boxed, like `image`, so that it is compiled once and not into every method.
         Box::pin(async move {
-            self.here()?;
-            let decided = self
+            self.check_leader()?;
+            let proposed = self
                 .replica
                 .propose(&proposal.command, proposal.request, deadline)
                 .await;
-            decided
+            proposed
                 .map_err(|unavailable| status::unavailable(&unavailable))?
                 .outcome
                 .map_err(|refusal| status::refused(&refusal))
         })
     }
 
-    /// The state as it is at the leader, or newer.
+    /// Returns an image that includes every write committed before this call.
     pub(crate) fn image(&self, deadline: Instant) -> BoxFuture<'_, Result<Image, Status>> {
         Box::pin(async move {
-            self.here()?;
+            self.check_leader()?;
             let image = self.replica.read(deadline).await;
             image.map_err(|unavailable| status::unavailable(&unavailable))
         })
     }
 
-    /// A linearizable read.
-    pub(crate) async fn read<R: Read>(&self, request: Request<R>) -> Result<Response<R::Answer>, Status> {
+    /// Serves a linearizable read.
+    pub(crate) async fn read<R: Read>(&self, request: Request<R>) -> Result<Response<R::Response>, Status> {
         let deadline = deadline::of(request.metadata());
-        let question = request.into_inner();
-        question.check().map_err(status::malformed)?;
+        let query = request.into_inner();
+        query.check().map_err(status::malformed)?;
         let image = self.image(deadline).await?;
-        question
-            .answer(&image)
+        query
+            .response(&image)
             .map(Response::new)
             .map_err(|refusal| status::refused(&refusal))
     }
 
-    /// A read of whatever this replica has, with word of how old that may be.
-    pub(crate) fn read_stale<R: Read>(&self, request: Request<R>) -> Result<Response<R::Answer>, Status> {
-        let question = request.into_inner();
-        question.check().map_err(status::malformed)?;
+    /// Serves a read from local state. A header reports the time since the last contact with the leader.
+    pub(crate) fn read_stale<R: Read>(&self, request: Request<R>) -> Result<Response<R::Response>, Status> {
+        let query = request.into_inner();
+        query.check().map_err(status::malformed)?;
         let stale = self.replica.read_stale();
         let stale = stale.map_err(|unavailable| status::unavailable(&unavailable))?;
-        let answer = question
-            .answer(&stale.image)
+        let message = query
+            .response(&stale.image)
             .map_err(|refusal| status::refused(&refusal))?;
-        let mut response = Response::new(answer);
+        let mut response = Response::new(message);
         if let Some(contact) = stale.leader_contact {
             let contact_ms = u64::try_from(contact.as_millis()).unwrap_or(u64::MAX);
             response

@@ -1,14 +1,18 @@
-//! The public face of a replica: the services of `quorate.v1` over gRPC, gRPC health and reflection, and HTTP for probes,
-//! metrics and people.
+//! A replica's client-facing server: the `quorate.v1` gRPC services, gRPC health and reflection, and HTTP for
+//! probes, metrics and the console.
 //!
-//! Promises: a request is checked before it is proposed; every error says whether anything was executed and who leads
-//! (see docs/clients.md); a client that is slow, silent or hostile harms nobody but itself: what it can
-//! hold is bounded ([`limits`]). Left out on purpose: what commands mean (`quorate-machine`), consensus
-//! (`quorate-replica`), TLS.
+//! Requests are validated before they are proposed. Every error tells the client whether the request may have
+//! been executed and, for a redirect, which replica leads (see docs/clients.md). The resources that a client
+//! can hold are bounded ([`limits`]), so a slow, silent or hostile client does not harm others.
 //!
-//! Where things are: `service` has one file for each service, `convert` takes messages apart and puts them together,
-//! `status` is the one table of errors, `leader` sends callers to who leads, `session` holds the streams of workers,
-//! `http` has the pages and etcd's JSON gateway, `console` gathers what the console shows, `server` puts everything on its listeners.
+//! - `server` accepts connections, and starts and stops everything.
+//! - `service` has the gRPC handlers.
+//! - `convert` validates requests and builds responses.
+//! - `status` maps errors to gRPC statuses.
+//! - `leader` redirects clients to the leader.
+//! - `session` serves the streams of workers.
+//! - `http` has the HTTP endpoints and etcd's JSON gateway.
+//! - `console` collects the console's data.
 
 mod accept;
 mod auth;
@@ -21,6 +25,7 @@ mod descriptors;
 mod ended;
 mod environment;
 mod http;
+mod keepalive;
 mod leader;
 pub mod limits;
 mod metrics;
@@ -31,6 +36,9 @@ mod session;
 mod status;
 mod streams;
 
+pub use accept::accept;
 pub use auth::{Authorizer, Rejection};
 pub use environment::Environment;
+pub use keepalive::Keepalive;
+pub use preface::{Detected, Protocol, detect};
 pub use server::{Life, Listeners, Options, Server};

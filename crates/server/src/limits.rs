@@ -1,22 +1,22 @@
-//! Bounds of what clients can hold at one replica, beyond those of [`quorate_types::limits`].
+//! Limits on the resources that clients can use at one replica, in addition to [`quorate_types::limits`].
 
 use std::time::Duration;
 
-/// Connections of clients; more are closed at once. A low limit on open files allows fewer.
+/// Client connections; more are closed at once. A low limit on open files allows fewer.
 pub const CLIENT_CONNECTIONS_MAX: usize = 16_384;
-/// File descriptors that connections must leave for the log, snapshots and peers, or half of the limit if that is
-/// less. The log keeps one file open for every 8 MiB.
+/// File descriptors that connections must leave for the log, snapshots and peers, or half of the limit if
+/// that is less. The log keeps one file open for every 8 MiB.
 pub const RESERVED_FILES: usize = 1_024;
-/// Calls and streams at once on one connection; a further one is rejected as overloaded.
+/// Concurrent calls and streams on one connection; more are rejected as overloaded.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
-/// Bytes of requests that one stream may have under way before it waits.
+/// The HTTP/2 flow control window of one stream.
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-/// Bytes of requests that one connection may have under way before it waits.
+/// The HTTP/2 flow control window of one connection.
 pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// A client that connects has this long to send the HTTP/2 preface, or to begin an HTTP/1 request.
 pub const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
-/// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling intervals
-/// of clients, so that a request rarely races with the close.
+/// An HTTP/1 connection to the client port is closed after this long without a request. Far above the polling
+/// intervals of clients, so that a request rarely races with the close.
 pub const CLIENT_HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
 /// A client of the JSON gateway has this long to send its request, or the first one of a stream.
 pub const GATEWAY_BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,41 +28,53 @@ pub const GATEWAY_SMALL_RESPONSE_BYTES: u32 = 128 << 10;
 pub const GATEWAY_BUDGET_BYTES: usize = 128 << 20;
 /// The longest wait for that budget.
 pub const GATEWAY_BUDGET_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Between two HTTP/2 pings to a silent client, and the time it has to answer: a dead connection is noticed in twice this. Clients ask later,
-/// so this is how one learns that a firewall has forgotten its connection to the leader. With 5 s the simulation found clients that
-/// were still without answers when everything had been well for as long.
+/// A client that has been idle this long gets an HTTP/2 ping, which resets a connection that a firewall has
+/// dropped. Under the lease policy, a client that renews leases has the same time again to respond.
 pub const PING_EVERY: Duration = Duration::from_secs(2);
-/// The same for clients that come when there are thousands, for whom a follower does little else. It grows by this with each connection that is there, and
-/// each call on it,
+/// The ping interval per open connection and call, if that adds up to more than [`PING_EVERY`]. Otherwise a
+/// follower with thousands of clients would spend most of its time on pings.
 pub const PING_LATER: Duration = Duration::from_millis(2);
-/// up to here.
+/// The upper limit of the ping interval under load.
 pub const PING_EVERY_MAX: Duration = Duration::from_secs(20);
+/// A connection gets no GOAWAY before this age, unless the server stops. A client that dials this replica by
+/// name reconnects to it at once, and must not have to do so for every call.
+pub const GOAWAY_AGE_MIN: Duration = Duration::from_secs(1);
+/// etcd's default for `--grpc-keepalive-interval`.
+pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 3_600);
+/// etcd's default for `--grpc-keepalive-timeout`.
+pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Connections to the HTTP port; more are closed at once. A low limit on open files allows fewer.
 pub const HTTP_CONNECTIONS_MAX: usize = 256;
-/// A client of the HTTP port has this long to send the head of a request, and may be idle for as long.
+/// A client of the HTTP port has this long to send a request's headers, and may be idle for as long.
 pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest head of an HTTP/1 request, bytes.
+/// The maximum size of a request's headers on the client port, as in etcd.
+pub const CLIENT_HEAD_BYTES_MAX: u32 = (1 << 20) + 4_096;
+/// Header fields of an HTTP/1 request to the client port. hyper allocates space for all of them on each
+/// request.
+pub const CLIENT_HEADERS_MAX: usize = 1_024;
+/// The maximum size of a request's headers on the HTTP port.
 pub const HTTP_HEAD_BYTES_MAX: usize = 16 * 1024;
-/// A connection to the HTTP port is closed after this, so that a client that does not read its answer does not stay.
+/// A connection to the HTTP port is closed at this age, so that a client that never reads its response cannot
+/// hold it.
 pub const HTTP_CONNECTION_LIFE_MAX: Duration = Duration::from_secs(300);
 /// The console's document is built at most this often, however many browsers poll.
 pub const CONSOLE_REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// Requests that wait for the console's next document; more get 503, which leaves connections for the probes.
 pub const CONSOLE_VIEWERS_MAX: usize = 64;
 
-/// Writes of one stream that wait for their answer; the stream is not read further meanwhile.
+/// Writes in flight on one stream. At this limit, the server stops reading the stream.
 pub const WRITES_UNANSWERED_MAX: usize = 1_024;
-/// Requests for timestamps of one stream that are answered together; the rest waits in the stream.
+/// Timestamp requests of one stream that are served as one batch; the rest wait in the stream.
 pub const TIMESTAMP_REQUESTS_TOGETHER_MAX: usize = 1_024;
 /// Events that one message of a watch carries, unless a single revision has more.
 pub const WATCH_MESSAGE_EVENTS: usize = 1_024;
 /// Bytes of events that one message of a watch carries, unless a single revision has more.
 pub const WATCH_MESSAGE_BYTES: usize = 1 << 20;
-/// Backups that are taken at once; a further one is refused as overloaded. Each holds on to a state of its moment, so a
-/// client that stops reading costs memory until it goes.
+/// Concurrent backups; more are rejected as overloaded. Each holds an image of the state, so a client that
+/// stops reading costs memory until it disconnects.
 pub const BACKUPS_MAX: usize = 2;
-/// Bytes of one page of a listing; a page that would be larger ends early and names the next one.
+/// Bytes in one page of a listing. A larger page ends early, with a token for the next one.
 pub const PAGE_BYTES_MAX: usize = 16 << 20;
-/// Longest token of a page, bytes: larger than any that was given out.
+/// The maximum size of a page token, which is larger than any that the server issues.
 pub const PAGE_TOKEN_BYTES_MAX: usize = 1_024;

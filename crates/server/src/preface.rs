@@ -1,7 +1,7 @@
 //! Detects from the first bytes of a client's connection whether it speaks HTTP/2 or HTTP/1.
 //!
-//! A silent connection is closed after [`GREETING_TIMEOUT`]. hyper alone would wait forever, because its pings begin only
-//! after the preface.
+//! A silent connection is closed after [`GREETING_TIMEOUT`]. hyper alone would wait forever, because its
+//! pings begin only after the preface.
 
 use std::io;
 use std::pin::Pin;
@@ -17,22 +17,25 @@ use crate::limits::GREETING_TIMEOUT;
 /// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
+/// The HTTP version that a client uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
+    /// HTTP/1.0 or HTTP/1.1.
     Http1,
+    /// HTTP/2, which carries gRPC.
     Http2,
 }
 
-/// A connection that can be read from its first byte again.
-pub(crate) struct Detected {
+/// A connection that replays the bytes that detection consumed.
+pub struct Detected {
     stream: Stream,
-    /// Read from the stream, and not yet by hyper.
+    /// Bytes that were read from the stream and not yet passed to hyper.
     pending: Vec<u8>,
     repair: Option<Repair>,
 }
 
-/// `None` if the client sends something else, or nothing.
-pub(crate) async fn detect(mut stream: Stream) -> Option<(Protocol, Detected)> {
+/// Detects the protocol. Returns `None` if the client sends something other than HTTP, or nothing in time.
+pub async fn detect(mut stream: Stream) -> Option<(Protocol, Detected)> {
     let (mut first, mut read) = ([0; PREFACE.len()], 0);
     let protocol = async {
         while read < first.len() {
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_is_not_waited_for() {
+    async fn silent_connection_times_out() {
         let (_client, server) = duplex(64);
         let began = tokio::time::Instant::now();
         assert!(detect(Stream::new(server)).await.is_none());

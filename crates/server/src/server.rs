@@ -1,8 +1,9 @@
-//! Everything on its listeners: start, drain, close.
+//! The server's lifecycle: start, drain and close.
 //!
-//! Promises: whatever the server starts is a task that [`Server::close`] joins, the streams of single calls among them; a
-//! client that misbehaves loses its own connection and nothing else. [`Server::drain`] lets calls end and sends streams
-//! elsewhere, within a bound. Left out on purpose: the order in which a process stops; see the crate `quorate`.
+//! [`Server::drain`] ends streams so that their clients move to another replica, and gives calls a bounded
+//! time to finish. [`Server::close`] joins every task that the server started, including those of individual
+//! calls. A misbehaving client loses only its own connection. The `quorate` crate decides the shutdown order
+//! of the process.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,11 +12,11 @@ use std::time::Duration;
 use axum::Router;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use quorate_host::{Listener, ServedConnection, Stream, open_files_max};
+use quorate_host::{Listener, NO_PING_TIMEOUT, ServedConnection, Stream, open_files_max};
 use quorate_replica::{Leadership, Replica};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
@@ -23,56 +24,61 @@ use tonic::service::Routes;
 use crate::accept::{ConnectionLimits, accept};
 use crate::auth::Authorizer;
 use crate::console::{Console, Sources};
-use crate::ended::{Seen, judge};
+use crate::ended::{Observed, classify};
 use crate::environment::Environment;
 use crate::http;
-use crate::leader::Led;
+use crate::keepalive::Keepalive;
+use crate::leader::ServiceContext;
 use crate::limits::{
-    CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES, HTTP_HEAD_BYTES_MAX, PING_EVERY, PING_EVERY_MAX,
-    PING_LATER, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
+    CLIENT_HEAD_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES,
+    GOAWAY_AGE_MIN, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
-use crate::service::{Services, settle};
+use crate::service::{Services, publish_settled_leader};
 use crate::session::attachments::Attachments;
 use crate::streams::{Calls, Executor};
 
-/// How long [`Server::close`] waits for tasks that were told to end.
+/// How long [`Server::close`] waits for cancelled tasks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The bound addresses.
+/// The server's listening sockets.
 pub struct Listeners {
-    /// Of gRPC and etcd's HTTP API.
+    /// For gRPC and etcd's HTTP API.
     pub clients: Listener,
-    /// Of probes, metrics and the console; absent when they are turned off.
+    /// For probes, metrics and the console. `None` if the HTTP port is disabled.
     pub http: Option<Listener>,
 }
 
 /// Settings of a server.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Where clients are served, their streams and all that follows from them; `None`: on the runtime that starts the server.
+    /// The runtime that serves clients and their streams. `None` selects the runtime that starts the server.
     pub runtime: Option<Handle>,
     /// How long [`Server::drain`] waits for calls to end.
     pub drain_timeout: Duration,
+    /// When the connection of a silent client is closed.
+    pub keepalive: Keepalive,
 }
 
 impl Default for Options {
-    /// Five seconds: what is held for longer is held for want of a leader, and is as well sent elsewhere.
+    /// Drains for five seconds. A call that takes longer is waiting for a leader, and may as well be retried
+    /// elsewhere.
     fn default() -> Self {
         Self {
             runtime: None,
             drain_timeout: Duration::from_secs(5),
+            keepalive: Keepalive::default(),
         }
     }
 }
 
-/// What the services of other packages share with the server.
+/// The shutdown signal and task tracker that the server shares with the services of other crates.
 #[derive(Debug, Clone)]
 pub struct Life {
-    /// Streams are to end, so that they go on elsewhere.
+    /// Cancelled when streams must end, so that their clients move to another replica.
     pub ending: CancellationToken,
-    /// For tasks that end with `ending`: [`Server::close`] joins them.
+    /// Tracks tasks that end with `ending`. [`Server::close`] joins them.
     pub tasks: TaskTracker,
 }
 
@@ -80,21 +86,21 @@ pub struct Life {
 #[derive(Debug)]
 pub struct Server {
     options: Options,
-    /// Streams end, so that they go on elsewhere: the replica is about to stop, or a fault has stopped it.
+    /// Ends streams, so that their clients move to another replica. Cancelled at shutdown or after a fault.
     ending: CancellationToken,
-    /// No new connection and no new call.
+    /// Stops new connections and new calls.
     draining: CancellationToken,
-    /// What is left is cut off.
-    cut: CancellationToken,
-    /// Connections of clients.
+    /// Aborts whatever is still running.
+    abort: CancellationToken,
+    /// The tasks of client connections.
     clients: TaskTracker,
-    /// Everything else.
+    /// All other tasks.
     tasks: TaskTracker,
 }
 
 impl Server {
-    /// Serves `replica` on `listeners`, and beside the services of `quorate.v1` those of other packages that `beside` makes,
-    /// which answer with errors of their own kind. Must be called in a tokio runtime.
+    /// Serves `replica` on `listeners`. `other_routes` builds the services of other crates, which are served
+    /// alongside `quorate.v1` and have their own error formats. Must be called within a tokio runtime.
     #[must_use]
     pub fn start(
         replica: Replica,
@@ -102,7 +108,7 @@ impl Server {
         options: Options,
         authorizer: Arc<dyn Authorizer>,
         environment: Environment,
-        beside: impl FnOnce(&Life) -> Routes,
+        other_routes: impl FnOnce(&Life) -> Routes,
     ) -> Self {
         let runtime = options.runtime.clone();
         let entered = runtime.as_ref().map(Handle::enter);
@@ -110,28 +116,32 @@ impl Server {
             options,
             ending: CancellationToken::new(),
             draining: CancellationToken::new(),
-            cut: CancellationToken::new(),
+            abort: CancellationToken::new(),
             clients: TaskTracker::new(),
             tasks: TaskTracker::new(),
         };
         let attachments = Arc::new(Attachments::new(server.tasks.clone()));
-        let (settled, settles) = watch::channel(Leadership::default());
+        let (settled, settled_receiver) = watch::channel(Leadership::default());
         let services = Services {
-            led: Led::new(replica.clone(), authorizer),
+            context: ServiceContext::new(replica.clone(), authorizer),
             attachments: Arc::clone(&attachments),
             ending: server.ending.clone(),
-            settled: settles,
+            settled: settled_receiver,
         };
         let tasks = &server.tasks;
-        tasks.spawn(settle(replica.clone(), settled, server.cut.clone()));
-        tasks.spawn(Arc::clone(&attachments).follow(replica.clone(), server.cut.clone()));
+        tasks.spawn(publish_settled_leader(
+            replica.clone(),
+            settled,
+            server.abort.clone(),
+        ));
+        tasks.spawn(Arc::clone(&attachments).follow(replica.clone(), server.abort.clone()));
         tasks.spawn(end_on_fault(replica.clone(), server.ending.clone()));
 
         let life = Life {
             ending: server.ending.clone(),
             tasks: tasks.clone(),
         };
-        let routes = MeteredRoutes::new(services.routes(beside(&life)));
+        let routes = MeteredRoutes::new(services.routes(other_routes(&life)));
         let environment = Arc::new(environment);
         let (console, console_task) = Console::new(Sources {
             replica: replica.clone(),
@@ -139,15 +149,16 @@ impl Server {
             attachments,
             environment: Arc::clone(&environment),
         });
-        tasks.spawn(server.cut.clone().run_until_cancelled_owned(console_task));
+        tasks.spawn(server.abort.clone().run_until_cancelled_owned(console_task));
         let routers = http::routers(replica, routes.clone(), environment, console);
         let connections = Connections {
             routes,
-            pages: routers.client_port,
+            http_routes: routers.client_port,
             streams_max: STREAMS_PER_CONNECTION_MAX,
+            keepalive: server.options.keepalive,
             tasks: server.clients.clone(),
             draining: server.draining.clone(),
-            cut: server.cut.clone(),
+            abort: server.abort.clone(),
         };
         let limits = ConnectionLimits::within(open_files_max());
         let serve = move |stream| connections.clone().serve(stream);
@@ -159,19 +170,19 @@ impl Server {
             draining,
             serve,
         ));
-        // Probes are answered however many clients there are.
+        // Serve the HTTP port outside the client runtime, so that probes respond under any client load.
         drop(entered);
         if let Some(listener) = listeners.http {
-            let (pages, cut) = (routers.http_port, server.cut.clone());
-            let serve = move |stream| http::serve(stream, pages.clone(), cut.clone());
-            let (tracker, cut) = (tasks.clone(), server.cut.clone());
-            tasks.spawn(accept(listener, limits.http, tracker, cut, serve));
+            let (http_routes, abort) = (routers.http_port, server.abort.clone());
+            let serve = move |stream| http::serve(stream, http_routes.clone(), abort.clone());
+            let (tracker, abort) = (tasks.clone(), server.abort.clone());
+            tasks.spawn(accept(listener, limits.http, tracker, abort, serve));
         }
         server
     }
 
-    /// Accepts no more clients, ends their streams so that they go on elsewhere, and waits for their calls to end, for
-    /// [`Options::drain_timeout`] at most. The HTTP side goes on.
+    /// Stops accepting clients, ends their streams so that they move to another replica, and waits up to
+    /// [`Options::drain_timeout`] for their calls to finish. The HTTP port keeps running.
     pub async fn drain(&self) {
         self.ending.cancel();
         self.draining.cancel();
@@ -187,11 +198,11 @@ impl Server {
         }
     }
 
-    /// Cuts off whatever is left and waits until nothing of the server runs any more.
+    /// Aborts whatever is still running, and waits for the server's tasks to end.
     pub async fn close(self) {
         self.ending.cancel();
         self.draining.cancel();
-        self.cut.cancel();
+        self.abort.cancel();
         self.clients.close();
         self.tasks.close();
         let ended = async {
@@ -209,12 +220,12 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.ending.cancel();
         self.draining.cancel();
-        self.cut.cancel();
+        self.abort.cancel();
     }
 }
 
-/// A replica that a fault has stopped has nothing to say on streams: clients are to go on elsewhere. It still tells its
-/// status to whoever asks.
+/// Ends all streams when a fault stops the replica, so that clients move to another one. Status requests are
+/// still served.
 async fn end_on_fault(replica: Replica, ending: CancellationToken) {
     let mut fault = replica.fault();
     tokio::select! {
@@ -225,27 +236,22 @@ async fn end_on_fault(replica: Replica, ending: CancellationToken) {
     }
 }
 
-/// How often a new client is asked whether it lives when there are so many connections and calls.
-fn ping_every(tasks: usize) -> Duration {
-    let tasks = u32::try_from(tasks).unwrap_or(u32::MAX);
-    PING_LATER.saturating_mul(tasks).clamp(PING_EVERY, PING_EVERY_MAX)
-}
-
-/// What a client's connection is served with.
+/// The shared state for serving client connections.
 #[derive(Clone)]
 struct Connections {
     routes: MeteredRoutes,
-    pages: Router,
+    http_routes: Router,
     streams_max: u32,
+    keepalive: Keepalive,
     tasks: TaskTracker,
     draining: CancellationToken,
-    cut: CancellationToken,
+    abort: CancellationToken,
 }
 
 impl Connections {
     async fn serve(self, stream: Stream) {
         let served = ServedConnection::new(stream.remote());
-        let certificate_name = stream.certificate_name();
+        let (certificate_name, socket) = (stream.certificate_name(), stream.socket());
         let detected = tokio::select! {
             detected = preface::detect(stream) => detected,
             () = self.draining.cancelled() => None,
@@ -256,51 +262,65 @@ impl Connections {
         let open = TaskTracker::new();
         let calls = Calls {
             routes: self.routes.clone(),
-            pages: self.pages.clone(),
+            http_routes: self.http_routes.clone(),
             connection: served.connection(),
             certificate_name,
             open: open.clone(),
             streams_max: self.streams_max as usize,
         };
-        let (seen, sight) = Seen::new(stream);
-        let io = TokioIo::new(seen);
-        let ended = match protocol {
+        let (ended, recorder) = match protocol {
             Protocol::Http1 => {
-                let connection = Box::pin(http1_builder().serve_connection(io, calls));
-                self.run(connection, |connection| connection.graceful_shutdown())
-                    .await
+                let (stream, recorder) = Observed::new(stream);
+                let connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), calls));
+                let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());
+                (ended.await, recorder)
             }
             Protocol::Http2 => {
-                let connection = Box::pin(self.http2_builder(open).serve_connection(io, calls));
-                self.run(connection, |connection| connection.graceful_shutdown())
-                    .await
+                let ping_after = self.keepalive.ping_after(self.tasks.len());
+                let stream = self
+                    .keepalive
+                    .monitor(stream, socket, ping_after, served.connection());
+                let (stream, recorder) = Observed::new(stream);
+                let builder = self.http2_builder(open, ping_after);
+                let connection = Box::pin(builder.serve_connection(TokioIo::new(stream), calls));
+                let ended = self.run(connection, &served, |connection| connection.graceful_shutdown());
+                (ended.await, recorder)
             }
         };
-        let Some(ended) = ended else {
+        let Some((ended, was_shut_down)) = ended else {
             return;
         };
-        let is_ending = self.draining.is_cancelled();
-        served.ended(judge(sight.met(), (&ended).into(), is_ending));
+        let is_shutting_down = was_shut_down || self.draining.is_cancelled();
+        served.ended(classify(recorder.end(), (&ended).into(), is_shutting_down));
         if let Err(error) = ended {
             tracing::debug!(%error, "a client connection broke");
         }
     }
 
-    /// Runs a connection to its end, and shuts it down when the server drains. `None` if it was cut off.
+    /// Runs a connection until it ends. Shuts it down gracefully when the server drains or a service asks the
+    /// client to reconnect. Returns the connection's result and whether it was shut down, or `None` if it was
+    /// aborted.
     async fn run<C: Future>(
         &self,
         mut connection: Pin<Box<C>>,
+        served: &ServedConnection,
         shut_down: impl FnOnce(Pin<&mut C>),
-    ) -> Option<C::Output> {
+    ) -> Option<(C::Output, bool)> {
+        let (client, old_enough) = (served.connection(), sleep(GOAWAY_AGE_MIN));
+        let sent_away = async {
+            client.sent_away().await;
+            old_enough.await;
+        };
         tokio::select! {
-            ended = &mut connection => return Some(ended),
-            () = self.draining.cancelled() => shut_down(connection.as_mut()),
+            ended = &mut connection => return Some((ended, false)),
+            () = self.draining.cancelled() => {}
+            () = sent_away => {}
         }
-        self.cut.run_until_cancelled(connection).await
+        shut_down(connection.as_mut());
+        Some((self.abort.run_until_cancelled(connection).await?, true))
     }
 
-    fn http2_builder(&self, open: TaskTracker) -> http2::Builder<Executor> {
-        let ping_every = ping_every(self.tasks.len());
+    fn http2_builder(&self, open: TaskTracker, ping_after: Duration) -> http2::Builder<Executor> {
         let mut builder = http2::Builder::new(Executor {
             tasks: self.tasks.clone(),
             open,
@@ -310,13 +330,14 @@ impl Connections {
             .auto_date_header(false)
             // Above our own limit, so that a call beyond that is rejected and does not wait in the client.
             .max_concurrent_streams(2 * self.streams_max)
-            // With the usual 20 a busy replica hangs up on a connection whose clients have turned to another leader, and on all the sessions
-            // that it carries.
+            // With the default of 20, a busy replica would close a connection whose clients cancel many calls
+            // to move to a new leader, and break all the sessions on it.
             .max_pending_accept_reset_streams(self.streams_max as usize)
+            .max_header_list_size(CLIENT_HEAD_BYTES_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .keep_alive_interval(ping_every)
-            .keep_alive_timeout(ping_every);
+            .keep_alive_interval(ping_after)
+            .keep_alive_timeout(NO_PING_TIMEOUT);
         builder
     }
 }
@@ -326,10 +347,12 @@ fn http1_builder() -> http1::Builder {
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(CLIENT_HTTP1_IDLE_MAX)
-        .max_buf_size(HTTP_HEAD_BYTES_MAX)
-        // Otherwise hyper copies a body and drops it, which returns a gateway response's share of the budget while it is unsent.
+        .max_buf_size(CLIENT_HEAD_BYTES_MAX as usize)
+        .max_headers(CLIENT_HEADERS_MAX)
+        // Otherwise hyper copies a body and drops it, which releases a gateway response's share of the budget
+        // before it is sent.
         .writev(true)
-        // As etcd writes them, for clients that compare `Transfer-Encoding` literally.
+        // Match etcd's header case, for clients that compare `Transfer-Encoding` literally.
         .title_case_headers(true)
         .auto_date_header(false);
     builder
@@ -353,11 +376,12 @@ mod tests {
         let tasks = TaskTracker::new();
         let connections = Connections {
             routes: MeteredRoutes::new(Routes::new(health)),
-            pages: Router::new(),
+            http_routes: Router::new(),
             streams_max: 3,
+            keepalive: Keepalive::default(),
             tasks: tasks.clone(),
             draining: CancellationToken::new(),
-            cut: CancellationToken::new(),
+            abort: CancellationToken::new(),
         };
         tokio::spawn(async move {
             let stream = listener.accept().await.unwrap();
@@ -382,19 +406,6 @@ mod tests {
         };
         timeout(LONG, ended).await.expect("the stream ends");
         client.check(HealthCheckRequest::default()).await.unwrap();
-    }
-
-    #[test]
-    fn a_crowd_is_asked_less_often() {
-        for (tasks, want_ms) in [
-            (0, 2_000),
-            (1_000, 2_000),
-            (4_000, 8_000),
-            (10_000, 20_000),
-            (usize::MAX, 20_000),
-        ] {
-            assert_eq!(ping_every(tasks).as_millis(), want_ms, "{tasks} tasks");
-        }
     }
 
     #[tokio::test]

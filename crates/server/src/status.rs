@@ -1,8 +1,8 @@
-//! The one table of errors: what a caller is told when a call gets no answer of its kind.
+//! Maps every error of the coordinator API to a gRPC status.
 //!
-//! Promises: every status of ours carries an `ErrorDetail` and the trailers of `error.proto`; whether something can have
-//! been executed is always told, and told truly. Codes are those of `error.proto`. Left out on purpose: logging. A refusal
-//! is an answer, an unavailable replica is the caller's to go round, and a fault is logged by who handles it.
+//! A status carries an `ErrorDetail`, and the code and trailers that `error.proto` defines, including whether
+//! the request may have been executed. Nothing is logged here: a rejection is a normal result, the client
+//! handles an unavailable replica, and a fault is logged where it is handled.
 
 use http::Response;
 use quorate_api::v1::error_detail::Kind;
@@ -17,11 +17,11 @@ use crate::auth::Rejection;
 use crate::convert::Malformed;
 use crate::convert::which::NoWorker;
 
-/// When a caller that met a limit should come again, milliseconds. Limits here are of work in flight, which takes
-/// milliseconds to finish.
+/// The retry delay suggested to a client that hit a limit. The limits are on requests in flight, which finish
+/// within milliseconds.
 const RETRY_AFTER_MS: u32 = 20;
 
-/// A request that is none.
+/// The request is invalid.
 pub(crate) fn malformed(malformed: Malformed) -> Status {
     let message = malformed.to_string();
     status_with_detail(
@@ -33,15 +33,15 @@ pub(crate) fn malformed(malformed: Malformed) -> Status {
     )
 }
 
-/// The number of one write was used for another.
-pub(crate) fn number_used() -> Status {
+/// The client reused a sequence number for a different kind of write.
+pub(crate) fn sequence_reused() -> Status {
     malformed(Malformed::new(
         "request.sequence",
         "was already used for another kind of write; reuse a sequence number only to retry the same write",
     ))
 }
 
-/// The cluster's answer is no.
+/// The state machine rejected the request.
 pub(crate) fn refused(refusal: &Refusal) -> Status {
     let reason = reason(refusal);
     let refused = v1::Refused {
@@ -51,7 +51,8 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
     status_with_detail(code(reason), refusal.to_string(), Kind::Refused(refused))
 }
 
-/// The caller is not authorised. The code tells why: a new `Reason` would break clients that match on all of them.
+/// The caller is not authorized. Only the code gives the cause, because a new `Reason` would break clients
+/// that match on all of them.
 pub(crate) fn rejected(rejection: &Rejection) -> Status {
     let (code, message) = match rejection {
         Rejection::NoToken => (
@@ -65,7 +66,7 @@ pub(crate) fn rejected(rejection: &Rejection) -> Status {
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
 
-/// No worker is meant, or more than one.
+/// A worker selector matches no worker, or more than one.
 pub(crate) fn no_worker(error: &NoWorker) -> Status {
     let refused = v1::Refused {
         reason: v1::Reason::WorkerNotFound.into(),
@@ -74,7 +75,7 @@ pub(crate) fn no_worker(error: &NoWorker) -> Status {
     status_with_detail(Code::NotFound, error.to_string(), Kind::Refused(refused))
 }
 
-/// The leader gives out no timestamps.
+/// The leader cannot allocate timestamps.
 pub(crate) fn no_timestamps(why: &NoTimestamps) -> Status {
     let message = match why {
         NoTimestamps::Refused(refusal) => return refused(refusal),
@@ -87,7 +88,7 @@ pub(crate) fn no_timestamps(why: &NoTimestamps) -> Status {
     status_with_detail(Code::FailedPrecondition, message, Kind::Refused(refused))
 }
 
-/// There is no answer.
+/// The replica could not serve the request.
 pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
     let message = unavailable.to_string();
     match unavailable {
@@ -109,12 +110,12 @@ pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
                 Kind::Malformed(v1::Malformed { field }),
             )
         }
-        // Not executed, and perhaps another replica knows more.
+        // The request was not executed, and another replica may know the leader.
         Unavailable::TimedOut | Unavailable::Stopped => not_leader(message, None),
     }
 }
 
-/// Another replica leads; `None` when it is this one, or nobody is known to.
+/// A redirect to the leader. `None` if this replica leads or no leader is known.
 pub(crate) fn redirect(leadership: &Leadership) -> Option<Status> {
     let hint = leader_elsewhere(leadership)?;
     let message = format!(
@@ -124,23 +125,23 @@ pub(crate) fn redirect(leadership: &Leadership) -> Option<Status> {
     Some(not_leader(message, Some(hint)))
 }
 
-/// Who leads, this replica or another.
+/// The current leader, which may be this replica.
 pub(crate) fn leader(leadership: &Leadership) -> Option<v1::LeaderHint> {
     let leader = leadership.leader.as_ref()?;
     Some(hint(leadership.term, leader))
 }
 
-/// Who leads, when it is another replica.
+/// The current leader, if it is another replica.
 pub(crate) fn leader_elsewhere(leadership: &Leadership) -> Option<v1::LeaderHint> {
     leader(leadership).filter(|_| !leadership.is_me)
 }
 
-/// This replica is about to stop: whatever the stream was about goes on elsewhere.
+/// Ends a stream that must continue at another replica, with a redirect if another leader is known.
 pub(crate) fn stopping(leadership: &Leadership) -> Status {
     redirect(leadership).unwrap_or_else(|| unavailable(&Unavailable::Stopped))
 }
 
-/// Leadership was not handed over.
+/// A leadership transfer failed.
 pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status {
     let message = error.to_string();
     match error {
@@ -170,7 +171,7 @@ pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status 
     }
 }
 
-/// The members were not changed.
+/// A membership change failed.
 pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
     use v1::Reason;
     let message = error.to_string();
@@ -185,7 +186,7 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
         MemberError::NotMember(_) => Reason::MemberNotFound,
         MemberError::Behind { .. } => Reason::MemberBehind,
         MemberError::Even { .. } => Reason::EvenVoters,
-        // The name of one that runs is taken; only a replica that joins meets it.
+        // `RunsAlready` means that a running member has the name. Only a joining replica gets it.
         MemberError::QuorumAtRisk { .. } | MemberError::LastVoter | MemberError::RunsAlready { .. } => {
             Reason::QuorumAtRisk
         }
@@ -198,7 +199,7 @@ pub(crate) fn member(error: &MemberError, leadership: &Leadership) -> Status {
     status_with_detail(code(reason), message, Kind::Refused(refused))
 }
 
-/// The change may come about later.
+/// The outcome of a membership change is unknown; it may still take effect.
 pub(crate) fn member_outcome_unknown() -> Status {
     status_with_detail(
         Code::Unavailable,
@@ -207,7 +208,8 @@ pub(crate) fn member_outcome_unknown() -> Status {
     )
 }
 
-/// What went wrong while a stream of requests was read: a message that is none, or a broken stream (`None`).
+/// Maps an error from reading a request to a malformed-request status. Returns `None` if the stream broke
+/// instead.
 pub(crate) fn unreadable(status: &Status) -> Option<Status> {
     let why = match status.code() {
         Code::OutOfRange => format!("is larger than {REQUEST_BYTES_MAX} bytes; send less at once"),
@@ -217,9 +219,9 @@ pub(crate) fn unreadable(status: &Status) -> Option<Status> {
     Some(malformed(Malformed::new("request", why)))
 }
 
-/// Gives a detail to what tonic answers by itself before one of our handlers is called: a request that is too large or
-/// that is no message. Nothing was executed then.
-pub(crate) fn explained<B: Default>(response: Response<B>) -> Response<B> {
+/// Adds a detail to the errors that tonic returns before a handler runs, for an oversized or undecodable
+/// request. Such a request was not executed.
+pub(crate) fn add_error_detail<B: Default>(response: Response<B>) -> Response<B> {
     let headers = response.headers();
     if headers.contains_key("quorate-outcome") || !headers.contains_key("grpc-status") {
         return response;
@@ -271,7 +273,7 @@ fn reason(refusal: &Refusal) -> v1::Reason {
         Refusal::CollectionExists { .. } => Reason::CollectionExists,
         Refusal::CollectionLimit => Reason::CollectionLimit,
         Refusal::CollectionAliasConflict { .. } => Reason::CollectionAliasConflict,
-        // The limit is on shards times partitions: fewer of either cure it.
+        // The capacity limit is on shards times partitions, so reducing either helps.
         Refusal::PartitionLimit { .. } | Refusal::CapacityLimit => Reason::PartitionLimit,
         Refusal::PartitionFixed { .. } => Reason::PartitionFixed,
         Refusal::AliasNotFound { .. } => Reason::AliasNotFound,
@@ -310,7 +312,7 @@ fn reason(refusal: &Refusal) -> v1::Reason {
         Refusal::IndexNotFound { .. } => Reason::IndexNotFound,
         Refusal::IndexExists { .. } => Reason::IndexExists,
         Refusal::FeatureLevel { .. } => Reason::FeatureLevel,
-        // They follow from none of these calls; who speaks etcd is told in etcd's words.
+        // The coordinator API never produces these. The etcd API maps them to etcd's errors.
         Refusal::KvCompacted { .. }
         | Refusal::KvFutureRevision { .. }
         | Refusal::KvKeyNotFound

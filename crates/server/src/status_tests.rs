@@ -1,4 +1,4 @@
-//! What callers are told, as tables.
+//! Tests the mapping of errors to gRPC statuses.
 
 use quorate_api::decode_detail;
 use quorate_replica::Leader;
@@ -32,7 +32,7 @@ fn trailer<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
 }
 
 #[test]
-fn every_refusal_has_its_reason_its_code_and_milvuss_code() {
+fn every_refusal_maps_to_its_reason_grpc_code_and_milvus_code() {
     let n = || "n".to_owned();
     let (session, epoch) = (LeaseId(1), Epoch(2));
     let segment = SegmentId(3);
@@ -388,23 +388,23 @@ fn every_refusal_has_its_reason_its_code_and_milvuss_code() {
 }
 
 #[test]
-fn what_is_unavailable_says_whether_it_can_have_been_executed_and_where_to_go() {
-    let here = Unavailable::NotLeader {
+fn unavailable_reports_the_outcome_and_the_leader() {
+    let unknown_leader = Unavailable::NotLeader {
         term: Term(7),
         leader: None,
     };
-    let elsewhere = Unavailable::NotLeader {
+    let other_leader = Unavailable::NotLeader {
         term: Term(7),
         leader: Some(leader()),
     };
     let cases = [
         (
-            elsewhere,
+            other_leader,
             Code::FailedPrecondition,
             "not-executed",
             Some("b:2379"),
         ),
-        (here, Code::Unavailable, "not-executed", None),
+        (unknown_leader, Code::Unavailable, "not-executed", None),
         (Unavailable::OutcomeUnknown, Code::Unavailable, "unknown", None),
         (
             Unavailable::Overloaded { what: "reads" },
@@ -431,7 +431,7 @@ fn what_is_unavailable_says_whether_it_can_have_been_executed_and_where_to_go() 
 }
 
 #[test]
-fn only_a_leader_elsewhere_redirects() {
+fn redirect_only_when_another_replica_leads() {
     assert!(redirect(&led_by(None, false)).is_none());
     assert!(redirect(&led_by(Some(leader()), true)).is_none());
     let status = redirect(&led_by(Some(leader()), false)).expect("a redirect");
@@ -442,8 +442,8 @@ fn only_a_leader_elsewhere_redirects() {
 }
 
 #[test]
-fn transfers_that_did_not_happen() {
-    let nobody = Leadership::default();
+fn transfer_errors_map_to_codes_and_outcomes() {
+    let no_leader = Leadership::default();
     let cases = [
         (TransferError::NotLeader, Code::Unavailable, "not-executed"),
         (
@@ -461,7 +461,7 @@ fn transfers_that_did_not_happen() {
         (TransferError::Stopped, Code::Unavailable, "not-executed"),
     ];
     for (error, code, outcome) in cases {
-        let status = transfer(error, &nobody);
+        let status = transfer(error, &no_leader);
         assert_eq!(
             (status.code(), trailer(&status, "quorate-outcome")),
             (code, Some(outcome)),
@@ -471,8 +471,8 @@ fn transfers_that_did_not_happen() {
 }
 
 #[test]
-fn members_that_were_not_changed() {
-    let nobody = Leadership::default();
+fn member_errors_map_to_codes_outcomes_and_reasons() {
+    let no_leader = Leadership::default();
     let refused = |reason| (Code::FailedPrecondition, "not-executed", Some(reason));
     let name = || quorate_types::MemberName::new("c").expect("a good name");
     let cases = [
@@ -515,7 +515,7 @@ fn members_that_were_not_changed() {
         ),
     ];
     for (error, (code, outcome, reason)) in cases {
-        let status = member(&error, &nobody);
+        let status = member(&error, &no_leader);
         assert_eq!(
             (
                 status.code(),
@@ -526,12 +526,12 @@ fn members_that_were_not_changed() {
             "{error:?}"
         );
     }
-    let elsewhere = member(&MemberError::NotLeader, &led_by(Some(leader()), false));
-    assert_eq!(trailer(&elsewhere, "quorate-leader-address"), Some("b:2379"));
+    let redirected = member(&MemberError::NotLeader, &led_by(Some(leader()), false));
+    assert_eq!(trailer(&redirected, "quorate-leader-address"), Some("b:2379"));
 }
 
 #[test]
-fn what_tonic_says_by_itself_gets_a_detail_and_the_rest_is_left_alone() {
+fn only_tonics_decoding_errors_get_a_detail() {
     let cases = [
         (Status::out_of_range("too large"), Code::InvalidArgument, true),
         (Status::internal("failed to decode"), Code::InvalidArgument, true),
@@ -540,7 +540,7 @@ fn what_tonic_says_by_itself_gets_a_detail_and_the_rest_is_left_alone() {
         (Status::not_found("no such service"), Code::NotFound, false),
     ];
     for (status, code, has_detail) in cases {
-        let response = explained::<Body>(status.clone().into_http());
+        let response = add_error_detail::<Body>(status.clone().into_http());
         let got = Status::from_header_map(response.headers()).expect("a status");
         assert_eq!(got.code(), code, "{status:?}");
         assert_eq!(
@@ -549,12 +549,12 @@ fn what_tonic_says_by_itself_gets_a_detail_and_the_rest_is_left_alone() {
             "{status:?}"
         );
     }
-    let fine = explained(Response::new(Body::empty()));
+    let fine = add_error_detail(Response::new(Body::empty()));
     assert!(!fine.headers().contains_key("grpc-status"));
 }
 
 #[test]
-fn timestamps_that_are_not_given_out_say_why() {
+fn timestamp_errors_report_their_reason() {
     let apart = NoTimestamps::Clock(quorate_replica::ClockApart::Behind { days: 9_000 });
     let cases = [
         (apart, "CLOCK_APART", "is 9000 days behind"),

@@ -1,7 +1,7 @@
 //! The streams of one client connection: each runs as a task, and their number is limited.
 //!
-//! At HTTP/2's own limit a client queues further calls without an error, keepalives too. So that limit is set higher,
-//! and a call beyond ours is rejected.
+//! At HTTP/2's own limit a client queues further calls without an error, keepalives too. So that limit is set
+//! higher, and a call beyond ours is rejected.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -43,8 +43,8 @@ where
 /// Routes the requests of a connection, of either HTTP version.
 pub(crate) struct Calls {
     pub(crate) routes: MeteredRoutes,
-    /// Everything that is not gRPC.
-    pub(crate) pages: Router,
+    /// The routes for everything that is not gRPC.
+    pub(crate) http_routes: Router,
     pub(crate) connection: Connection,
     pub(crate) certificate_name: Option<CertificateName>,
     /// The same as [`Executor::open`].
@@ -79,7 +79,7 @@ impl Calls {
         if is_grpc {
             return self.routes.call(request);
         }
-        let response = self.pages.clone().oneshot(request);
+        let response = self.http_routes.clone().oneshot(request);
         Box::pin(async move {
             let Ok(response) = response.await;
             response.map(Body::new)

@@ -1,7 +1,8 @@
-//! How fast the log is beside the disk below it: `cargo run --release -p quorate-store --example log_bench [directory]`.
+//! Compares the log's speed with that of the bare disk:
+//! `cargo run --release -p quorate-store --example log_bench [directory]`.
 //!
-//! All of it in one run on one file system, in alternation, because disks that others share change from minute to
-//! minute. Figures are medians of the repetitions.
+//! The measurements alternate within one run on one file system, because a shared disk's speed changes from
+//! minute to minute. The figures are medians of the repetitions.
 #![allow(clippy::unwrap_used, clippy::cast_precision_loss)]
 
 use std::fs::File;
@@ -54,7 +55,7 @@ async fn main() {
     ];
     for (column, (name, records)) in names.into_iter().enumerate() {
         let rows: Vec<&Figures> = figures.iter().map(|row| &row[column]).collect();
-        let median = |pick: fn(&Figures) -> f64| middle(rows.iter().map(|row| pick(row)).collect());
+        let median = |pick: fn(&Figures) -> f64| median_of(rows.iter().map(|row| pick(row)).collect());
         println!(
             "{name:36} p50 {:7.0} us  p99 {:7.0} us  {:9.0} records/s",
             median(|f| f.p50_us),
@@ -77,8 +78,8 @@ struct Figures {
     per_second: f64,
 }
 
-fn figures(mut times: Vec<Duration>, whole: Duration) -> Figures {
-    let per_second = times.len() as f64 / whole.as_secs_f64();
+fn figures(mut times: Vec<Duration>, total: Duration) -> Figures {
+    let per_second = times.len() as f64 / total.as_secs_f64();
     times.sort_unstable();
     let at = |percent: usize| times[(times.len() - 1) * percent / 100].as_secs_f64() * 1e6;
     Figures {
@@ -88,7 +89,7 @@ fn figures(mut times: Vec<Duration>, whole: Duration) -> Figures {
     }
 }
 
-fn middle(mut values: Vec<f64>) -> f64 {
+fn median_of(mut values: Vec<f64>) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
     values[values.len() / 2]
 }
@@ -142,21 +143,21 @@ async fn batches(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
 
 async fn timed(store: &Arc<dyn Store>, next: &mut u64, size: u64, count: usize) -> Figures {
     let mut times = Vec::with_capacity(count);
-    let whole = Instant::now();
+    let total = Instant::now();
     for _ in 0..count {
         let entries = entries(next, size);
         let began = Instant::now();
         append(store, entries).await;
         times.push(began.elapsed());
     }
-    figures(times, whole.elapsed())
+    figures(times, total.elapsed())
 }
 
-/// As a busy leader does it: always 64 appends on their way, which the store groups by itself.
+/// Keeps 64 appends in flight, as a busy leader does. The store batches them.
 async fn pipelined(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
     let in_flight = Arc::new(Semaphore::new(64));
     let times = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let whole = Instant::now();
+    let total = Instant::now();
     for _ in 0..PIPELINED {
         let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
         let (times, began) = (Arc::clone(&times), Instant::now());
@@ -168,9 +169,9 @@ async fn pipelined(store: &Arc<dyn Store>, next: &mut u64) -> Figures {
         store.append(entries(next, 1), Box::new(done));
     }
     drop(in_flight.acquire_many(64).await.unwrap());
-    let whole = whole.elapsed();
+    let total = total.elapsed();
     let times = std::mem::take(&mut *times.lock().unwrap());
-    figures(times, whole)
+    figures(times, total)
 }
 
 async fn boot_with_entries(dir: &Path) {
@@ -198,7 +199,7 @@ async fn boot_with_entries(dir: &Path) {
     let read_ms = began.elapsed().as_secs_f64() * 1e3;
     println!(
         "boot with {next} entries: {:.0} ms (page cache warm), then reading all of them {read_ms:.0} ms",
-        middle(times)
+        median_of(times)
     );
     store.close().await;
 }
@@ -238,12 +239,12 @@ async fn boot_with_snapshot(dir: &Path) {
          checked), read in {:.0} ms",
         snapshot.records,
         snapshot.id.bytes,
-        middle(boots),
-        middle(reads)
+        median_of(boots),
+        median_of(reads)
     );
 }
 
-/// The line of the mount that `path` is on.
+/// The line of `/proc/mounts` for the file system of `path`.
 fn file_system(path: &Path) -> String {
     let path = path.canonicalize().unwrap();
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();

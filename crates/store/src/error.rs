@@ -1,6 +1,7 @@
-//! What can go wrong: a fault that stops the replica, a refusal that does not, a directory that does not open.
+//! The store's errors: faults that stop the replica, errors that do not, and errors from opening a directory.
 //!
-//! Every sentence is for an operator: it names the path and says what to do. Causes are carried, not repeated.
+//! The messages are for operators: they name the path and the remedy. A cause is attached as the error's
+//! source, not repeated in its message.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,19 +11,19 @@ use quorate_types::{Incarnation, Position};
 
 use crate::identity::Identity;
 
-/// Our own failure: the disk, damage, or a broken invariant. It stops the replica.
+/// A failure that stops the replica: a disk error, damaged data or a broken invariant.
 #[derive(Debug, thiserror::Error)]
-#[error("{sentence}")]
+#[error("{message}")]
 pub struct Fault {
-    sentence: String,
+    message: String,
     #[source]
     cause: Option<io::Error>,
 }
 
 impl Fault {
-    /// A disk that did not do what was asked. `doing` reads after "while", `path` is what it was done to.
+    /// A disk operation on `path` failed. `doing` names the operation, phrased to follow "while".
     pub(crate) fn disk(doing: &str, path: &Path, cause: io::Error) -> Self {
-        let sentence = if is_full(&cause) {
+        let message = if is_full(&cause) {
             format!(
                 "the disk is full while {doing}: {} has {} bytes free; free space there and start the replica again",
                 path.display(),
@@ -36,20 +37,20 @@ impl Fault {
             )
         };
         Self {
-            sentence,
+            message,
             cause: Some(cause),
         }
     }
 
-    /// Something that was written earlier reads back wrong.
-    pub(crate) fn damage(sentence: String, cause: Option<io::Error>) -> Self {
-        Self { sentence, cause }
+    /// Data that was written earlier reads back damaged.
+    pub(crate) fn damage(message: String, cause: Option<io::Error>) -> Self {
+        Self { message, cause }
     }
 
-    /// A caller, or this crate, broke a rule on which safety rests.
+    /// A caller, or this crate, broke an invariant that safety depends on.
     pub(crate) fn invariant(what: &str) -> Self {
         Self {
-            sentence: format!("a broken invariant stops the replica (a bug, please report it): {what}"),
+            message: format!("a broken invariant stops the replica (a bug, please report it): {what}"),
             cause: None,
         }
     }
@@ -64,23 +65,23 @@ pub enum StoreError {
     /// The store was closed.
     #[error("the store is closed")]
     Closed,
-    /// A snapshot could not be written, received or read; the store goes on.
+    /// A snapshot could not be written, received or read. The store keeps running.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     /// The directory belongs to another replica.
     #[error("the data directory belongs to {existing} and cannot be reassigned to {wanted}")]
     IdentityTaken {
-        /// Whose it is.
+        /// The current owner.
         existing: Box<Identity>,
-        /// Whose it should have become.
+        /// The requested owner.
         wanted: Box<Identity>,
     },
-    /// The identity names another directory than this one.
+    /// The identity is for a different directory.
     #[error("the identity is for data directory {named}, but this directory is {is}")]
     OtherDirectory {
-        /// The directory that it names.
+        /// The incarnation in the identity.
         named: Incarnation,
-        /// This one.
+        /// This directory's incarnation.
         is: Incarnation,
     },
     /// A membership is larger than [`MEMBERSHIP_BYTES_MAX`](crate::limits::MEMBERSHIP_BYTES_MAX).
@@ -91,10 +92,10 @@ pub enum StoreError {
     },
 }
 
-/// Why a snapshot was not written, received or read. The store goes on.
+/// Why a snapshot was not written, received or read. The store keeps running.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SnapshotError {
-    /// A chunk does not continue what has arrived.
+    /// A chunk does not start where the previous one ended.
     #[error("a snapshot chunk starts at byte {got}, but byte {expected} comes next")]
     WrongOffset {
         /// Where the transfer continues.
@@ -113,20 +114,20 @@ pub enum SnapshotError {
     /// The transfer was finished before all bytes had arrived.
     #[error("a snapshot of {announced} bytes ended after {arrived} bytes")]
     Incomplete {
-        /// What arrived.
+        /// The number of bytes received.
         arrived: u64,
         /// The announced size.
         announced: u64,
     },
-    /// The bytes are not a snapshot, or not the announced one. What arrived is dropped.
+    /// The bytes are not a valid snapshot, or not the announced one. Received data is discarded.
     #[error("the snapshot is damaged at byte {offset}: {what}")]
     Damaged {
-        /// The first byte of what is wrong.
+        /// The offset of the damage.
         offset: u64,
         /// What is wrong.
         what: String,
     },
-    /// It was written by a newer version.
+    /// A newer version wrote the snapshot.
     #[error(
         "the snapshot has format {found}, but this version reads up to {supported}; upgrade this replica \
          first"
@@ -137,7 +138,7 @@ pub enum SnapshotError {
         /// The newest format known here.
         supported: u16,
     },
-    /// A newer snapshot, or a newer transfer, took its place.
+    /// A newer snapshot or transfer replaced this one.
     #[error("the snapshot was superseded by a newer one")]
     Superseded,
     /// A record is larger than [`RECORD_BYTES_MAX`](crate::limits::RECORD_BYTES_MAX).
@@ -146,15 +147,15 @@ pub enum SnapshotError {
         /// Its size.
         bytes: usize,
     },
-    /// A call on this handle failed or was cancelled, so that its state is unknown.
+    /// An earlier call on this handle failed or was cancelled, so its state is unknown.
     #[error("an earlier call on this snapshot handle failed or was cancelled; open a new one")]
     Cancelled,
-    /// The disk did not take it.
+    /// An I/O error on the snapshot's file.
     #[error("writing or reading the snapshot file {path} failed", path = path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The operating system's error.
         #[source]
         cause: Arc<io::Error>,
     },
@@ -294,7 +295,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Sorts an IO error by what the operator can do about it.
+    /// Classifies an I/O error by what the operator can do about it.
     pub(crate) fn io(doing: &'static str, path: &Path, cause: io::Error) -> Self {
         let path = path.to_owned();
         if is_full(&cause) {
@@ -319,7 +320,7 @@ fn holder(pid: Option<u32>) -> String {
     pid.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
 }
 
-/// Whether the disk, or the user's share of it, is full.
+/// Whether the disk is full or the user's quota is exceeded.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -327,7 +328,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Free bytes on the file system of `path`, or of its nearest ancestor that exists; 0 when nobody knows.
+/// Free bytes on the file system of `path`, or of its nearest existing ancestor. Returns 0 if unknown.
 pub(crate) fn free_bytes(path: &Path) -> u64 {
     path.ancestors()
         .find_map(|path| rustix::fs::statvfs(path).ok())
@@ -339,13 +340,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_told_with_its_path_and_what_is_left() {
+    fn full_disk_error_names_the_path_and_the_free_space() {
         let full = io::Error::from(io::ErrorKind::StorageFull);
         let fault = Fault::disk("writing the log", Path::new("/tmp"), full);
-        let sentence = fault.to_string();
+        let message = fault.to_string();
         assert!(
-            sentence.starts_with("the disk is full while writing the log: /tmp has "),
-            "{sentence}"
+            message.starts_with("the disk is full while writing the log: /tmp has "),
+            "{message}"
         );
         assert!(std::error::Error::source(&fault).is_some());
     }

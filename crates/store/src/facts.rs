@@ -1,4 +1,4 @@
-//! What is known about a data directory, and the rules by which that changes.
+//! The metadata of a data directory, and the rules for changing it.
 
 use bytes::Bytes;
 use quorate_types::{Incarnation, Position};
@@ -7,32 +7,33 @@ use crate::error::StoreError;
 use crate::identity::Identity;
 use crate::limits::{MEMBERSHIP_BYTES_MAX, MEMBERSHIPS_KEPT};
 
-/// A membership and the entry that brought it.
+/// A membership and its position in the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipFact {
-    /// The entry.
+    /// The position of the membership entry.
     pub position: Position,
     /// Opaque to the store.
     pub membership: Bytes,
 }
 
-/// What is known about the data directory.
+/// The metadata of a data directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Names this very directory: drawn at random when it was first opened. A wiped and refilled one differs in it.
+    /// The directory's unique id, chosen at random when it was first opened. A wiped directory gets a new
+    /// one.
     pub incarnation: Incarnation,
-    /// Whose directory it is; `None` until [`Store::save_identity`](crate::Store::save_identity).
+    /// The owning replica. `None` until [`Store::save_identity`](crate::Store::save_identity).
     pub identity: Option<Identity>,
-    /// How often it was opened, this time included.
+    /// How many times the directory has been opened, including this time.
     pub boots: u64,
-    /// The last [`MEMBERSHIPS_KEPT`] memberships, oldest first. Empty again after the facts had to be rebuilt: nothing
-    /// safe may hang on it.
+    /// The last [`MEMBERSHIPS_KEPT`] memberships, oldest first. The list is lost when the facts are rebuilt,
+    /// so safety must not depend on it.
     pub memberships: Vec<MembershipFact>,
 }
 
 impl Facts {
-    /// Whether that was news.
-    pub(crate) fn take_identity(&mut self, identity: Identity) -> Result<bool, StoreError> {
+    /// Sets the identity, unless the directory has a different one. Returns whether it changed.
+    pub(crate) fn set_identity(&mut self, identity: Identity) -> Result<bool, StoreError> {
         if identity.incarnation != self.incarnation {
             return Err(StoreError::OtherDirectory {
                 named: identity.incarnation,
@@ -52,7 +53,7 @@ impl Facts {
         }
     }
 
-    /// Adds a membership, and forgets those of a tail that was truncated and the oldest beyond the bound.
+    /// Adds a membership. Removes those from a truncated tail, and the oldest ones beyond the limit.
     pub(crate) fn add_membership(&mut self, position: Position, membership: Bytes) -> Result<(), StoreError> {
         let bytes = membership.len();
         if bytes > MEMBERSHIP_BYTES_MAX {
@@ -77,7 +78,7 @@ mod tests {
     use crate::view::sample::at;
 
     #[test]
-    fn an_identity_is_given_once() {
+    fn identity_is_set_only_once() {
         let identity = |node| Identity {
             cluster: ClusterId(1),
             node: NodeId(node),
@@ -88,22 +89,22 @@ mod tests {
             incarnation: Incarnation(2),
             ..Facts::default()
         };
-        let elsewhere = Identity {
+        let other_directory = Identity {
             incarnation: Incarnation(3),
             ..identity(1)
         };
         assert!(matches!(
-            facts.take_identity(elsewhere),
+            facts.set_identity(other_directory),
             Err(StoreError::OtherDirectory { .. })
         ));
-        assert!(facts.take_identity(identity(1)).unwrap());
-        assert!(!facts.take_identity(identity(1)).unwrap());
-        assert!(facts.take_identity(identity(2)).is_err());
+        assert!(facts.set_identity(identity(1)).unwrap());
+        assert!(!facts.set_identity(identity(1)).unwrap());
+        assert!(facts.set_identity(identity(2)).is_err());
         assert_eq!(facts.identity, Some(identity(1)));
     }
 
     #[test]
-    fn memberships_follow_the_log_and_the_oldest_go() {
+    fn membership_history_follows_truncation_and_is_bounded() {
         let mut facts = Facts::default();
         for index in 0..40 {
             facts.add_membership(at(1, index), Bytes::new()).unwrap();

@@ -1,7 +1,7 @@
-//! Whose data directory this is, and its form as a small text file that an operator can read.
+//! The identity of a data directory, and the human-readable `IDENTITY` file that stores it.
 //!
-//! The file also carries the directory's format, its incarnation (from the first opening on) and the boot counter, so that everything in sled is a copy. Its last
-//! line is a checksum of all lines before it.
+//! The file also has the directory's format, its incarnation (from the first opening on) and the boot count,
+//! so that sled holds only a copy of them. Its last line is a checksum of all other lines.
 
 use std::fmt;
 
@@ -30,14 +30,14 @@ impl fmt::Display for Identity {
     }
 }
 
-/// The newest format of a data directory that this version reads and writes.
+/// The newest data directory format that this version reads and writes.
 ///
-/// History: 1 (2026-11): raft-log 0.4 chunks in `log/`, snapshots of format 1, facts in sled 0.34.
+/// Format 1 has raft-log 0.4 chunks in `log/`, snapshots of format 1, and facts in sled 0.34.
 pub(crate) const DIRECTORY_FORMAT: u64 = 1;
 
 const TITLE: &str = "# Written by quorate: names this data directory. Do not edit.";
 
-/// What the file `IDENTITY` says.
+/// The contents of the `IDENTITY` file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct IdentityFile {
     pub(crate) incarnation: Incarnation,
@@ -45,7 +45,7 @@ pub(crate) struct IdentityFile {
     pub(crate) boots: u64,
 }
 
-/// Why its text is not understood.
+/// Why an `IDENTITY` file cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum IdentityFileError {
     Newer { found: u64 },
@@ -73,7 +73,7 @@ impl IdentityFile {
         let text = str::from_utf8(bytes).map_err(|_| Damaged("it is not text"))?;
         let body_bytes = text.strip_suffix('\n').and_then(|t| t.rfind('\n')).map(|i| i + 1);
         let (body, last) = text.split_at(body_bytes.ok_or(Damaged("its last line is missing"))?);
-        // Compared as text: no other spelling of the same number passes.
+        // Compare as text, so that no other spelling of the same number passes.
         if last != format!("crc32 {:08x}\n", crc32fast::hash(body.as_bytes())) {
             return Err(Damaged("its checksum does not match"));
         }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_and_no_cut_goes_unnoticed() {
+    fn every_flipped_bit_and_truncation_is_detected() {
         let text = sample().encode().into_bytes();
         for bit in 0..text.len() * 8 {
             let mut flipped = text.clone();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_apart_from_damage() {
+    fn newer_format_is_distinguished_from_damage() {
         let body = format!("{TITLE}\nformat 2\nsomething new\n");
         let text = format!("{body}crc32 {:08x}\n", crc32fast::hash(body.as_bytes()));
         assert_eq!(

@@ -1,9 +1,8 @@
-//! Where writes to the log are accepted, in call order, and wait for the disk.
+//! The queue between the log's callers and its writer.
 //!
-//! Promises: one queue for all writes, so that the order of the calls is the order on disk; a callback runs exactly
-//! once, in that order, outside every lock; the first fault fails everything that waits and everything that comes.
-//! Left out on purpose: the disk. Its owner, a thread or a task, takes a [`Batch`], makes it durable with one flush,
-//! and says so.
+//! All writes share one queue, so they reach the disk in call order. Each callback runs exactly once, in that
+//! order, with no lock held. The first fault fails all queued and future requests. The writer, a thread or a
+//! task, takes a [`Batch`], makes it durable with one flush, and reports the result.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -19,16 +18,16 @@ use crate::stats::{Flushes, StoreStats};
 use crate::store::{Done, Entry, LogState};
 use crate::view::{LogView, Lookup, Violation, Write};
 
-/// A batch takes at most this much, so that the first callback does not wait for ever.
+/// Limits the size of a batch, which bounds how long its first write waits.
 const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// See [`BATCH_BYTES_MAX`].
 const BATCH_JOBS_MAX: usize = 4096;
 
-/// A write and whom to tell.
+/// A queued write and its callback.
 pub(crate) struct Request {
     pub(crate) sequence: u64,
     at: Instant,
-    /// `None` when there was nothing to do but to keep the order of the callbacks.
+    /// `None` for a no-op, which is queued only to keep the callbacks in order.
     pub(crate) write: Option<Write>,
     pub(crate) done: Done,
 }
@@ -38,8 +37,8 @@ pub(crate) struct ReadRequest {
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) bytes_max: usize,
-    /// `None` once it was given.
-    pub(crate) answer: Option<oneshot::Sender<Result<Vec<Entry>, StoreError>>>,
+    /// `None` once the response has been sent.
+    pub(crate) respond: Option<oneshot::Sender<Result<Vec<Entry>, StoreError>>>,
 }
 
 pub(crate) enum Job {
@@ -47,52 +46,52 @@ pub(crate) enum Job {
     Read(ReadRequest),
 }
 
-/// What is made durable with one flush.
+/// The jobs that share one flush.
 pub(crate) struct Batch {
     pub(crate) jobs: Vec<Job>,
-    /// How far the log is committed; to be written after the jobs.
+    /// The commit position, to be written after the jobs.
     pub(crate) committed: Option<Position>,
     bytes: usize,
 }
 
-/// What the owner of the disk does next.
+/// What the writer does next.
 pub(crate) enum Work {
     Batch(Batch),
-    /// Write this down, flush, and end.
+    /// Write this commit position, flush, and exit.
     Close(Option<Position>),
-    /// End at once: a fault, or the machine is gone.
+    /// Exit at once, after a fault or a simulated crash.
     Stop,
 }
 
 struct State {
     view: LogView,
     queue: VecDeque<Job>,
-    /// Of the queue and of the batch in work.
+    /// The bytes in the queue and in the batch in flight.
     queue_bytes: usize,
     sequence: u64,
     committed: Option<Position>,
-    /// Since when the oldest write of the batch in work has waited.
-    in_work_since: Option<Instant>,
+    /// When the oldest write of the batch in flight was queued.
+    in_flight_since: Option<Instant>,
     flushes: Flushes,
     log_bytes: u64,
     closing: bool,
     stopped: Option<StoreError>,
 }
 
-/// See the module.
+/// Validates and queues the log's writes, and the reads that need the disk.
 pub(crate) struct Intake {
     state: Mutex<State>,
-    /// For an owner that is a thread.
-    work_thread: Condvar,
-    /// For an owner that is a task.
-    work_task: Notify,
-    /// Something was finished, or all is over.
-    settled: Notify,
+    /// Wakes a writer that is a thread.
+    writer_thread: Condvar,
+    /// Wakes a writer that is a task.
+    writer_task: Notify,
+    /// Notified when a batch completes or the store stops.
+    progress: Notify,
     fault: watch::Sender<Option<Arc<Fault>>>,
 }
 
-/// The callback as it is, but for a test of the tests.
-fn heard(done: Done) -> Done {
+/// Returns the callback unchanged, unless a planted bug acknowledges the write before it is durable.
+fn maybe_sabotaged(done: Done) -> Done {
     quorate_types::sabotage!(AckBeforeFsync => {
         done(Ok(()));
         return Box::new(|_| {});
@@ -109,20 +108,20 @@ impl Intake {
                 queue_bytes: 0,
                 sequence: 0,
                 committed: None,
-                in_work_since: None,
+                in_flight_since: None,
                 flushes,
                 log_bytes,
                 closing: false,
                 stopped: None,
             }),
-            work_thread: Condvar::new(),
-            work_task: Notify::new(),
-            settled: Notify::new(),
+            writer_thread: Condvar::new(),
+            writer_task: Notify::new(),
+            progress: Notify::new(),
             fault: watch::Sender::new(None),
         }
     }
 
-    // The lock is held for memory operations only, and nothing in there leaves the state half changed.
+    // The lock is held only for in-memory operations, none of which leaves the state half updated.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -133,7 +132,7 @@ impl Intake {
         done: Done,
         check: impl FnOnce(&mut LogView, u64) -> Result<Option<Write>, Violation>,
     ) {
-        let done = heard(done);
+        let done = maybe_sabotaged(done);
         let mut state = self.lock();
         if let Err(error) = state.open() {
             drop(state);
@@ -162,7 +161,7 @@ impl Intake {
                     done,
                 }));
                 drop(state);
-                self.wake_owner();
+                self.wake_writer();
             }
             Err(violation) => {
                 drop(state);
@@ -182,8 +181,9 @@ impl Intake {
         self.lock().view.state()
     }
 
-    /// Entries from the tail, or the answer of the disk's owner to come.
-    #[expect(clippy::type_complexity, reason = "either the answer or where it will come")]
+    /// Returns entries from the in-memory tail, or queues a disk read and returns the receiver for its
+    /// result.
+    #[expect(clippy::type_complexity, reason = "either the entries or a receiver for them")]
     pub(crate) fn read(
         &self,
         from: u64,
@@ -193,53 +193,53 @@ impl Intake {
         let mut state = self.lock();
         state.open()?;
         match state.view.read(from, to, bytes_max) {
-            Lookup::Here(entries) => Ok(Ok(entries)),
+            Lookup::InMemory(entries) => Ok(Ok(entries)),
             Lookup::OnDisk { from, to } => {
-                let (answer, receiver) = oneshot::channel();
+                let (respond, receiver) = oneshot::channel();
                 state.queue.push_back(Job::Read(ReadRequest {
                     from,
                     to,
                     bytes_max,
-                    answer: Some(answer),
+                    respond: Some(respond),
                 }));
                 drop(state);
-                self.wake_owner();
+                self.wake_writer();
                 Ok(Err(receiver))
             }
         }
     }
 
-    /// Resolves when writes may be queued, or when all is over.
+    /// Waits until the queue has capacity or the store has stopped.
     pub(crate) async fn room(&self) {
         self.wait_until(|state| state.queue_bytes < QUEUE_BYTES_SOFT || state.open().is_err())
             .await;
     }
 
-    /// Refuses what comes from here on; the owner ends after what came before.
+    /// Rejects all further requests. The writer exits after finishing the queued ones.
     pub(crate) fn begin_closing(&self) {
         self.lock().closing = true;
-        self.wake_owner();
+        self.wake_writer();
     }
 
-    /// Resolves when the owner has ended.
+    /// Waits until the store is closed or has failed.
     pub(crate) async fn closed_or_failed(&self) {
         self.wait_until(|state| state.stopped.is_some()).await;
     }
 
-    async fn wait_until(&self, holds: impl Fn(&State) -> bool) {
+    async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
         loop {
-            // Registered before the check, so that no wake-up between the two is lost.
-            let settled = self.settled.notified();
-            tokio::pin!(settled);
-            settled.as_mut().enable();
-            if holds(&self.lock()) {
+            // Register before the check, so that no wakeup in between is lost.
+            let progress = self.progress.notified();
+            tokio::pin!(progress);
+            progress.as_mut().enable();
+            if condition(&self.lock()) {
                 return;
             }
-            settled.await;
+            progress.await;
         }
     }
 
-    /// Waits for work on the owner's thread.
+    /// Blocks the writer thread until there is work.
     pub(crate) fn work_blocking(&self) -> Work {
         let mut state = self.lock();
         loop {
@@ -247,57 +247,57 @@ impl Intake {
                 return work;
             }
             state = self
-                .work_thread
+                .writer_thread
                 .wait(state)
                 .unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    /// Waits for work in the owner's task.
+    /// Waits in the writer task until there is work.
     pub(crate) async fn work(&self) -> Work {
         loop {
             if let Some(work) = self.lock().work() {
                 return work;
             }
-            // `notify_one` leaves a permit when nobody waits yet, and there is one owner.
-            self.work_task.notified().await;
+            // `notify_one` stores a permit if there is no waiter yet, and there is only one writer.
+            self.writer_task.notified().await;
         }
     }
 
-    /// The batch is durable: the callbacks of its writes, to be called in this order.
-    pub(crate) fn settle(&self, batch: Batch, took: Duration, log_bytes: u64) {
+    /// Marks a batch as durable, and calls the callbacks of its writes in order.
+    pub(crate) fn complete_batch(&self, batch: Batch, took: Duration, log_bytes: u64) {
         let writes = batch.jobs.into_iter().filter_map(|job| match job {
             Job::Write(request) => Some(request),
             Job::Read(_) => None,
         });
-        let (mut dones, mut entries, mut sequence) = (Vec::new(), 0, 0);
+        let (mut callbacks, mut entries, mut sequence) = (Vec::new(), 0, 0);
         for request in writes {
             entries += request.write.as_ref().map_or(0, Write::entries);
             sequence = request.sequence;
-            dones.push(request.done);
+            callbacks.push(request.done);
         }
         let mut state = self.lock();
-        state.view.durable(sequence);
+        state.view.mark_durable(sequence);
         state.queue_bytes -= batch.bytes;
-        state.in_work_since = None;
+        state.in_flight_since = None;
         state.log_bytes = log_bytes;
-        if !dones.is_empty() {
+        if !callbacks.is_empty() {
             state.flushes.record(took, entries);
         }
         drop(state);
-        for done in dones {
+        for done in callbacks {
             done(Ok(()));
         }
-        self.settled.notify_waiters();
+        self.progress.notify_waiters();
     }
 
-    /// The batch, everything that waits and everything that comes fails with this fault, or with an earlier one.
+    /// Fails the batch and all queued and future requests, with this fault or an earlier one.
     pub(crate) fn fail_batch(&self, batch: Batch, fault: Fault) {
         let error = self.fail(fault);
         fail_jobs(batch.jobs, &error);
     }
 
-    /// See [`fail_batch`](Self::fail_batch).
+    /// Stops the store. Fails all queued and future requests, with this fault or an earlier one.
     pub(crate) fn fail(&self, fault: Fault) -> StoreError {
         let fault = Arc::new(fault);
         let error = StoreError::Fault(Arc::clone(&fault));
@@ -312,42 +312,44 @@ impl Intake {
         first
     }
 
-    /// The owner has ended in good order.
+    /// Records that the writer has exited cleanly.
     pub(crate) fn closed(&self) {
         self.stop(StoreError::Closed);
     }
 
-    /// Stops with `error` unless it has stopped already; what waits fails with the error that counts.
+    /// Stops the store with `error`, unless it has already stopped. Fails queued jobs with the first error,
+    /// and returns that.
     fn stop(&self, error: StoreError) -> StoreError {
         let mut state = self.lock();
         let error = state.stopped.get_or_insert(error).clone();
         let jobs = std::mem::take(&mut state.queue);
         drop(state);
         fail_jobs(jobs, &error);
-        self.wake_owner();
-        self.settled.notify_waiters();
+        self.wake_writer();
+        self.progress.notify_waiters();
         error
     }
 
-    /// The machine is gone: nobody is told anything. Gives what was on its way to the disk.
+    /// Simulates a crash: stops without calling any callback. Returns the queued jobs and the unwritten
+    /// commit position.
     pub(crate) fn abandon(&self) -> (VecDeque<Job>, Option<Position>) {
         let mut state = self.lock();
         state.stopped.get_or_insert(StoreError::Closed);
         let left = (std::mem::take(&mut state.queue), state.committed.take());
         drop(state);
-        self.wake_owner();
-        self.settled.notify_waiters();
+        self.wake_writer();
+        self.progress.notify_waiters();
         left
     }
 
-    /// Fails when no call is taken any more.
+    /// Fails if the store is closing or has stopped.
     pub(crate) fn check_open(&self) -> Result<(), StoreError> {
         self.lock().open()
     }
 
     pub(crate) fn stats(&self) -> StoreStats {
         let state = self.lock();
-        let oldest = state.in_work_since.or_else(|| oldest_write(&state.queue));
+        let oldest = state.in_flight_since.or_else(|| oldest_write(&state.queue));
         StoreStats {
             oldest_unfinished: oldest.map(|at| at.elapsed()),
             queue_bytes: state.queue_bytes,
@@ -360,9 +362,9 @@ impl Intake {
         self.fault.subscribe()
     }
 
-    pub(crate) fn wake_owner(&self) {
-        self.work_thread.notify_one();
-        self.work_task.notify_one();
+    pub(crate) fn wake_writer(&self) {
+        self.writer_thread.notify_one();
+        self.writer_task.notify_one();
     }
 }
 
@@ -387,7 +389,7 @@ impl State {
             committed: None,
             bytes: 0,
         };
-        self.in_work_since = oldest_write(&self.queue);
+        self.in_flight_since = oldest_write(&self.queue);
         while batch.bytes < BATCH_BYTES_MAX && batch.jobs.len() < BATCH_JOBS_MAX {
             let Some(job) = self.queue.pop_front() else {
                 break;
@@ -397,8 +399,9 @@ impl State {
             }
             batch.jobs.push(job);
         }
-        // It may name an entry that is still in the queue behind this batch, which must come first.
-        if self.queue.is_empty() && batch.writes() {
+        // The commit position may refer to an entry that is still queued, and that entry must be written
+        // first.
+        if self.queue.is_empty() && batch.has_writes() {
             batch.committed = self.committed.take();
         }
         Some(Work::Batch(batch))
@@ -406,8 +409,8 @@ impl State {
 }
 
 impl Batch {
-    /// Whether anything in it needs a flush.
-    pub(crate) fn writes(&self) -> bool {
+    /// Whether the batch needs a flush.
+    pub(crate) fn has_writes(&self) -> bool {
         self.jobs.iter().any(|job| matches!(job, Job::Write(_)))
     }
 }
@@ -423,8 +426,8 @@ fn fail_jobs(jobs: impl IntoIterator<Item = Job>, error: &StoreError) {
     for job in jobs {
         match job {
             Job::Write(request) => (request.done)(Err(error.clone())),
-            // A reader that went away needs no answer.
-            Job::Read(request) => drop(request.answer.map(|answer| answer.send(Err(error.clone())))),
+            // The reader may have stopped waiting.
+            Job::Read(request) => drop(request.respond.map(|respond| respond.send(Err(error.clone())))),
         }
     }
 }

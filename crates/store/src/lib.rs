@@ -1,10 +1,12 @@
-//! The durable side of one replica: its log, vote, snapshots and the few facts about its data directory.
+//! The durable storage of one replica: its log, vote, snapshots, and the metadata of its data directory.
 //!
-//! Promises: what was acknowledged survives a crash of the process and of the machine; what is read back was checked
-//! against a checksum; a disk that fails or lies is a [`Fault`] that stops the replica, never an answer. Two stores
-//! keep the same trait: [`DiskStore`] on files, and [`MemoryStore`] on a simulated disk that loses what was not
-//! durable. Left out on purpose: Raft, the state machine and every meaning of the bytes. An entry is a position, a
-//! kind and bytes; a membership is bytes; a snapshot is a sequence of byte records.
+//! An acknowledged write survives a crash of the process or the machine, and reads are verified against
+//! checksums. A disk that fails or returns damaged data causes a [`Fault`], which stops the replica.
+//! [`DiskStore`] implements [`Store`] on files, and [`MemoryStore`] on a simulated disk that loses writes
+//! that were not yet durable.
+//!
+//! The store does not interpret what it holds: an entry is a position, a kind and bytes; a membership is
+//! bytes; a snapshot is a sequence of byte records.
 
 mod disk;
 mod error;

@@ -1,24 +1,24 @@
-//! How the disk does: what a replica watches to find out that its own disk is slow or stuck.
+//! Disk statistics, from which a replica detects that its own disk is slow or stuck.
 
 use std::time::Duration;
 
 use quorate_types::Histogram;
 
-/// Figures of a running store.
+/// Statistics of a running store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreStats {
     /// Flushes of the log since the store was opened.
     pub flushes: u64,
-    /// Median time of the last flushes, from the first byte handed to the disk until it said "durable". Before the first ones, that of
-    /// some small writes at the opening.
+    /// The median duration of recent flushes, from the first byte written until the sync returned. Before the
+    /// first flush, that of a few probe writes on opening.
     pub flush_p50: Duration,
     /// 99th percentile of the same flushes.
     pub flush_p99: Duration,
     /// The durations of all flushes since the store was opened.
     pub flush_times: Histogram,
-    /// Entries that those flushes made durable since the store was opened; divided by `flushes`, the group size.
+    /// Entries flushed since the store was opened. Divided by `flushes`, it gives the average batch size.
     pub entries_flushed: u64,
-    /// Age of the oldest write that is not durable yet; `None` when all is. A stuck disk shows here first.
+    /// The age of the oldest write that is not durable yet, if any. A stuck disk shows here first.
     pub oldest_unfinished: Option<Duration>,
     /// Bytes of writes that wait for the disk.
     pub queue_bytes: usize,
@@ -28,10 +28,10 @@ pub struct StoreStats {
     pub snapshot_bytes: u64,
 }
 
-/// The flushes whose times are kept.
+/// The number of recent flushes from which percentiles are computed.
 const WINDOW: usize = 1024;
 
-/// Counts flushes and remembers the times of the last ones.
+/// Counts flushes, and keeps the durations of the recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct Flushes {
     count: u64,
@@ -41,8 +41,8 @@ pub(crate) struct Flushes {
 }
 
 impl Flushes {
-    /// Before the first one: what tries of the disk took stands for it.
-    pub(crate) fn tried(times: Vec<Duration>) -> Self {
+    /// Starts with the durations of probe writes, which the first flushes replace.
+    pub(crate) fn from_probes(times: Vec<Duration>) -> Self {
         Self {
             recent: times,
             ..Self::default()
@@ -60,7 +60,7 @@ impl Flushes {
         self.entries += u64::try_from(entries).unwrap_or(0);
     }
 
-    /// The figures that come from here; the caller fills in the rest.
+    /// The flush statistics. The caller fills in the other fields.
     pub(crate) fn stats(&self) -> StoreStats {
         let mut sorted = self.recent.clone();
         sorted.sort_unstable();
@@ -81,16 +81,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tries_stand_for_flushes_until_there_are_some() {
+    fn probe_times_are_used_until_flushes_replace_them() {
         let ms = Duration::from_millis;
-        let mut flushes = Flushes::tried(vec![ms(3), ms(90), ms(4)]);
+        let mut flushes = Flushes::from_probes(vec![ms(3), ms(90), ms(4)]);
         assert_eq!((flushes.stats().flushes, flushes.stats().flush_p50), (0, ms(4)));
         (0..3).for_each(|_| flushes.record(ms(1), 1));
         assert_eq!(flushes.stats().flush_p99, ms(1));
     }
 
     #[test]
-    fn percentiles_are_of_the_recent_flushes() {
+    fn percentiles_cover_only_recent_flushes() {
         let mut flushes = Flushes::default();
         assert_eq!(flushes.stats(), StoreStats::default());
         for _ in 0..WINDOW {

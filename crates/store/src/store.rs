@@ -1,4 +1,4 @@
-//! The trait that a replica sees, and the plain values that cross it.
+//! The [`Store`] trait and the value types in its interface.
 
 use std::sync::Arc;
 
@@ -13,20 +13,20 @@ use crate::identity::Identity;
 use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
 use crate::stats::StoreStats;
 
-/// Bounds of what a store takes.
+/// The store's size limits.
 pub mod limits {
-    /// Largest payload of one entry, bytes. Larger than the largest command with its envelope by an order of
-    /// magnitude, small enough that a length read from a damaged disk cannot ask for all memory.
+    /// The largest payload of one entry. It is an order of magnitude above the largest command with its
+    /// envelope, and small enough that a damaged length cannot exhaust memory.
     pub const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// Largest record of a snapshot, bytes.
+    /// The largest record of a snapshot.
     pub const RECORD_BYTES_MAX: usize = quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
-    /// Largest encoded membership, bytes: nine members with the longest names and addresses need 8 KiB.
+    /// The largest encoded membership. Nine members with the longest names and addresses need 8 KiB.
     pub const MEMBERSHIP_BYTES_MAX: usize = 48 * 1024;
-    /// Memberships that the store remembers; the oldest is forgotten.
+    /// The number of recent memberships that the store keeps.
     pub const MEMBERSHIPS_KEPT: usize = 32;
-    /// Bytes of writes that may wait before [`Store::room`](super::Store::room) holds callers back.
+    /// Queued bytes at which [`Store::room`](super::Store::room) makes callers wait.
     pub const QUEUE_BYTES_SOFT: usize = 64 * 1024 * 1024;
-    /// Bytes of writes that may wait at all. A caller that ignores `room` and passes it stops the store.
+    /// The hard limit on queued bytes. A caller that ignores `room` and exceeds it stops the store.
     pub const QUEUE_BYTES_HARD: usize = 256 * 1024 * 1024;
 }
 
@@ -35,10 +35,11 @@ pub mod limits {
 /// It must be quick and must not call back into the store.
 pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
-/// A vote: the highest term that a replica has seen, the candidate it voted for in it, and whether that candidate
-/// was elected.
+/// A Raft vote: the highest term that a replica has seen, the candidate it voted for in that term, and
+/// whether that candidate was elected.
 ///
-/// The order is Raft's, made total: term, then candidate, then "elected" above "voted for". A vote never goes back.
+/// Votes are totally ordered: by term, then by candidate, then "elected" above "voted for". A replica's vote
+/// never decreases.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Vote {
     /// The term.
@@ -49,23 +50,23 @@ pub struct Vote {
     pub committed: bool,
 }
 
-/// What an entry carries.
+/// The type of an entry's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum EntryKind {
-    /// Nothing: a new leader's first entry.
+    /// A new leader's empty first entry.
     Blank,
     /// A command for the state machine.
     Command,
-    /// A membership of the group.
+    /// A cluster membership.
     Membership,
 }
 
 /// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it stands.
+    /// Its position in the log.
     pub position: Position,
-    /// What its payload is.
+    /// The type of its payload.
     pub kind: EntryKind,
     /// Opaque to the store; at most [`limits::ENTRY_BYTES_MAX`].
     pub payload: Bytes,
@@ -76,7 +77,8 @@ pub struct Entry {
 pub struct LogState {
     /// The last saved vote.
     pub vote: Option<Vote>,
-    /// The last saved commit position. After a crash it may be older than what was saved, never newer than `last`.
+    /// The last saved commit position. After a crash it may be older than what was saved, never newer than
+    /// `last`.
     pub committed: Option<Position>,
     /// The last entry that was removed from the front; a snapshot covers it.
     pub purged: Option<Position>,

@@ -1,8 +1,8 @@
-//! The log as its callers see it: positions, vote, and the newest entries, ahead of the disk.
+//! The in-memory view of the log: its positions, vote and newest entries, including writes that are not yet
+//! durable.
 //!
-//! Promises: every rule of the log is checked here, in call order, before a write is queued, so that both stores
-//! agree on what is legal and the disk is never asked for what it would refuse. An entry stays until it is durable,
-//! and beyond that until the tail outgrows its bound. Left out on purpose: IO, queues, callbacks.
+//! Every log invariant is checked here, in call order, before a write is queued. Both stores therefore accept
+//! the same writes, and the disk never gets one that it would reject.
 
 use std::collections::VecDeque;
 
@@ -11,26 +11,27 @@ use quorate_types::Position;
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::store::{Entry, LogState, Vote};
 
-/// What an entry takes on disk beyond its payload: the record's type, position, payload header and checksum. Counted
-/// so that the tail holds at least what the open chunk of the log holds; see `disk::log`.
+/// An entry's size on disk beyond its payload: the record's type, position, payload header and checksum. It
+/// is counted so that the tail holds at least the entries of the open chunk; see `disk::log`.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 45;
 
-/// A write that was found legal and is to be made durable.
+/// A validated write that must be made durable.
 #[derive(Debug, Clone)]
 pub(crate) enum Write {
     Append(Vec<Entry>),
     Vote(Vote),
-    /// `is_seen`: the tail holds the entry at `keep`, so the disk need not look whether it is the one that is meant.
+    /// `is_verified`: the tail holds the entry at `keep`, so its position need not be checked on disk.
     Truncate {
         keep: Option<Position>,
-        is_seen: bool,
+        is_verified: bool,
     },
-    /// `is_seen`: as above, for the entry at `upto`.
+    /// `is_verified`: the same, for the entry at `upto`.
     Purge {
         upto: Position,
-        is_seen: bool,
+        is_verified: bool,
     },
-    /// The log begins anew after `at`; of what it held only what ends at `keep` may still be believed.
+    /// Empties the log, which continues after `at`. Of its old entries, only those up to `keep` are known to
+    /// be valid.
     Restart {
         at: Position,
         keep: Option<Position>,
@@ -38,7 +39,7 @@ pub(crate) enum Write {
 }
 
 impl Write {
-    /// What it takes in the queue, bytes.
+    /// The bytes that the write counts for in the queue.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Append(entries) => entries.iter().map(entry_bytes).sum(),
@@ -54,46 +55,48 @@ impl Write {
     }
 }
 
-/// Where the entries of a read are.
+/// The result of a read: the entries, or where to find them.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
-    Here(Vec<Entry>),
-    /// Older than the tail: on disk, in this range of indexes.
+    InMemory(Vec<Entry>),
+    /// The entries in this index range are older than the tail, and must be read from disk.
     OnDisk {
         from: u64,
         to: u64,
     },
 }
 
-/// A rule that a caller broke, as a sentence.
+/// A description of an invariant that a caller broke.
 pub(crate) type Violation = String;
 
 #[derive(Debug, Clone)]
-struct Held {
+struct TailEntry {
     entry: Entry,
     sequence: u64,
 }
 
-/// See the module.
+/// The log's state and its tail of recent entries. An entry stays in the tail until it is durable, and after
+/// that until the tail exceeds its size limit.
 #[derive(Debug, Clone)]
 pub(crate) struct LogView {
     state: LogState,
-    /// Index of the first entry that the log holds; meaningless while it holds none.
+    /// The index of the log's first entry. Meaningless while the log is empty.
     first: u64,
-    tail: VecDeque<Held>,
+    tail: VecDeque<TailEntry>,
     tail_bytes: usize,
     tail_bytes_max: usize,
-    /// Entries of this write and of earlier ones are durable.
+    /// The sequence number of the last durable write.
     durable: u64,
 }
 
 impl LogView {
-    /// A view of what is durable: the state, the first index held, and the newest entries up to `state.last`.
+    /// Creates a view of a durable log, from its state, its first index and its newest entries up to
+    /// `state.last`.
     pub(crate) fn new(state: LogState, first: u64, tail: Vec<Entry>, tail_bytes_max: usize) -> Self {
         let tail_bytes = tail.iter().map(entry_bytes).sum();
         let tail = tail
             .into_iter()
-            .map(|entry| Held { entry, sequence: 0 })
+            .map(|entry| TailEntry { entry, sequence: 0 })
             .collect();
         Self {
             state,
@@ -109,22 +112,22 @@ impl LogView {
         self.state
     }
 
-    /// Index of the first entry that the log holds, or will hold.
+    /// The index of the log's first entry, or of the next one if the log is empty.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    /// Bytes of the entries that are held here.
+    /// The size of the entries in the tail.
     pub(crate) fn tail_bytes(&self) -> usize {
         self.tail_bytes
     }
 
-    /// Entries from `[from, to)`, or where they are.
+    /// Returns entries in `[from, to)` from the tail, or the range to read from disk.
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> Lookup {
         let end = self.state.last.map_or(0, |last| last.index.0.saturating_add(1));
         let (from, to) = (from.max(self.first), to.min(end));
         if from >= to || self.is_empty() {
-            return Lookup::Here(Vec::new());
+            return Lookup::InMemory(Vec::new());
         }
         let tail_first = self.tail.front().map_or(end, |held| held.entry.position.index.0);
         if from < tail_first {
@@ -140,7 +143,7 @@ impl LogView {
             .skip(skip)
             .take(take)
             .map(|held| held.entry.clone());
-        Lookup::Here(take_bytes(wanted, bytes_max))
+        Lookup::InMemory(take_bytes(wanted, bytes_max))
     }
 
     pub(crate) fn append(&mut self, entries: Vec<Entry>, sequence: u64) -> Result<Write, Violation> {
@@ -166,7 +169,7 @@ impl LogView {
         for entry in &entries {
             self.tail_bytes += entry_bytes(entry);
             let entry = entry.clone();
-            self.tail.push_back(Held { entry, sequence });
+            self.tail.push_back(TailEntry { entry, sequence });
         }
         self.state.last = last;
         self.evict();
@@ -181,13 +184,13 @@ impl LogView {
         Ok(Write::Vote(vote))
     }
 
-    /// Whether the position is news: above the saved one, and within the log.
+    /// Saves the commit position if it is above the saved one and within the log. Returns whether it did.
     pub(crate) fn save_committed(&mut self, committed: Option<Position>) -> bool {
-        let is_news = committed > self.state.committed && committed <= self.state.last;
-        if is_news {
+        let advances = committed > self.state.committed && committed <= self.state.last;
+        if advances {
             self.state.committed = committed;
         }
-        is_news
+        advances
     }
 
     /// `None` when there is nothing to remove.
@@ -200,8 +203,8 @@ impl LogView {
         } = self.state;
         let index = |position: Option<Position>| position.map(|p| p.index);
         if index(keep) >= index(last) {
-            let is_other = index(keep) == index(last) && keep != last;
-            return match is_other {
+            let conflicts = index(keep) == index(last) && keep != last;
+            return match conflicts {
                 true => Err(format!("the log ends at {last:?}, not at {keep:?}")),
                 false => Ok(None),
             };
@@ -216,7 +219,7 @@ impl LogView {
                 "truncation after {keep:?}, but the log is purged up to {purged:?}"
             ));
         }
-        let is_seen = keep.map_or(Ok(true), |keep| self.sees(keep))?;
+        let is_verified = keep.map_or(Ok(true), |keep| self.tail_holds(keep))?;
         let next = keep.map_or(0, |p| p.index.0.saturating_add(1));
         while self
             .tail
@@ -225,10 +228,10 @@ impl LogView {
         {
             self.tail_bytes -= self.tail.pop_back().map_or(0, |held| entry_bytes(&held.entry));
         }
-        // While a log is replayed, its beginning may be known from a longer tail that is now cut.
+        // During replay, `first` may come from a checkpoint that lies beyond this truncation.
         self.first = self.first.min(next);
         self.state.last = keep;
-        Ok(Some(Write::Truncate { keep, is_seen }))
+        Ok(Some(Write::Truncate { keep, is_verified }))
     }
 
     /// `None` when there is nothing to remove.
@@ -243,16 +246,16 @@ impl LogView {
             return Ok(None);
         }
         let write = if last.is_none_or(|last| upto.index > last.index) {
-            // A snapshot was installed. What the log holds may contradict it beyond the committed part, even with a
-            // later term, so it must not be kept as the log's "last".
+            // A snapshot was installed. Beyond the commit position, the log may conflict with it, even with a
+            // later term, so the old last position must not be kept.
             if committed > Some(upto) {
                 return Err(format!("purge up to {upto}, but {committed:?} is committed"));
             }
             let keep = committed.max(purged);
             Write::Restart { at: upto, keep }
         } else {
-            let is_seen = self.sees(upto)?;
-            Write::Purge { upto, is_seen }
+            let is_verified = self.tail_holds(upto)?;
+            Write::Purge { upto, is_verified }
         };
         while self
             .tail
@@ -269,8 +272,8 @@ impl LogView {
         Ok(Some(write))
     }
 
-    /// The writes up to this one are durable.
-    pub(crate) fn durable(&mut self, sequence: u64) {
+    /// Marks the writes up to this sequence number as durable.
+    pub(crate) fn mark_durable(&mut self, sequence: u64) {
         self.durable = self.durable.max(sequence);
         self.evict();
     }
@@ -279,8 +282,8 @@ impl LogView {
         self.state.last.is_none_or(|last| self.state.purged == Some(last))
     }
 
-    /// Whether the tail holds the entry at this position; another one at its index is a violation.
-    fn sees(&self, position: Position) -> Result<bool, Violation> {
+    /// Whether the tail holds the entry at this position. A different entry at that index is a violation.
+    fn tail_holds(&self, position: Position) -> Result<bool, Violation> {
         let first = self.tail.front().map(|held| held.entry.position.index);
         let Some(first) = first.filter(|first| *first <= position.index) else {
             return Ok(false);
@@ -303,7 +306,7 @@ impl LogView {
     }
 }
 
-/// The first of `entries` whose payloads together stay within `bytes_max`, but at least one.
+/// The longest prefix of `entries` whose payloads fit in `bytes_max`, but at least one entry.
 pub(crate) fn take_bytes(entries: impl Iterator<Item = Entry>, bytes_max: usize) -> Vec<Entry> {
     let mut taken = Vec::new();
     let mut bytes = 0_usize;
@@ -326,7 +329,7 @@ fn offset(from: u64, to: u64) -> usize {
     usize::try_from(to.saturating_sub(from)).unwrap_or(usize::MAX)
 }
 
-/// Shorthand for tests all over this crate.
+/// Helpers for this crate's unit tests.
 #[cfg(test)]
 pub(crate) mod sample {
     use bytes::Bytes;
@@ -393,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_legal() {
+    fn valid_writes_are_applied() {
         type Want = (Option<Position>, Option<Position>, Vec<u64>);
         let cases: Vec<(&str, Vec<Step>, Want)> = vec![
             ("nothing", vec![], (None, None, vec![])),
@@ -447,7 +450,7 @@ mod tests {
         ];
         for (name, steps, want) in cases {
             let view = run(steps).unwrap_or_else(|violation| panic!("{name}: {violation}"));
-            let Lookup::Here(held) = view.read(0, u64::MAX, usize::MAX) else {
+            let Lookup::InMemory(held) = view.read(0, u64::MAX, usize::MAX) else {
                 panic!("{name}: nothing is on disk");
             };
             let held = held.iter().map(|e| e.position.index.0).collect();
@@ -456,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not() {
+    fn invalid_writes_are_rejected() {
         let cases: Vec<(&str, Vec<Step>)> = vec![
             ("a hole", vec![Append(entries(1, 0..2)), Append(entries(1, 3..4))]),
             ("a hole within", vec![Append(vec![entry(1, 0), entry(1, 2)])]),
@@ -516,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_position_moves_forward_within_the_log_and_nowhere_else() {
+    fn commit_position_only_advances_within_the_log() {
         let mut view = run(vec![Append(entries(1, 0..3))]).unwrap();
         let cases = [
             (None, false),
@@ -533,35 +536,35 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_keeps_what_is_not_durable_and_sheds_the_rest() {
+    fn tail_evicts_only_durable_entries() {
         let one = entry_bytes(&entry(1, 0));
         let mut view = LogView::new(LogState::default(), 0, Vec::new(), 2 * one);
         view.append(entries(1, 0..4), 1).unwrap();
         view.append(entries(1, 4..6), 2).unwrap();
         assert_eq!(view.tail.len(), 6, "nothing is durable yet");
-        view.durable(1);
+        view.mark_durable(1);
         assert_eq!(view.tail.len(), 2);
         assert_eq!(
             view.read(1, 6, usize::MAX),
             Lookup::OnDisk { from: 1, to: 4 },
             "the older part first"
         );
-        assert_eq!(view.read(4, 9, usize::MAX), Lookup::Here(entries(1, 4..6)));
+        assert_eq!(view.read(4, 9, usize::MAX), Lookup::InMemory(entries(1, 4..6)));
         assert_eq!(view.tail_bytes, 2 * one);
     }
 
     #[test]
-    fn a_read_stops_at_its_bytes_but_gives_one() {
+    fn read_respects_the_byte_limit_but_returns_at_least_one_entry() {
         let view = run(vec![Append(entries(1, 0..4))]).unwrap();
         let bytes = entry(1, 0).payload.len();
         for (bytes_max, want) in [(0, 1), (bytes, 1), (2 * bytes, 2), (usize::MAX, 4)] {
             assert_eq!(
                 view.read(0, 4, bytes_max),
-                Lookup::Here(entries(1, 0..want)),
+                Lookup::InMemory(entries(1, 0..want)),
                 "{bytes_max}"
             );
         }
-        assert_eq!(view.read(3, 3, usize::MAX), Lookup::Here(vec![]));
-        assert_eq!(view.read(4, 9, usize::MAX), Lookup::Here(vec![]));
+        assert_eq!(view.read(3, 3, usize::MAX), Lookup::InMemory(vec![]));
+        assert_eq!(view.read(4, 9, usize::MAX), Lookup::InMemory(vec![]));
     }
 }

@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 /// Creates a client of the cluster. The supervisor needs a new one after the cluster was restored from a backup.
 pub type Connect = Box<dyn Fn() -> Result<Client, String>>;
 
+/// Reads the configuration file.
+pub type Load<T> = Box<dyn Fn() -> Result<T, String>>;
+
 /// Why the supervisor ended.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -37,8 +40,10 @@ pub struct Settings {
     pub ttl: Duration,
     /// How long to wait before taking the role from a lower priority. `None` never takes it.
     pub preempt_after: Option<Duration>,
-    /// The health check.
-    pub check: Option<Check>,
+    /// The health checks.
+    pub checks: Vec<Check>,
+    /// A shell command to run after each change of state. Nothing waits for it.
+    pub on_change: Option<String>,
     /// Where to serve the HTTP probe.
     pub probe: Option<SocketAddr>,
     /// When to campaign again after the service ended by itself.
@@ -48,9 +53,9 @@ pub struct Settings {
 }
 
 /// Everything that runs only on the holder.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
-    /// The role's name.
+    /// The role's name. It is empty for a program that runs without a role.
     pub role: String,
     /// This candidate's name.
     pub candidate: String,
@@ -73,7 +78,7 @@ pub struct Service {
 }
 
 /// A health check.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Check {
     /// A shell command that exits with 0 if the service is healthy.
     pub command: String,
@@ -85,6 +90,12 @@ pub struct Check {
     pub failures: u32,
     /// How long after the start failures are ignored, unless the check has passed.
     pub start_period: Duration,
+    /// This many consecutive successes make an unhealthy service healthy.
+    pub successes: u32,
+    /// Whether the check runs on every candidate at all times, and not only while the service runs.
+    pub is_host_check: bool,
+    /// If set, a failing host check lowers the priority by this much, and the candidate stays eligible.
+    pub weight: Option<u32>,
 }
 
 /// When a candidate campaigns again after its service ended by itself.

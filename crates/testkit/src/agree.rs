@@ -1,7 +1,7 @@
-//! Do the replicas agree? Their digests at the same index, as each tells them.
+//! Checks that the replicas have the same state digest at the same applied index.
 //!
-//! Promises: two digests that differ at the same index are an error at once; replicas that lag are waited for. Left out
-//! on purpose: what the state should be; see [`crate::judge`].
+//! The check waits for replicas that lag, and fails at once if two digests differ at one index. Whether the
+//! state is correct is checked by [`crate::judge`].
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::KitError;
 
-/// Waits until all `nodes` have applied the same index, and gives their statuses.
+/// Waits until all `nodes` have applied the same index, and returns their statuses.
 ///
 /// # Errors
 /// [`KitError::Waited`] when they do not come together, with what each said last; at once when they differ.
@@ -22,7 +22,7 @@ pub async fn agree(
 ) -> Result<Vec<v1::StatusResponse>, KitError> {
     let client = client.with_deadline(Duration::from_secs(2).min(patience));
     let mut last = String::new();
-    let asking = async {
+    let polling = async {
         loop {
             let mut statuses = Vec::new();
             last.clear();
@@ -36,13 +36,13 @@ pub async fn agree(
                 }
             }
             match compare(&statuses) {
-                Comparison::Differ => return Err(()),
+                Comparison::DifferentState => return Err(()),
                 Comparison::Same if statuses.len() == nodes.len() => return Ok(statuses),
-                Comparison::Same | Comparison::Apart => sleep(Duration::from_millis(20)).await,
+                Comparison::Same | Comparison::DifferentIndex => sleep(Duration::from_millis(20)).await,
             }
         }
     };
-    match timeout(patience, asking).await {
+    match timeout(patience, polling).await {
         Ok(Ok(statuses)) => Ok(statuses),
         Ok(Err(())) => Err(KitError::waited(
             "the replicas agree; they never will",
@@ -73,10 +73,10 @@ fn describe(status: &v1::StatusResponse) -> String {
 #[derive(Debug, PartialEq, Eq)]
 enum Comparison {
     Same,
-    /// Not at the same index.
-    Apart,
-    /// At the same index with different states.
-    Differ,
+    /// The replicas have applied different indexes.
+    DifferentIndex,
+    /// Two replicas have different states at the same index.
+    DifferentState,
 }
 
 fn compare(statuses: &[v1::StatusResponse]) -> Comparison {
@@ -84,9 +84,9 @@ fn compare(statuses: &[v1::StatusResponse]) -> Comparison {
     for (number, one) in statuses.iter().enumerate() {
         for other in &statuses[number + 1..] {
             if one.applied_index != other.applied_index {
-                comparison = Comparison::Apart;
+                comparison = Comparison::DifferentIndex;
             } else if one.state_digest != other.state_digest {
-                return Comparison::Differ;
+                return Comparison::DifferentState;
             }
         }
     }
@@ -105,23 +105,27 @@ mod tests {
             ..Default::default()
         };
         let cases = [
-            ("nobody", vec![], Comparison::Same),
+            ("no replica", vec![], Comparison::Same),
             ("one", vec![at(5, 1)], Comparison::Same),
             (
                 "all the same",
                 vec![at(5, 1), at(5, 1), at(5, 1)],
                 Comparison::Same,
             ),
-            ("one lags", vec![at(5, 1), at(4, 9), at(5, 1)], Comparison::Apart),
+            (
+                "one lags",
+                vec![at(5, 1), at(4, 9), at(5, 1)],
+                Comparison::DifferentIndex,
+            ),
             (
                 "two differ",
                 vec![at(5, 1), at(5, 1), at(5, 2)],
-                Comparison::Differ,
+                Comparison::DifferentState,
             ),
             (
                 "one lags and two differ",
                 vec![at(4, 1), at(5, 1), at(5, 2)],
-                Comparison::Differ,
+                Comparison::DifferentState,
             ),
         ];
         for (name, statuses, want) in cases {

@@ -1,8 +1,8 @@
-//! Tests that expect a stable leader, on a machine that may stall.
+//! Support for tests that expect a stable leader, on a machine that may stall.
 //!
-//! When the processes or the disk stall for as long as a follower's election timeout, the replicas are right to elect another
-//! leader. [`with_stable_leader`] repeats a test in that one case. It never catches a panic: every other failed assertion, a lost
-//! write for example, fails the test at once.
+//! When the processes or the disk stall for as long as a follower's election timeout, the replicas are right
+//! to elect another leader. [`with_stable_leader`] repeats a test in that one case. It never catches a panic:
+//! every other failed assertion, a lost write for example, fails the test at once.
 
 use std::fmt::Debug;
 use std::io::Write;
@@ -11,9 +11,9 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// A machine that stalls in each of so many runs is too busy for the test.
+/// A machine that stalls in this many runs in a row is too busy for the test.
 const RUNS_MAX: usize = 4;
-/// Between two measurements.
+/// The interval between two measurements.
 const PERIOD: Duration = Duration::from_millis(5);
 
 /// Records the first leader change that a test did not expect.
@@ -21,8 +21,8 @@ const PERIOD: Duration = Duration::from_millis(5);
 pub struct LeaderCheck(OnceLock<String>);
 
 impl LeaderCheck {
-    /// Expects the leader (and term) `after` to equal the one `before`. A difference fails the test when it returns, not here, so
-    /// that the safety checks after this call still run.
+    /// Expects the leader (and term) `after` to equal the one `before`. A difference fails the test when it
+    /// returns, not here, so that the safety checks after this call still run.
     pub fn unchanged<T: PartialEq + Debug>(&self, before: T, after: T, when: &str) {
         if before != after {
             self.0
@@ -31,7 +31,8 @@ impl LeaderCheck {
     }
 }
 
-/// Runs `test`, and repeats it if its only failure was a leader change while the machine stalled for `pause` or longer.
+/// Runs `test`, and repeats it if its only failure was a leader change while the machine stalled for `pause`
+/// or longer.
 ///
 /// `pause` is a little less than the shortest election timeout of the tested replicas.
 ///
@@ -52,7 +53,7 @@ pub fn with_stable_leader(pause: Duration, test: impl Fn(&LeaderCheck)) {
     }
 }
 
-/// Runs `test` once. A panic does not say whether it is about the leader or about safety, so none is retried.
+/// Runs `test` once. A panic may report a safety failure instead of a leader change, so none is retried.
 #[deprecated(note = "use `with_stable_leader`, which retries only an unexpected leader change")]
 pub fn on_a_calm_machine(_pause: Duration, test: impl Fn()) {
     test();
@@ -98,7 +99,7 @@ impl StallMeter {
 
     fn stop(self) -> Duration {
         drop(self.stop);
-        self.thread.join().expect("it measures until it is stopped")
+        self.thread.join().expect("the measuring thread does not panic")
     }
 }
 
@@ -109,11 +110,11 @@ mod tests {
 
     use super::*;
 
-    /// Every machine stalls for no time at all, and none for a year.
+    /// Stall thresholds: every machine reaches the first, and none reaches the second.
     const STALLS: Duration = Duration::ZERO;
     const KEEPS_UP: Duration = Duration::from_secs(31_536_000);
 
-    /// How often a test is run, and whether it fails in the end. `test` is given the number of the run.
+    /// Returns how many times `test` ran, and whether it finally failed. `test` receives the run number.
     fn runs(pause: Duration, test: impl Fn(usize, &LeaderCheck)) -> (usize, bool) {
         let runs = Cell::new(0);
         let outcome = catch_unwind(AssertUnwindSafe(|| {

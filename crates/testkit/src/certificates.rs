@@ -1,6 +1,6 @@
-//! Certificates for tests: a CA that exists for one test, and what it signs.
+//! A throwaway certificate authority for tests.
 //!
-//! Promises: nothing is read from the machine, and each key is fresh. Left out on purpose: everything that real CAs are for.
+//! Every key is newly generated, and nothing is read from the host. Do not use it as a real CA.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,21 +11,21 @@ use rcgen::{
     date_time_ymd,
 };
 
-const BROKEN: &str = "a certificate for a test can always be made";
+const INFALLIBLE: &str = "a certificate for a test can always be made";
 
-/// Signs certificates.
+/// A certificate authority with a self-signed root.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// What a certificate is to be.
+/// The parameters of a certificate to issue.
 #[derive(Debug, Clone)]
 pub struct Wanted<'a> {
-    /// Its common name.
+    /// The common name.
     pub name: &'a str,
-    /// Host names and addresses that it is for.
+    /// The host names and IP addresses that the certificate is valid for.
     pub hosts: &'a [&'a str],
-    /// When it begins to be valid, seconds from now.
+    /// The start of validity, in seconds from now.
     pub from_s: i64,
-    /// When it ends, seconds from now.
+    /// The end of validity, in seconds from now.
     pub until_s: i64,
     /// Whether servers may use it.
     pub server: bool,
@@ -34,7 +34,7 @@ pub struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// A certificate for servers and clients of this machine, from a day ago for a year.
+    /// A server and client certificate for localhost, valid from a day ago until a year from now.
     pub const LOOPBACK: Wanted<'static> = Wanted {
         name: "a test",
         hosts: &["127.0.0.1", "localhost"],
@@ -55,7 +55,7 @@ pub struct Issued {
     pub der: Vec<u8>,
 }
 
-/// Where a certificate, its key and a CA were written.
+/// The paths of the files that [`Authority::write`] wrote.
 #[derive(Debug, Clone)]
 pub struct Paths {
     /// The certificate.
@@ -67,14 +67,14 @@ pub struct Paths {
 }
 
 impl Authority {
-    /// A new CA of this name.
+    /// Creates a CA with this common name.
     #[must_use]
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect(BROKEN);
-        Self(CertifiedIssuer::self_signed(params, key).expect(BROKEN))
+        let key = KeyPair::generate().expect(INFALLIBLE);
+        Self(CertifiedIssuer::self_signed(params, key).expect(INFALLIBLE))
     }
 
     /// The CA's certificate, PEM.
@@ -87,7 +87,7 @@ impl Authority {
     #[must_use]
     pub fn issue(&self, wanted: &Wanted<'_>) -> Issued {
         let hosts: Vec<String> = wanted.hosts.iter().map(|host| (*host).to_owned()).collect();
-        let mut params = CertificateParams::new(hosts).expect(BROKEN);
+        let mut params = CertificateParams::new(hosts).expect(INFALLIBLE);
         params.distinguished_name.push(DnType::CommonName, wanted.name);
         let purposes = [
             (wanted.server, ExtendedKeyUsagePurpose::ServerAuth),
@@ -97,8 +97,8 @@ impl Authority {
         params.extended_key_usages = allowed.map(|(_, purpose)| purpose).collect();
         let at = |from_now_s| date_time_ymd(1970, 1, 1) + Duration::from_secs(from_now(from_now_s));
         (params.not_before, params.not_after) = (at(wanted.from_s), at(wanted.until_s));
-        let key = KeyPair::generate().expect(BROKEN);
-        let cert = params.signed_by(&key, &self.0).expect(BROKEN);
+        let key = KeyPair::generate().expect(INFALLIBLE);
+        let cert = params.signed_by(&key, &self.0).expect(INFALLIBLE);
         Issued {
             cert: cert.pem(),
             key: key.serialize_pem(),
@@ -106,14 +106,15 @@ impl Authority {
         }
     }
 
-    /// Signs a certificate and writes it, its key and this CA into `directory`, over what was there.
+    /// Issues a certificate and writes it, its key and the CA certificate to `directory`, overwriting any
+    /// existing files.
     #[must_use]
     pub fn write(&self, directory: &Path, wanted: &Wanted<'_>) -> Paths {
         let issued = self.issue(wanted);
         let write = |name: &str, content: &str| {
             let path = directory.join(name);
             fs::create_dir_all(directory).expect("a directory for certificates");
-            fs::write(&path, content).expect("room for certificates");
+            fs::write(&path, content).expect("the certificate file is written");
             path
         };
         Paths {
@@ -124,7 +125,7 @@ impl Authority {
     }
 }
 
-/// So many seconds from now, since the epoch.
+/// Returns the Unix time that is `seconds` from now.
 fn from_now(seconds: i64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     now.as_secs().saturating_add_signed(seconds)

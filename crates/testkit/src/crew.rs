@@ -1,8 +1,8 @@
-//! Data nodes that hold the channels of a collection, whatever happens to the cluster.
+//! Simulated data nodes that check exclusive ownership of a collection's channels.
 //!
-//! Promises: who takes a channel while another one has not let go of it is noted, and judged in the end: one of the two has to be dead for
-//! the cluster. One of the nodes is killed again and again, so that there is always something to assign. Left out on purpose: what a
-//! data node does with its channels.
+//! When a node takes a channel that another node has not released, the overlap is recorded. At the end, the
+//! earlier holder's session must have ended. One node is killed repeatedly, so that the cluster always has
+//! channels to reassign. The nodes do nothing with their channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,19 +16,19 @@ use crate::error::KitError;
 use crate::invariant::holders::{Fence, Holders, Standing};
 use crate::load::schema;
 
-/// How long the mortal one lives.
-const LIFE: Duration = Duration::from_secs(3);
-/// Between two attempts to open a session, and between two looks at what is waited for.
+/// The lifetime of each process of the node that is killed repeatedly.
+const LIFETIME: Duration = Duration::from_secs(3);
+/// The interval between attempts to open a session, and between polls of a condition.
 const PAUSE: Duration = Duration::from_millis(20);
 const TTL: Duration = Duration::from_secs(5);
 
-/// See the module. Dropping it kills the nodes.
+/// A set of simulated data nodes. Dropping it kills them.
 #[derive(Debug)]
 pub struct Crew {
     client: Client,
     collection: Collection,
-    books: Arc<Mutex<Books>>,
-    /// Never looked at: dropping it ends them.
+    tracker: Arc<Mutex<Tracker>>,
+    /// Held only so that dropping it aborts the nodes.
     _nodes: JoinSet<()>,
 }
 
@@ -40,44 +40,45 @@ struct Collection {
 }
 
 #[derive(Debug, Default)]
-struct Books {
+struct Tracker {
     holders: Holders<u32>,
     held: BTreeMap<u32, BTreeSet<Fence>>,
-    /// Sessions whose process has ended; what still runs of it here does not exist.
+    /// Sessions whose simulated process has ended. Their late callbacks are ignored.
     ended: BTreeSet<Fence>,
-    takings: u64,
+    acquisitions: u64,
 }
 
-impl Books {
-    fn take(&mut self, shard: u32, who: Fence) {
-        if self.ended.contains(&who) {
+impl Tracker {
+    fn take(&mut self, shard: u32, holder: Fence) {
+        if self.ended.contains(&holder) {
             return;
         }
-        self.holders.take(&shard, who);
-        self.held.entry(shard).or_default().insert(who);
-        self.takings += 1;
+        self.holders.take(&shard, holder);
+        self.held.entry(shard).or_default().insert(holder);
+        self.acquisitions += 1;
     }
 
-    fn leave(&mut self, shard: u32, who: Fence) {
-        self.holders.leave(&shard, who);
-        self.held.entry(shard).or_default().remove(&who);
+    fn leave(&mut self, shard: u32, holder: Fence) {
+        self.holders.leave(&shard, holder);
+        self.held.entry(shard).or_default().remove(&holder);
     }
 
-    fn gone(&mut self, who: Fence) {
-        self.ended.insert(who);
-        self.holders.gone(who);
+    fn gone(&mut self, holder: Fence) {
+        self.ended.insert(holder);
+        self.holders.gone(holder);
         for held in self.held.values_mut() {
-            held.remove(&who);
+            held.remove(&holder);
         }
     }
 }
 
-fn lock(books: &Mutex<Books>) -> MutexGuard<'_, Books> {
-    books.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(tracker: &Mutex<Tracker>) -> MutexGuard<'_, Tracker> {
+    tracker.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Crew {
-    /// Creates collection `name` with `shards` shards, and `nodes` data nodes, which share the clients in turns.
+    /// Creates collection `name` with `shards` shards, and starts `nodes` data nodes, which use `clients`
+    /// round-robin.
     ///
     /// # Errors
     /// [`KitError::Client`] when the collection cannot be created.
@@ -95,59 +96,59 @@ impl Crew {
             name: name.to_owned(),
             shards,
         };
-        let books = Arc::<Mutex<Books>>::default();
+        let tracker = Arc::<Mutex<Tracker>>::default();
         let mut tasks = JoinSet::new();
         for (number, client) in (0..nodes).zip(clients.iter().cycle()) {
-            let life = if number == 0 { LIFE } else { Duration::MAX };
+            let lifetime = if number == 0 { LIFETIME } else { Duration::MAX };
             let name = format!("{name}-{number}");
-            tasks.spawn(lives(
+            tasks.spawn(run_node(
                 client.clone(),
                 name,
-                life,
+                lifetime,
                 collection.id,
-                Arc::clone(&books),
+                Arc::clone(&tracker),
             ));
         }
         Ok(Self {
             client,
             collection,
-            books,
+            tracker,
             _nodes: tasks,
         })
     }
 
-    /// Waits until each channel has one who holds it.
+    /// Waits until each channel has exactly one holder.
     ///
     /// # Errors
     /// [`KitError::Waited`] when that takes longer than `patience`.
     pub async fn whole(&self, patience: Duration) -> Result<(), KitError> {
-        let is_whole = || {
-            let books = lock(&self.books);
-            let held = (0..self.collection.shards).map(|shard| books.held.get(&shard));
+        let all_held = || {
+            let tracker = lock(&self.tracker);
+            let held = (0..self.collection.shards).map(|shard| tracker.held.get(&shard));
             held.into_iter()
                 .all(|held| held.is_some_and(|held| held.len() == 1))
         };
-        let come = async {
-            while !is_whole() {
+        let waiting = async {
+            while !all_held() {
                 sleep(PAUSE).await;
             }
         };
-        timeout(patience, come).await.map_err(|_| {
-            let held = format!("{:?}", lock(&self.books).held);
-            KitError::waited("each channel has one who holds it", patience, held)
+        timeout(patience, waiting).await.map_err(|_| {
+            let held = format!("{:?}", lock(&self.tracker).held);
+            KitError::waited("each channel has exactly one holder", patience, held)
         })
     }
 
-    /// Ends them; how often a channel was taken, and what must not have been, in words.
+    /// Stops the nodes. Returns how many times a channel was taken, and a description of each violation.
     ///
     /// # Errors
     /// [`KitError::Client`] when the cluster does not say who lives.
     pub async fn finish(self) -> Result<(u64, Vec<String>), KitError> {
-        let mut living = BTreeSet::new();
+        let mut live_sessions = BTreeSet::new();
         let mut request = v1::ListSessionsRequest::default();
         loop {
             let page = self.client.sessions().list(request.clone()).await?;
-            living.extend(
+            live_sessions.extend(
                 page.sessions
                     .iter()
                     .map(|session| (session.session_id, session.epoch)),
@@ -160,50 +161,56 @@ impl Crew {
                 ..Default::default()
             });
         }
-        // The list is younger than everything in the books, so the later one of two has held the work by now.
-        let standing = |_: &u32, who| match living.contains(&who) {
+        // The session list is newer than every recorded overlap, so it already reflects the later holder.
+        let standing = |_: &u32, holder| match live_sessions.contains(&holder) {
             true => Standing::Holds,
             false => Standing::Absent,
         };
-        let judged = {
-            let mut books = lock(&self.books);
-            (books.takings, books.holders.judge(standing))
+        let result = {
+            let mut tracker = lock(&self.tracker);
+            (tracker.acquisitions, tracker.holders.judge(standing))
         };
         let request = v1::DropCollectionRequest {
             name: self.collection.name,
             ..Default::default()
         };
         self.client.root().drop_collection(request).await?;
-        Ok(judged)
+        Ok(result)
     }
 }
 
-/// One node's processes, one after another.
-async fn lives(client: Client, name: String, life: Duration, collection: u64, books: Arc<Mutex<Books>>) {
+/// Runs one data node, and restarts it whenever its simulated process ends.
+async fn run_node(
+    client: Client,
+    name: String,
+    lifetime: Duration,
+    collection: u64,
+    tracker: Arc<Mutex<Tracker>>,
+) {
     loop {
-        let fenced = Arc::new(Mutex::new(None::<Fence>));
-        let (taking, leaving) = (Arc::clone(&books), Arc::clone(&books));
-        let (here, there) = (Arc::clone(&fenced), Arc::clone(&fenced));
+        let current_fence = Arc::new(Mutex::new(None::<Fence>));
+        let (tracker_on_assign, tracker_on_revoke) = (Arc::clone(&tracker), Arc::clone(&tracker));
+        let (fence_on_assign, fence_on_revoke) = (Arc::clone(&current_fence), Arc::clone(&current_fence));
         let is_ours = move |work: &v1::Work| {
             work.kind() == v1::WorkKind::DataChannel && work.collection_id == collection
         };
         let started = Worker::builder(&client, v1::WorkerKind::DataNode, &name, format!("{name}:1"))
             .ttl(TTL)
-            .on_assign(move |told, fence| {
-                let work = told.work.unwrap_or_default();
-                let who = (fence.session_id, fence.epoch.0);
+            .on_assign(move |assignment, fence| {
+                let work = assignment.work.unwrap_or_default();
+                let holder = (fence.session_id, fence.epoch.0);
                 if is_ours(&work) {
-                    *here.lock().unwrap_or_else(PoisonError::into_inner) = Some(who);
-                    lock(&taking).take(work.shard, who);
+                    *fence_on_assign.lock().unwrap_or_else(PoisonError::into_inner) = Some(holder);
+                    lock(&tracker_on_assign).take(work.shard, holder);
                 }
                 async { Ok(Taken::Held) }
             })
-            .on_revoke(move |told| {
-                let work = told.work.unwrap_or_default();
-                if let Some(who) = *there.lock().unwrap_or_else(PoisonError::into_inner)
+            .on_revoke(move |assignment| {
+                let work = assignment.work.unwrap_or_default();
+                if let Some(holder) = *fence_on_revoke.lock().unwrap_or_else(PoisonError::into_inner)
                     && is_ours(&work)
                 {
-                    lock(&leaving).leave(work.shard, who);
+                    lock(&tracker_on_revoke).leave(work.shard, holder);
                 }
                 async {}
             })
@@ -214,11 +221,11 @@ async fn lives(client: Client, name: String, life: Duration, collection: u64, bo
             continue;
         };
         let mut state = worker.state();
-        let over = state.wait_for(|state: &WorkerState| state.is_over());
-        // Whether it was told that its session is over, or its time has come, or the cluster is gone: it ends.
-        let _ = timeout(life, over).await;
-        let who = (worker.session().id(), worker.session().epoch().0);
+        let session_ended = state.wait_for(|state: &WorkerState| state.is_over());
+        // The process ends when its session ends or its lifetime has passed.
+        let _ = timeout(lifetime, session_ended).await;
+        let holder = (worker.session().id(), worker.session().epoch().0);
         drop(worker);
-        lock(&books).gone(who);
+        lock(&tracker).gone(holder);
     }
 }

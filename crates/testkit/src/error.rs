@@ -1,61 +1,61 @@
-//! Why a test could not be set up or carried on: one line each.
+//! The error type of the test kit.
 
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// See the module. A failure of the kit, not a verdict on the cluster.
+/// Why a test could not be set up or continued. This is not a finding about the cluster's correctness.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KitError {
-    /// A command of the system failed.
+    /// An external command failed.
     #[error("`{command}` failed: {said}")]
     Command {
-        /// With its arguments.
+        /// The command and its arguments.
         command: String,
-        /// What it said, or why it did not run.
+        /// The command's error output, or the reason why it did not start.
         said: String,
     },
     /// A file or directory of the test cannot be used.
     #[error("{}: {cause}", path.display())]
     File {
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         #[source]
         cause: io::Error,
     },
     /// A process cannot be started or signalled.
     #[error("replica {name}: {why}")]
     Process {
-        /// Whose.
+        /// The replica's name.
         name: String,
-        /// Why.
+        /// The reason.
         why: String,
     },
     /// The namespace cannot be entered.
     #[error("the network namespace {name} cannot be entered: {cause}")]
     Namespace {
-        /// Which.
+        /// The namespace's name.
         name: String,
-        /// Why.
+        /// The I/O error.
         #[source]
         cause: io::Error,
     },
-    /// A call that the kit itself needs was not answered.
-    #[error("a call of the test itself failed")]
+    /// A request that the kit itself needs failed.
+    #[error("a request of the test kit failed")]
     Client(#[from] quorate_client::Error),
-    /// A condition did not come true.
-    #[error("waited {patience:?} in vain until {what}: {last}")]
+    /// Waiting for a condition timed out.
+    #[error("timed out after {patience:?} waiting until {what}: {last}")]
     Waited {
         /// The condition.
         what: String,
-        /// How long.
+        /// The timeout.
         patience: Duration,
-        /// How things stood at last.
+        /// The last observed state.
         last: String,
     },
-    /// The watch that collects the history broke its promise.
+    /// The watch that collects the history failed, or a task of the load did.
     #[error("the watch that collects the history: {0}")]
     Watch(String),
 }

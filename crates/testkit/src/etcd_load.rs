@@ -1,10 +1,11 @@
-//! Load that is recorded through etcd's API: clients without any help, and watchers, at whichever replica they reach.
+//! A recorded workload on the etcd API: plain gRPC clients and watchers, spread over the replicas.
 //!
-//! Promises: every call that was made is in the record, whatever became of it, unless it was a read without an answer; so is every
-//! message of every watch. A client has one call under way, and goes to another replica after each that fails; a watch is resumed there
-//! behind what it was told last. The history is read at the end, from the first change on. Everything older is compacted meanwhile.
-//! Leases are held besides, under keys of their own: see [`leaser`]. Left out on
-//! purpose: the verdict, see [`crate::judge::keys`].
+//! The record contains every watch response and every call, except reads that got no response. A client has
+//! one call in flight, and switches to another replica after a failure. A watch resumes there after the last
+//! revision it received. The history is read at the end, from the workload's first change; older revisions
+//! are compacted during the run.
+//!
+//! Other tasks hold leases on separate keys; see [`Leases`]. [`crate::judge::keys`] checks the record.
 
 mod actor;
 mod leaser;
@@ -38,27 +39,27 @@ use link::{Link, Seeds};
 use mix::Mix;
 use watcher::Watcher;
 
-/// Between two attempts at something that has to succeed in the end.
+/// The delay between attempts at a call that must eventually succeed.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// What the load looks like.
+/// The parameters of the workload.
 #[derive(Debug, Clone)]
 pub struct EtcdShape {
-    /// Begins every key that the load writes, and nobody else.
+    /// The prefix of the workload's keys. Nothing else may write under it.
     pub prefix: String,
-    /// Tasks that call.
+    /// The number of client tasks.
     pub clients: usize,
-    /// Tasks that watch.
+    /// The number of watcher tasks.
     pub watchers: usize,
-    /// Tasks that hold one lease after the other.
+    /// The number of tasks that hold one lease after another.
     pub leases: usize,
-    /// What each client waits between two calls.
+    /// How long each client waits between calls.
     pub pause: Duration,
-    /// Decides what is called.
+    /// The random seed that selects the calls.
     pub seed: u64,
 }
 
-/// A load under way. Dropping it ends its tasks.
+/// A running workload. Dropping it aborts its tasks.
 pub struct EtcdLoad {
     seeds: Seeds,
     prefix: String,
@@ -72,38 +73,38 @@ pub struct EtcdLoad {
     answered: Arc<AtomicU64>,
 }
 
-/// A load that is over.
+/// The results of a finished workload.
 #[derive(Debug, Clone)]
 pub struct EtcdRecorded {
-    /// What the clients saw, and what happened.
+    /// The clients' observations and the cluster's history.
     pub record: KeysRecord,
-    /// What became of the leases.
+    /// The results of the lease tasks.
     pub leases: Leases,
     prefix: String,
 }
 
 impl EtcdRecorded {
-    /// The verdict of the judge that goes by revisions.
+    /// Runs the revision-based checker.
     #[must_use]
     pub fn violations(&self) -> Vec<KeysViolation> {
         judge(&self.record)
     }
 
-    /// The verdicts of the search for an order, for each key that it can judge, which uses no revisions.
+    /// Runs the linearizability search, which ignores revisions, on each register key.
     #[must_use]
     pub fn verdicts(&self, steps_max: usize) -> Vec<(String, Verdict)> {
         let registers = (0..mix::REGISTERS).map(|number| mix::register(&self.prefix, number));
-        let judged = registers.map(|key| {
+        let checked = registers.map(|key| {
             let operations = operations_of(&self.record.calls, &key);
             let verdict = check(&operations, steps_max);
             (String::from_utf8_lossy(&key).into_owned(), verdict)
         });
-        judged.collect()
+        checked.collect()
     }
 }
 
 impl EtcdLoad {
-    /// Starts it on the cluster at `seeds`.
+    /// Starts the workload on the cluster at `seeds`.
     ///
     /// # Errors
     /// [`KitError::Waited`] when the cluster takes no write within `patience`.
@@ -111,7 +112,7 @@ impl EtcdLoad {
         Self::start_over(Arc::new(Tcp), seeds, shape, patience).await
     }
 
-    /// The same, over another network.
+    /// Like [`start`](Self::start), but connects through `network`.
     ///
     /// # Errors
     /// As [`start`](Self::start).
@@ -129,9 +130,9 @@ impl EtcdLoad {
             key: format!("before/{}", shape.prefix).into(),
             ..Default::default()
         });
-        let floor = revision_of(&insist(seeds, &put, Instant::now(), patience).await?);
+        let floor = revision_of(&call_until_success(seeds, &put, Instant::now(), patience).await?);
         let (began, stop, answered) = (Instant::now(), CancellationToken::new(), Arc::default());
-        let (until, ends) = watch::channel(None);
+        let (until, end_revision) = watch::channel(None);
         let (mut clients, mut watchers, mut leasers) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
         for number in 0..shape.clients {
             let actor = Actor {
@@ -139,15 +140,19 @@ impl EtcdLoad {
                 mix: Mix::new(&shape.prefix, number, shape.seed, floor + 1),
                 began,
                 pause: shape.pause,
-                // One of them forgets what was before.
+                // The first client compacts the revisions from before the workload.
                 compact: (number == 0).then_some(floor),
                 answered: Arc::clone(&answered),
             };
             clients.spawn(actor.run(stop.clone()));
         }
         for number in 0..shape.watchers {
-            let watcher = Watcher::new(Link::new(seeds, number), wish(&shape.prefix, number), floor + 1);
-            watchers.spawn(watcher.run(ends.clone()));
+            let watcher = Watcher::new(
+                Link::new(seeds, number),
+                watch_request(&shape.prefix, number),
+                floor + 1,
+            );
+            watchers.spawn(watcher.run(end_revision.clone()));
         }
         for number in 0..shape.leases {
             let leaser = Leaser::new(Link::new(seeds, number), &shape, number);
@@ -167,34 +172,30 @@ impl EtcdLoad {
         })
     }
 
-    /// Calls that were answered so far.
+    /// Returns the number of successful calls so far.
     #[must_use]
     pub fn answered(&self) -> u64 {
         self.answered.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more calls were answered.
+    /// Waits until `calls` more calls have succeeded.
     ///
     /// # Errors
     /// [`KitError::Waited`] when it takes longer than `patience`.
     pub async fn progress(&self, calls: u64, patience: Duration) -> Result<(), KitError> {
         let from = self.answered();
-        let going_on = async {
+        let waiting = async {
             while self.answered() < from + calls {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(patience, going_on).await.map_err(|_| {
-            let last = format!("{} were", self.answered() - from);
-            KitError::waited(
-                format!("{calls} more of etcd's calls were answered"),
-                patience,
-                last,
-            )
+        timeout(patience, waiting).await.map_err(|_| {
+            let last = format!("only {} succeeded", self.answered() - from);
+            KitError::waited(format!("{calls} more etcd calls have succeeded"), patience, last)
         })
     }
 
-    /// Ends the load, once every watch was told everything, and reads the history.
+    /// Stops the workload, waits until every watch has caught up, and reads the history.
     ///
     /// # Errors
     /// [`KitError`] when the cluster does not answer, or a watch does not deliver.
@@ -213,17 +214,18 @@ impl EtcdLoad {
             range_end: format!("{}0", self.prefix).into(),
             ..Default::default()
         });
-        let last = insist(&self.seeds, &everything, self.began, patience).await?;
+        let last = call_until_success(&self.seeds, &everything, self.began, patience).await?;
         record.end = revision_of(&last);
         record.calls.push(last);
 
-        // A further watcher reads what happened, and is not one of those that are judged by it.
-        let (key, number) = (wish(&self.prefix, 0), self.watchers.len());
+        // An extra watcher reads the history. It is not among the watchers that are checked against it.
+        let (key, number) = (watch_request(&self.prefix, 0), self.watchers.len());
         let reader = Watcher::new(Link::new(&self.seeds, number), key, self.from);
-        // The watchers have gone only if their tasks failed, which shows below.
+        // Sending fails only if all watcher tasks have failed, which is reported below.
         let _ = self.until.send(Some(record.end));
         let reading = timeout(patience, reader.run(self.until.subscribe())).await;
-        let read = reading.map_err(|_| KitError::waited("the history was read", patience, "it was not"))?;
+        let read = reading
+            .map_err(|_| KitError::waited("the history was read", patience, "the watch did not catch up"))?;
         let events = read.into_iter().flat_map(|watched| watched.responses);
         let events = events.flat_map(|response| response.events);
         record.history = events
@@ -232,8 +234,12 @@ impl EtcdLoad {
         while !self.watchers.is_empty() {
             let joined = timeout(patience, self.watchers.join_next()).await;
             let late = |_| {
-                let last = format!("{} watches were not", self.watchers.len());
-                KitError::waited(format!("watches were told up to {}", record.end), patience, last)
+                let last = format!("{} watches are behind", self.watchers.len());
+                KitError::waited(
+                    format!("all watches have reached revision {}", record.end),
+                    patience,
+                    last,
+                )
             };
             if let Some(watches) = joined.map_err(late)? {
                 record.watches.extend(watches.map_err(failed)?);
@@ -258,8 +264,8 @@ fn revision_of(call: &Call) -> i64 {
     }
 }
 
-/// Calls until there is an answer. What is called does no harm when it is done twice.
-async fn insist(
+/// Retries until the call succeeds. The request must be safe to execute twice.
+async fn call_until_success(
     seeds: &Seeds,
     request: &Request,
     began: Instant,
@@ -275,17 +281,17 @@ async fn insist(
                     Told::Answered(_) => return call,
                     Told::NotExecuted(why) | Told::Unknown(why) | Told::Refused(why) => last.clone_from(why),
                 }
-                link.lose();
+                link.switch_replica();
             }
             sleep(RETRY).await;
         }
     };
     let called = timeout(patience, calling).await;
-    called.map_err(|_| KitError::waited("the cluster answers a call of etcd's", patience, last))
+    called.map_err(|_| KitError::waited("an etcd call succeeds", patience, last))
 }
 
-/// What the watchers want: everything, puts, deletions, one key.
-fn wish(prefix: &str, number: usize) -> WatchCreateRequest {
+/// Returns the request of watcher `number`: all events, only puts, only deletions, or a single key.
+fn watch_request(prefix: &str, number: usize) -> WatchCreateRequest {
     let all = WatchCreateRequest {
         key: format!("{prefix}/").into(),
         range_end: format!("{prefix}0").into(),

@@ -1,16 +1,18 @@
-//! Breaks clusters and judges what their clients saw: for the project's own whole-system tests, and for users' tests.
+//! Fault injection, recorded workloads and consistency checkers, for Quorate's system tests and for your own.
 //!
-//! Promises: [`netns`] puts every replica into a network namespace of its own, where links can be cut in one direction
-//! or both, and leaves nothing behind; [`load`] drives writers and readers through the Rust client and notes what each
-//! call was told, and [`etcd_load`] does so through etcd's API; [`judge`] decides from these notes and the cluster's own history
-//! whether an acknowledged write was lost or doubled, a read was stale, or a watch broke a promise; [`invariant`] has
-//! the rules that are simpler than that; [`takers`] watch whether
-//! timestamps rise; [`crew`] holds channels, which only one may; [`agree`] compares the replicas with one another; [`certificates`] signs what TLS is tried with;
-//! [`etcd_client`] tells what programs with that crate see; [`proxy`] cuts connections of theirs; [`calm`] repeats a test whose
-//! leader changed because the machine stalled.
+//! - [`netns`] runs each replica in its own network namespace, where links can be cut in either direction.
+//! - [`proxy`] resets client connections, and [`room`] fills a file system.
+//! - [`load`] runs writers and readers through the Rust client and records every call. [`etcd_load`] does the
+//!   same through the etcd API.
+//! - [`judge`] checks a record for lost or duplicated writes, stale reads and broken watch guarantees.
+//! - [`invariant`] has checkers for simpler rules.
+//! - [`takers`] checks that timestamps increase, and [`crew`] that each channel has one holder.
+//! - [`agree`] compares the replicas' states.
+//! - [`certificates`] issues certificates for TLS tests.
+//! - [`etcd_client`] records the responses that the `etcd-client` crate gets.
+//! - [`calm`] repeats a test whose leader changed because the machine stalled.
 //!
-//! Left out on purpose: clusters on loopback, which `quorate-local` starts; and what to break when, which is each
-//! test's own story.
+//! Each test decides which faults to inject and when. To start a cluster on loopback, use `quorate-local`.
 
 pub mod agree;
 pub mod calm;

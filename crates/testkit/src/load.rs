@@ -1,9 +1,11 @@
-//! Load that is recorded: writers and readers through the Rust client, and the cluster's own history beside them.
+//! A recorded workload of writers and readers that use the Rust client.
 //!
-//! Promises: every call that was made is in the [`Record`], whatever became of it; the history is one watch, begun
-//! before the first write and read up to a marker behind the last; the end is read with linearizable reads. Three kinds
-//! of writes are mixed: a property of a few shared databases (which later writes replace), new collections (of which
-//! a second execution would be refused), and ids. Left out on purpose: the verdict; see [`crate::judge`].
+//! The [`Record`] contains every call, whatever its outcome. One watch collects the history, from before the
+//! first write to a marker written after the last. The final state is read linearizably. [`crate::judge`]
+//! checks the results.
+//!
+//! Writers mix three kinds of write: setting a property of a few shared databases (the *registers*), creating
+//! collections (which would be rejected if executed twice), and allocating ids.
 
 mod actor;
 mod collector;
@@ -23,24 +25,25 @@ use crate::error::KitError;
 use crate::judge::{Violation, judge};
 use crate::record::{Change, Record};
 pub use actor::schema;
-use actor::{Actor, Made, Role};
+use actor::{Actor, Calls, Role};
 use collector::Collector;
 
-/// The property that registers keep their value in.
+/// The database property that holds a register's value.
 pub(crate) const PROPERTY: &str = "v";
 
-/// What the load looks like.
+/// The parameters of the workload.
 #[derive(Debug, Clone)]
 pub struct Shape {
-    /// Begins every name that the load makes, so that several loads can follow one another on a cluster.
+    /// The prefix of every name that the workload creates, so that one cluster can run several workloads in
+    /// turn.
     pub prefix: String,
-    /// Tasks that write.
+    /// The number of writer tasks.
     pub writers: usize,
-    /// Tasks that read.
+    /// The number of reader tasks.
     pub readers: usize,
-    /// Databases that are written and read again and again.
+    /// The number of databases that are written and read repeatedly.
     pub registers: usize,
-    /// What each task waits between two calls.
+    /// How long each task waits between calls.
     pub pause: Duration,
     /// How long a call may take.
     pub deadline: Duration,
@@ -59,32 +62,32 @@ impl Default for Shape {
     }
 }
 
-/// A load under way. Dropping it ends its tasks.
+/// A running workload. Dropping it aborts its tasks.
 #[derive(Debug)]
 pub struct Load {
     shape: Shape,
     client: Client,
     clients: Vec<Client>,
     stop: CancellationToken,
-    tasks: JoinSet<Made>,
+    tasks: JoinSet<Calls>,
     collector: Collector,
     acknowledged: Arc<AtomicU64>,
     shown: Arc<AtomicU64>,
 }
 
-/// A load that is over, with all that the judge needs.
+/// The results of a finished workload.
 #[derive(Debug, Clone)]
 pub struct Recorded {
-    /// What the clients saw.
+    /// The clients' observations.
     pub record: Record,
-    /// What the cluster says happened.
+    /// The changes that the cluster reported.
     pub history: Vec<Change>,
-    /// What is there at the end.
+    /// The final state.
     pub end: BTreeMap<String, String>,
 }
 
 impl Recorded {
-    /// The judge's verdict.
+    /// Runs the checker.
     #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
         judge(&self.record, &self.history, &self.end)
@@ -92,12 +95,13 @@ impl Recorded {
 }
 
 impl Load {
-    /// Starts it on the cluster behind `seeds`.
+    /// Starts the workload on the cluster at `seeds`.
     ///
     /// # Errors
     /// [`KitError::Client`] when the cluster does not answer.
     pub async fn start(seeds: &[String], shape: Shape) -> Result<Self, KitError> {
-        // Writers and readers have no connection in common, so that no answer reaches a reader by another way.
+        // Writers and readers use separate clients, so that a reader learns nothing from a writer's
+        // responses.
         let connect = || Client::builder(seeds.to_vec()).deadline(shape.deadline).connect();
         let (client, writing, reading) = (connect()?, connect()?, connect()?);
         client.ready().await?;
@@ -159,50 +163,50 @@ impl Load {
         })
     }
 
-    /// Writes that were acknowledged so far.
+    /// Returns the number of acknowledged writes so far.
     #[must_use]
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Reads that were answered so far.
+    /// Returns the number of successful reads so far.
     #[must_use]
     pub fn shown(&self) -> u64 {
         self.shown.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more writes were acknowledged, and some reads answered.
+    /// Waits until `writes` more writes, and a quarter as many reads, have succeeded.
     ///
     /// # Errors
     /// [`KitError::Waited`] when it takes longer than `patience`.
     pub async fn progress(&self, writes: u64, patience: Duration) -> Result<(), KitError> {
         let (from, read) = (self.acknowledged(), self.shown());
-        let going_on = async {
+        let waiting = async {
             while self.acknowledged() < from + writes || self.shown() < read + writes / 4 {
                 sleep(Duration::from_millis(2)).await;
             }
         };
-        timeout(patience, going_on).await.map_err(|_| {
+        timeout(patience, waiting).await.map_err(|_| {
             let (done, shown) = (self.acknowledged() - from, self.shown() - read);
-            let last = format!("{done} writes and {shown} reads were");
+            let last = format!("only {done} writes and {shown} reads succeeded");
             KitError::waited(format!("{writes} more writes were acknowledged"), patience, last)
         })
     }
 
-    /// Ends the load; collects what it saw and what the cluster has.
+    /// Stops the workload, and collects its record, the history and the final state.
     ///
     /// # Errors
     /// [`KitError`] when the cluster cannot be asked, or the watch does not deliver.
     pub async fn finish(mut self, patience: Duration) -> Result<Recorded, KitError> {
         self.stop.cancel();
         let mut record = Record::default();
-        while let Some(made) = self.tasks.join_next().await {
-            let made =
-                made.map_err(|error| KitError::Watch(format!("a task of the load failed: {error}")))?;
-            record.writes.extend(made.writes);
-            record.reads.extend(made.reads);
-            record.ids.extend(made.ids);
-            record.unanswered.extend(made.unanswered);
+        while let Some(calls) = self.tasks.join_next().await {
+            let calls =
+                calls.map_err(|error| KitError::Watch(format!("a task of the load failed: {error}")))?;
+            record.writes.extend(calls.writes);
+            record.reads.extend(calls.reads);
+            record.ids.extend(calls.ids);
+            record.unanswered.extend(calls.unanswered);
         }
         let set = BTreeMap::from([(PROPERTY.to_owned(), "end".to_owned())]);
         let request = v1::AlterDatabaseRequest {

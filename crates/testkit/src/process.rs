@@ -1,7 +1,8 @@
-//! A replica's process, started by a test itself because it needs surroundings of its own.
+//! A replica process that a test starts directly, because it needs a special environment such as
+//! [`crate::netns`].
 //!
-//! Promises: what the process writes goes to one log file, appended over restarts; dropping a [`Process`] kills and
-//! reaps it. Left out on purpose: what it listens on; see [`crate::netns`].
+//! The process's output is appended to one log file across restarts. Dropping a [`Process`] kills and reaps
+//! it.
 
 use std::ffi::OsString;
 use std::fs::OpenOptions;
@@ -16,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::KitError;
 
-/// How a process is doing.
+/// The state of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProcessState {
     /// It was started and has not ended.
@@ -27,7 +28,7 @@ pub enum ProcessState {
     New,
 }
 
-/// See the module.
+/// A replica process that can be signalled and restarted.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -63,13 +64,13 @@ impl Process {
         &self.name
     }
 
-    /// Where its log is.
+    /// The path of the log file.
     #[must_use]
     pub fn log_path(&self) -> &Path {
         &self.log
     }
 
-    /// All that it has written so far; empty when there is nothing to read.
+    /// Returns the output so far, or an empty string if the log cannot be read.
     #[must_use]
     pub fn log(&self) -> String {
         std::fs::read(&self.log).map_or_else(
@@ -78,13 +79,13 @@ impl Process {
         )
     }
 
-    /// Starts it, for the first time or again. It dies with the thread that starts it.
+    /// Starts or restarts the process. It dies with the thread that starts it.
     ///
     /// # Errors
     /// [`KitError::Process`] when it runs already or cannot be started.
     pub fn start(&self) -> Result<(), KitError> {
         let mut running = self.running();
-        if running.look() == ProcessState::Running {
+        if running.poll() == ProcessState::Running {
             return Err(self.error("it runs already"));
         }
         let mut log = OpenOptions::new()
@@ -92,15 +93,15 @@ impl Process {
             .append(true)
             .open(&self.log)
             .map_err(|cause| KitError::file(&self.log, cause))?;
-        let again = log
+        let stdout = log
             .try_clone()
             .map_err(|cause| KitError::file(&self.log, cause))?;
-        // Tells the runs of one log apart; a log that cannot be written shows at the process itself.
+        // Separates the runs in the log. If the log is not writable, the process itself will run into that.
         let _ = writeln!(log, "--- start");
         let child = Command::new(&self.program)
             .args(&self.arguments)
             .stdin(Stdio::null())
-            .stdout(again)
+            .stdout(stdout)
             .stderr(log)
             .spawn()
             .map_err(|cause| self.error(format!("{} does not start: {cause}", self.program.display())))?;
@@ -109,19 +110,19 @@ impl Process {
         Ok(())
     }
 
-    /// Its number, while it runs.
+    /// Returns the process id, while the process runs.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.running().child.as_ref().map(Child::id)
     }
 
-    /// How it is doing now.
+    /// Returns the current state.
     #[must_use]
     pub fn state(&self) -> ProcessState {
-        self.running().look()
+        self.running().poll()
     }
 
-    /// SIGKILL, and waits until the process is reaped.
+    /// Sends SIGKILL and waits until the process is reaped.
     ///
     /// # Errors
     /// [`KitError::Process`] when it does not run.
@@ -137,7 +138,7 @@ impl Process {
         Ok(())
     }
 
-    /// SIGKILL, and does not wait: a thread that waits for a disk ends no earlier than the disk answers.
+    /// Sends SIGKILL without waiting. A thread that is blocked on a disk cannot exit until the disk responds.
     ///
     /// # Errors
     /// [`KitError::Process`] when it does not run.
@@ -145,7 +146,7 @@ impl Process {
         self.signal(Signal::KILL).map(drop)
     }
 
-    /// SIGTERM: asks it to stop in order.
+    /// Sends SIGTERM, which requests a graceful shutdown.
     ///
     /// # Errors
     /// [`KitError::Process`] when it does not run.
@@ -153,20 +154,21 @@ impl Process {
         self.signal(Signal::TERM).map(drop)
     }
 
-    /// SIGSTOP: it hangs. All its threads stand still when this returns, those that waited for the disk included.
+    /// Sends SIGSTOP. When this returns, all threads have stopped, including those that were blocked on the
+    /// disk.
     ///
     /// # Errors
     /// [`KitError::Process`] when it does not run.
     pub fn pause(&self) -> Result<(), KitError> {
         let pid = self.signal(Signal::STOP)?;
-        // Also returns when it ends instead, and leaves it to be reaped.
-        let stands = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        waitid(WaitId::Pid(pid), stands)
+        // The wait also returns if the process exits instead, and does not reap it.
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(pid), options)
             .map(drop)
             .map_err(|error| self.error(format!("it does not stop: {error}")))
     }
 
-    /// SIGCONT: it goes on.
+    /// Sends SIGCONT.
     ///
     /// # Errors
     /// [`KitError::Process`] when it does not run.
@@ -174,7 +176,7 @@ impl Process {
         self.signal(Signal::CONT).map(drop)
     }
 
-    /// Waits until it has ended, and gives its exit code.
+    /// Waits until the process has exited, and returns its exit code.
     ///
     /// # Errors
     /// [`KitError::Waited`] when it goes on longer than `patience`.
@@ -199,7 +201,7 @@ impl Process {
             .child
             .as_ref()
             .and_then(|child| Pid::from_raw(i32::try_from(child.id()).ok()?));
-        // The child is not reaped while the lock is held, so the id is its own.
+        // The child cannot be reaped while the lock is held, so its id cannot be reused.
         let pid = pid.ok_or_else(|| self.error("it does not run"))?;
         kill_process(pid, signal).map_err(|error| self.error(format!("it cannot be signalled: {error}")))?;
         Ok(pid)
@@ -218,7 +220,7 @@ impl Process {
 }
 
 impl Running {
-    fn look(&mut self) -> ProcessState {
+    fn poll(&mut self) -> ProcessState {
         if let Some(child) = &mut self.child
             && let Ok(Some(ended)) = child.try_wait()
         {
@@ -233,7 +235,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         let running = self.running.get_mut().unwrap_or_else(PoisonError::into_inner);
         if let Some(child) = &mut running.child {
-            // It may have ended meanwhile; either way nothing is left.
+            // The child may have exited already, so errors are ignored.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_is_started_again_and_its_log_goes_on() {
+    async fn restarted_process_appends_to_its_log() {
         let (_dir, process) = shell("echo one; exit 3");
         assert_eq!(process.state(), ProcessState::New);
         for _ in 0..2 {
@@ -263,7 +265,7 @@ mod tests {
             );
         }
         assert_eq!(process.log(), "--- start\none\n--- start\none\n");
-        assert!(process.terminate().is_err(), "nobody is there");
+        assert!(process.terminate().is_err(), "the process has exited");
     }
 
     #[tokio::test]
@@ -276,7 +278,7 @@ mod tests {
         process.kill().expect("killed");
         assert_eq!(process.state(), ProcessState::Exited(None));
         process.start().expect("started again");
-        process.terminate().expect("told to stop");
+        process.terminate().expect("terminated");
         assert_eq!(
             process.exited(Duration::from_secs(20)).await.expect("ended"),
             None

@@ -1,7 +1,8 @@
-//! A TCP proxy that can cut what goes through it.
+//! A TCP proxy that can reset its connections.
 //!
-//! Promises: bytes pass unchanged; [`Proxy::reset`] resets every connection on both sides, as a firewall or a dying proxy does;
-//! new connections pass again at once. It can stand for a host of its own, as far as addresses tell. Dropping it cuts all and ends its tasks. Left out on purpose: delays and losses.
+//! Bytes pass unchanged, without delay or loss. [`Proxy::reset`] resets both sides of every connection, as a
+//! firewall or a dying proxy does, and new connections work at once. The proxy can connect from another
+//! loopback address, to pose as a separate host. Dropping it closes all connections.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,11 +14,11 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-/// See the module.
+/// A running proxy to one target address.
 #[derive(Debug)]
 pub struct Proxy {
     address: String,
-    /// Cuts the connections that there are now.
+    /// Cancelling this token resets the current connections.
     cut: Arc<Mutex<CancellationToken>>,
     dials: Arc<Dials>,
     task: JoinHandle<()>,
@@ -31,7 +32,7 @@ struct Dials {
 }
 
 impl Proxy {
-    /// Listens on a free port of this machine and passes everything to `target`.
+    /// Listens on a free loopback port and forwards every connection to `target`.
     ///
     /// # Errors
     /// The system's.
@@ -39,7 +40,7 @@ impl Proxy {
         Self::start_from(Ipv4Addr::LOCALHOST, target).await
     }
 
-    /// As [`Self::start`], for clients that seem to come from `host`, a loopback address.
+    /// Like [`Self::start`], but connects to `target` from `host`, which must be a loopback address.
     ///
     /// # Errors
     /// The system's.
@@ -63,7 +64,7 @@ impl Proxy {
         })
     }
 
-    /// Where to connect to.
+    /// The address that the proxy listens on.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
@@ -101,7 +102,7 @@ async fn accept(
     cut: Arc<Mutex<CancellationToken>>,
     dials: Arc<Dials>,
 ) {
-    // Ends with this task.
+    // Dropped with this task, which aborts the connections.
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -130,10 +131,10 @@ async fn pass(mut client: TcpStream, host: Ipv4Addr, target: SocketAddr, cut: Ca
     let _ = client.set_nodelay(true);
     let _ = server.set_nodelay(true);
     tokio::select! {
-        // However it ends, both sides are closed then.
+        // Both sockets are closed afterwards, whatever the result.
         _ = copy_bidirectional(&mut client, &mut server) => {}
         () = cut.cancelled() => {
-            // A socket that does not linger is reset when it is closed.
+            // Closing a socket with a linger time of zero sends a reset.
             let _ = client.set_zero_linger();
             let _ = server.set_zero_linger();
         }
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_pass_until_they_are_cut_and_then_again() {
+    async fn reset_breaks_connections_and_new_ones_work() {
         let echo = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let target = echo.local_addr().expect("an address");
         let echoing = tokio::spawn(async move {

@@ -1,95 +1,95 @@
-//! What clients asked for and what they were told, with the moments of both.
+//! The requests that clients sent and the responses they received, with their times.
 //!
-//! Promises: plain data, so that a history can be written down in a test of the judge as well as recorded from a
-//! cluster. Moments are nanoseconds of one monotonic clock, taken just before a call is made and just after it has
-//! returned. Left out on purpose: who sent what over which connection.
+//! Records are plain data, so a test of the checker can construct one directly. Times are nanoseconds on one
+//! monotonic clock, taken just before a call starts and just after it returns. Clients and connections are
+//! not recorded.
 
 pub mod keys;
 
 use std::ops::Range;
 use std::time::Duration;
 
-/// All that was recorded.
+/// The calls of one workload.
 #[derive(Debug, Clone, Default)]
 pub struct Record {
-    /// Every write that was tried.
+    /// Every attempted write.
     pub writes: Vec<Written>,
-    /// Every linearizable read that was answered.
+    /// Every successful linearizable read.
     pub reads: Vec<Shown>,
-    /// Ids that were given out.
+    /// The allocated ids.
     pub ids: Vec<Range<u64>>,
-    /// Reads and allocations that were not answered, in their words. A lost read harms nobody.
+    /// The errors of failed reads and allocations, which cannot violate consistency.
     pub unanswered: Vec<String>,
 }
 
-/// The span of a call.
+/// The start and end times of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// Just before it was made.
+    /// The time just before the call started.
     pub called_ns: u64,
-    /// Just after it returned.
+    /// The time just after the call returned.
     pub returned_ns: u64,
 }
 
-/// A write: `value` under `key`. No value is written twice in one record.
+/// A write of `value` to `key`. Values are unique within a record.
 #[derive(Debug, Clone)]
 pub struct Written {
-    /// Where.
+    /// The key.
     pub key: String,
-    /// What.
+    /// The value.
     pub value: String,
-    /// When.
+    /// The times of the call.
     pub span: Span,
-    /// What the client was told.
+    /// The outcome that the client saw.
     pub fate: Fate,
 }
 
-/// What a client was told about its write.
+/// The outcome of a write, as its client saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It was executed.
+    /// The write was executed.
     Acknowledged,
-    /// It was not and will not be executed.
+    /// The write was not executed, and never will be.
     NotExecuted(String),
-    /// Nobody can tell.
+    /// The write may or may not be executed.
     Unknown(String),
-    /// The cluster's answer is no.
+    /// The cluster rejected the write.
     Refused(String),
 }
 
-/// A read and its answer.
+/// A read and its result.
 #[derive(Debug, Clone)]
 pub struct Shown {
-    /// Where.
+    /// The key.
     pub key: String,
-    /// What was there.
+    /// The value, if the key existed.
     pub value: Option<String>,
-    /// The revision that the answer shows.
+    /// The revision in the response.
     pub revision: u64,
-    /// When.
+    /// The times of the call.
     pub span: Span,
 }
 
 /// One change in the cluster's own history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Its revision.
+    /// The revision.
     pub revision: u64,
-    /// Where.
+    /// The key.
     pub key: String,
-    /// What stands there since.
+    /// The new value.
     pub value: String,
 }
 
 impl Record {
-    /// Writes that were acknowledged.
+    /// Returns the number of acknowledged writes.
     #[must_use]
     pub fn acknowledged(&self) -> usize {
         let done = |write: &&Written| write.fate == Fate::Acknowledged;
         self.writes.iter().filter(done).count()
     }
 
-    /// The longest time without an acknowledgement of a write, between the first and the last of them.
+    /// Returns the longest interval between two consecutive acknowledgements of writes.
     #[must_use]
     pub fn longest_pause(&self) -> Duration {
         let acknowledged = self
@@ -102,16 +102,16 @@ impl Record {
         Duration::from_nanos(pauses.max().unwrap_or(0))
     }
 
-    /// Calls of any kind that ended without an answer, in their words.
+    /// Returns the error messages of all failed calls.
     #[must_use]
     pub fn failed(&self) -> Vec<String> {
-        let words = self.writes.iter().filter_map(|write| match &write.fate {
+        let messages = self.writes.iter().filter_map(|write| match &write.fate {
             Fate::Acknowledged => None,
             Fate::NotExecuted(why) | Fate::Unknown(why) | Fate::Refused(why) => {
                 Some(format!("write of {}: {why}", write.value))
             }
         });
-        words.chain(self.unanswered.iter().cloned()).collect()
+        messages.chain(self.unanswered.iter().cloned()).collect()
     }
 }
 
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_between_acknowledgements() {
+    fn longest_pause_counts_only_acknowledged_writes() {
         let write = |returned_ns, fate| Written {
             key: String::new(),
             value: String::new(),
@@ -144,7 +144,7 @@ mod tests {
                 5,
             ),
             (
-                "an answer that is none",
+                "an unknown outcome in between",
                 vec![
                     write(1, Fate::Acknowledged),
                     write(5, lost()),

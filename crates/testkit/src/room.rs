@@ -1,7 +1,6 @@
-//! A small file system that can be full.
+//! A small tmpfs for tests of a full disk. It needs root.
 //!
-//! Promises: it is in memory, of the size asked for, and gone when dropped. Needs root. Left out on purpose: power cuts
-//! and failing disks, which the store's own tests bring about.
+//! Power loss and disk errors are covered by the store's own tests.
 
 use std::fs::{File, remove_file};
 use std::io::{ErrorKind, Write};
@@ -12,14 +11,14 @@ use tempfile::TempDir;
 
 use crate::error::KitError;
 
-/// See the module.
+/// A mounted tmpfs. Dropping it unmounts it.
 #[derive(Debug)]
 pub struct Room {
     directory: TempDir,
 }
 
 impl Room {
-    /// A file system of so many MiB.
+    /// Mounts a file system of `mib` MiB.
     ///
     /// # Errors
     /// [`KitError::Command`] when it cannot be mounted.
@@ -32,9 +31,9 @@ impl Room {
             .args(["-t", "tmpfs", "-o", &size, "quorate-room"])
             .arg(directory.path());
         let output = mount.output();
-        let failed = |said: String| KitError::Command {
+        let failed = |message: String| KitError::Command {
             command: format!("{mount:?}"),
-            said,
+            said: message,
         };
         let output = output.map_err(|error| failed(error.to_string()))?;
         match output.status.success() {
@@ -43,7 +42,7 @@ impl Room {
         }
     }
 
-    /// Where it is.
+    /// The mount point.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.directory.path()
@@ -53,7 +52,7 @@ impl Room {
         self.path().join("filler")
     }
 
-    /// Takes all space that is left.
+    /// Fills all remaining space.
     ///
     /// # Errors
     /// [`KitError::File`] when something else than the lack of space stops it.
@@ -70,7 +69,7 @@ impl Room {
         }
     }
 
-    /// Gives the space back.
+    /// Frees the space that [`Self::fill`] used.
     ///
     /// # Errors
     /// [`KitError::File`].
@@ -82,7 +81,7 @@ impl Room {
 
 impl Drop for Room {
     fn drop(&mut self) {
-        // A process that still has files open there keeps it alive until it ends; the name goes at once.
+        // A lazy unmount detaches at once, even if a process still has files open there.
         let _ = Command::new("umount")
             .arg("--lazy")
             .arg(self.directory.path())

@@ -1,7 +1,6 @@
-//! Callers that take timestamps without a pause, over several clients.
+//! Tasks that request timestamps continuously through several clients, and check that they increase.
 //!
-//! Promises: every timestamp is compared with the largest one that anybody had an answer with before it was asked for, and has to be
-//! larger. Left out on purpose: what happens to the cluster meanwhile, which is each test's own story.
+//! Each timestamp must be larger than all that any task had received before the request was sent.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,33 +11,34 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::KitError;
 
-/// Violations that are kept.
+/// The maximum number of violations that are kept.
 const VIOLATIONS_MAX: usize = 10;
 
-/// See the module. Dropping them ends them.
+/// The running tasks. Dropping this aborts them.
 #[derive(Debug)]
 pub struct Takers {
     seen: Arc<Mutex<Seen>>,
-    /// Never looked at: dropping it ends them.
+    /// Held only so that dropping it aborts the tasks.
     _tasks: JoinSet<()>,
 }
 
-/// What they have seen together.
+/// The combined observations of all tasks.
 #[derive(Debug, Clone)]
 pub struct Seen {
-    /// Answers so far.
+    /// The number of responses so far.
     pub answers: u64,
-    /// The longest time between two answers.
+    /// The longest interval between two responses.
     pub longest_pause: Duration,
-    /// What must not be, in words.
+    /// Descriptions of timestamps that went backwards, and of failed requests.
     pub violations: Vec<String>,
-    /// All that was answered lies below.
+    /// All timestamps received so far are below this.
     floor: u64,
     last: Instant,
 }
 
 impl Takers {
-    /// Starts one caller for each of `counts`, which is how many it takes at a time; they share the clients in turns.
+    /// Starts one task for each element of `counts`, which requests that many timestamps at a time. The tasks
+    /// use `clients` round-robin.
     #[must_use]
     pub fn start(clients: &[Client], counts: impl IntoIterator<Item = u32>) -> Self {
         let seen = Arc::new(Mutex::new(Seen {
@@ -55,27 +55,31 @@ impl Takers {
         Self { seen, _tasks: tasks }
     }
 
-    /// What they have seen until now.
+    /// Returns the observations so far.
     #[must_use]
     pub fn seen(&self) -> Seen {
         lock(&self.seen).clone()
     }
 
-    /// Waits for so many answers more.
+    /// Waits for `answers` more responses.
     ///
     /// # Errors
     /// [`KitError::Waited`] when they do not come within `patience`.
     pub async fn progress(&self, answers: u64, patience: Duration) -> Result<(), KitError> {
         let wanted = self.seen().answers + answers;
-        let come = async {
+        let waiting = async {
             while self.seen().answers < wanted {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        let come = timeout(patience, come).await;
-        come.map_err(|_| {
+        let waiting = timeout(patience, waiting).await;
+        waiting.map_err(|_| {
             let seen = format!("{:?}", self.seen());
-            KitError::waited(format!("{answers} more timestamps are there"), patience, seen)
+            KitError::waited(
+                format!("{answers} more timestamp responses have arrived"),
+                patience,
+                seen,
+            )
         })
     }
 }
@@ -90,7 +94,7 @@ async fn take(client: Client, count: u32, seen: Arc<Mutex<Seen>>) {
         let floor = lock(&seen).floor;
         let taken = timestamps.take(count).await;
         let mut seen = lock(&seen);
-        let wrong = match taken {
+        let violation = match taken {
             Ok(taken) => {
                 seen.answers += 1;
                 seen.floor = seen.floor.max(taken.end);
@@ -100,10 +104,10 @@ async fn take(client: Client, count: u32, seen: Arc<Mutex<Seen>>) {
             }
             Err(error) => Some(error.to_string()),
         };
-        if let Some(wrong) = wrong
+        if let Some(violation) = violation
             && seen.violations.len() < VIOLATIONS_MAX
         {
-            seen.violations.push(wrong);
+            seen.violations.push(violation);
         }
     }
 }

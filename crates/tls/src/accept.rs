@@ -1,9 +1,9 @@
-//! Accepting through TLS.
+//! Accepts TLS connections.
 //!
-//! Promises: accepting never waits for anybody's handshake; it runs in the task that first reads or writes, within
-//! [`HANDSHAKE_TIMEOUT`], so that a stranger holds up nobody and the bounds of that task hold for it, too. A failed
-//! handshake is told with the stranger's address: one that dials again and again once in [`REPEAT_EVERY`], and whatever
-//! comes at most once in [`WARN_EVERY`] for each listener.
+//! `accept` never waits for a handshake. The handshake runs in the task that first reads or writes the
+//! stream, within [`HANDSHAKE_TIMEOUT`], so a slow client delays no other connection and that task's limits
+//! also apply to it. Failed handshakes are logged with the client's address. Each listener warns at most once
+//! per [`WARN_EVERY`], and repeats its last warning at most once per [`REPEAT_EVERY`].
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use quorate_host::{BoxFuture, CertificateName, Listen, Listener, Stream};
-use rustls::{InvalidMessage, ServerConfig};
+use rustls::{CertificateError, InvalidMessage, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -21,48 +21,51 @@ use tokio_rustls::server::TlsStream;
 
 use crate::certificate::common_name;
 
-/// A handshake that takes longer is given up.
+/// A handshake that takes longer is abandoned.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A stranger whose handshake failed has this long to read why, and may send this much meanwhile.
+/// After a failed handshake, the client has this long to read the alert, and may send `LINGER_BYTES_MAX`
+/// meanwhile.
 const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES_MAX: usize = 64 * 1024;
-/// Between two lines about strangers, and between two about the same one.
+/// The minimum interval between warnings. `REPEAT_EVERY` applies instead if the address and reason are
+/// unchanged.
 const WARN_EVERY: Duration = Duration::from_secs(10);
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
 
-/// What a new connection is to use.
-type Now = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
+/// Returns the configuration for a new connection.
+type CurrentConfig = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
-/// A listener over another one.
-pub(crate) struct Accepting {
-    below: Listener,
-    config: Now,
-    told: Arc<Told>,
+/// Wraps a listener's connections in TLS.
+pub(crate) struct TlsListener {
+    inner: Listener,
+    config: CurrentConfig,
+    failures: Arc<FailureLog>,
 }
 
-/// Which stranger was told of at last, why, and when.
+/// Rate-limits warnings about failed handshakes. Holds the address, reason and time of the last one.
 #[derive(Default)]
-struct Told(Mutex<Option<(Option<IpAddr>, String, Instant)>>);
+struct FailureLog(Mutex<Option<(Option<IpAddr>, String, Instant)>>);
 
-impl Accepting {
-    pub(crate) fn listener(below: Listener, config: Now) -> Listener {
+impl TlsListener {
+    pub(crate) fn listener(inner: Listener, config: CurrentConfig) -> Listener {
         Listener::new(Self {
-            below,
+            inner,
             config,
-            told: Arc::default(),
+            failures: Arc::default(),
         })
     }
 }
 
-impl Listen for Accepting {
+impl Listen for TlsListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
-            let stream = self.below.accept().await?;
-            let from = stream.remote();
+            let stream = self.inner.accept().await?;
+            let (from, socket) = (stream.remote(), stream.socket());
             let acceptor = TlsAcceptor::from((self.config)());
             let name = CertificateName::default();
-            let greeting = greet(acceptor, stream, name.clone(), Arc::clone(&self.told));
-            let accepted = Stream::new(Accepted::Greeting(Box::pin(greeting))).with_certificate_name(name);
+            let pending = handshake(acceptor, stream, name.clone(), Arc::clone(&self.failures));
+            let accepted = Stream::new(Accepted::Handshaking(Box::pin(pending)));
+            let accepted = accepted.with_certificate_name(name).over(socket);
             Ok(match from {
                 Some(from) => accepted.coming_from(from),
                 None => accepted,
@@ -71,15 +74,15 @@ impl Listen for Accepting {
     }
 
     fn local_address(&self) -> io::Result<String> {
-        self.below.local_address()
+        self.inner.local_address()
     }
 }
 
-async fn greet(
+async fn handshake(
     acceptor: TlsAcceptor,
     stream: Stream,
     name: CertificateName,
-    told: Arc<Told>,
+    failures: Arc<FailureLog>,
 ) -> io::Result<TlsStream<Stream>> {
     let from = stream.remote();
     match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream).into_fallible()).await {
@@ -92,16 +95,17 @@ async fn greet(
             Ok(stream)
         }
         Ok(Err((error, stream))) => {
-            told.tell(from, &error);
-            let _ = timeout(LINGER, hang_up(stream)).await;
+            failures.record(from, &error);
+            let _ = timeout(LINGER, close_gracefully(stream)).await;
             Err(error)
         }
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
-/// Lets the other side hear why: a socket that is closed with bytes unread takes back what was said last.
-async fn hang_up(mut stream: Stream) -> io::Result<()> {
+/// Drains the socket before closing it. Closing with unread bytes resets the connection, which can discard
+/// the alert before the client reads it.
+async fn close_gracefully(mut stream: Stream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut left = LINGER_BYTES_MAX;
     let mut bytes = [0; 1024];
@@ -116,17 +120,17 @@ async fn hang_up(mut stream: Stream) -> io::Result<()> {
 
 /// An accepted connection, before and after its handshake.
 enum Accepted {
-    Greeting(BoxFuture<'static, io::Result<TlsStream<Stream>>>),
-    Standing(Box<TlsStream<Stream>>),
+    Handshaking(BoxFuture<'static, io::Result<TlsStream<Stream>>>),
+    Established(Box<TlsStream<Stream>>),
     Failed,
 }
 
 impl Accepted {
-    /// The connection once its handshake is over.
-    fn poll_standing(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Stream>>>> {
-        if let Self::Greeting(greeting) = self {
-            match ready!(greeting.as_mut().poll(cx)) {
-                Ok(stream) => *self = Self::Standing(Box::new(stream)),
+    /// Completes the handshake if necessary, and returns the TLS stream.
+    fn poll_established(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Stream>>>> {
+        if let Self::Handshaking(pending) = self {
+            match ready!(pending.as_mut().poll(cx)) {
+                Ok(stream) => *self = Self::Established(Box::new(stream)),
                 Err(error) => {
                     *self = Self::Failed;
                     return Poll::Ready(Err(error));
@@ -134,15 +138,15 @@ impl Accepted {
             }
         }
         Poll::Ready(match self {
-            Self::Standing(stream) => Ok(Pin::new(&mut **stream)),
-            Self::Greeting(_) | Self::Failed => Err(io::ErrorKind::NotConnected.into()),
+            Self::Established(stream) => Ok(Pin::new(&mut **stream)),
+            Self::Handshaking(_) | Self::Failed => Err(io::ErrorKind::NotConnected.into()),
         })
     }
 }
 
-impl Told {
-    fn tell(&self, from: Option<SocketAddr>, error: &io::Error) {
-        let due = why(error).filter(|why| self.is_due(from.map(|from| from.ip()), why));
+impl FailureLog {
+    fn record(&self, from: Option<SocketAddr>, error: &io::Error) {
+        let due = warning_reason(error).filter(|why| self.is_due(from.map(|from| from.ip()), why));
         let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_string());
         match due {
             Some(why) => tracing::warn!(from, why, "rejected an incoming TLS connection"),
@@ -152,9 +156,9 @@ impl Told {
 
     fn is_due(&self, from: Option<IpAddr>, why: &str) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = last.as_ref().is_none_or(|(who, what, when)| {
-            let is_same = *who == from && what == why;
-            when.elapsed() >= if is_same { REPEAT_EVERY } else { WARN_EVERY }
+        let is_due = last.as_ref().is_none_or(|(address, reason, logged_at)| {
+            let is_same = *address == from && reason == why;
+            logged_at.elapsed() >= if is_same { REPEAT_EVERY } else { WARN_EVERY }
         });
         if is_due {
             *last = Some((from, why.to_owned(), Instant::now()));
@@ -163,8 +167,9 @@ impl Told {
     }
 }
 
-/// What is worth a line: a wrong configuration somewhere, and not that somebody hung up.
-fn why(error: &io::Error) -> Option<String> {
+/// Describes an error that suggests a misconfiguration. Returns `None` for other errors, such as a client
+/// disconnecting.
+fn warning_reason(error: &io::Error) -> Option<String> {
     use rustls::Error::{
         AlertReceived, InvalidCertificate, InvalidMessage as Invalid, NoCertificatesPresented,
     };
@@ -173,7 +178,17 @@ fn why(error: &io::Error) -> Option<String> {
         Invalid(InvalidMessage::InvalidContentType) => {
             "the client does not use TLS; enable it there".to_owned()
         }
-        NoCertificatesPresented => "the client sent no certificate, and one is required".to_owned(),
+        NoCertificatesPresented => "the client sent no certificate, and one is required; a client also withholds one from \
+             another CA".to_owned(),
+        InvalidCertificate(why @ CertificateError::Other(_)) => format!(
+            "the client's certificate is invalid: {why}; if it is X.509 version 1 or marked as a CA, a certificate in the \
+             CA file must sign it directly, or reissue it with basicConstraints=CA:FALSE"
+        ),
+        InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => "the client's certificate is invalid: its signature is not supported; reissue it with SHA-256 or SHA-384, \
+              signed by an RSA, P-256, P-384, P-521 or Ed25519 key".to_owned(),
         InvalidCertificate(why) => format!("the client's certificate is invalid: {why}"),
         AlertReceived(alert) => format!("the client rejected this replica's certificate: {alert:?}"),
         other => other.to_string(),
@@ -186,24 +201,24 @@ impl AsyncRead for Accepted {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(self.poll_standing(cx))?.poll_read(cx, buffer)
+        ready!(self.poll_established(cx))?.poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for Accepted {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        ready!(self.poll_standing(cx))?.poll_write(cx, bytes)
+        ready!(self.poll_established(cx))?.poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_standing(cx))?.poll_flush(cx)
+        ready!(self.poll_established(cx))?.poll_flush(cx)
     }
 
-    /// Nothing was said before the handshake is over, so nothing has to be ended in order.
+    /// Before the handshake completes, no application data was sent, so no graceful shutdown is needed.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Self::Standing(stream) => Pin::new(&mut **stream).poll_shutdown(cx),
-            Self::Greeting(_) | Self::Failed => {
+            Self::Established(stream) => Pin::new(&mut **stream).poll_shutdown(cx),
+            Self::Handshaking(_) | Self::Failed => {
                 *self = Self::Failed;
                 Poll::Ready(Ok(()))
             }
@@ -215,7 +230,7 @@ impl AsyncWrite for Accepted {
         cx: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_standing(cx))?.poll_write_vectored(cx, buffers)
+        ready!(self.poll_established(cx))?.poll_write_vectored(cx, buffers)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -230,8 +245,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_stranger_is_told_of_once_in_a_while() {
-        let told = Told::default();
+    async fn handshake_warnings_are_rate_limited() {
+        let failures = FailureLog::default();
         let (one, other) = (
             Some(IpAddr::from([10, 0, 0, 1])),
             Some(IpAddr::from([10, 0, 0, 2])),
@@ -245,9 +260,9 @@ mod tests {
             ("for another reason", 10, other, "b", true),
             ("the same after long", 600, other, "b", true),
         ];
-        for (case, seconds, who, why, want) in cases {
+        for (case, seconds, address, why, want) in cases {
             advance(Duration::from_secs(seconds)).await;
-            assert_eq!(told.is_due(who, why), want, "{case}");
+            assert_eq!(failures.is_due(address, why), want, "{case}");
         }
     }
 }

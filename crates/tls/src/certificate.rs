@@ -3,7 +3,7 @@
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{DateTime, Decode, Reader, SliceReader, Tag, Tagged};
 
-/// Longer subject names are cut.
+/// Longer subject names are truncated.
 const NAME_CHARS_MAX: usize = 64;
 /// The encoded object identifiers of common name (2.5.4.3) and organization (2.5.4.10).
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -11,7 +11,7 @@ const ORGANIZATION: &[u8] = &[0x55, 4, 10];
 
 /// The fields of a certificate that appear in messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct CertificateInfo {
     /// Common name or organization of the subject.
     pub(crate) subject: String,
     /// In hexadecimal.
@@ -22,7 +22,7 @@ pub(crate) struct Facts {
     pub(crate) is_v1: bool,
 }
 
-impl Facts {
+impl CertificateInfo {
     /// Reads a certificate (RFC 5280, section 4.1); `None` if it is malformed.
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
         let (is_v1, [serial, _algorithm, _issuer, validity, subject]) = fields(der)?;
@@ -99,8 +99,8 @@ fn name(subject: AnyRef<'_>) -> Option<String> {
     let first = |wanted| attributes(subject, wanted)?.first().copied();
     let value = first(COMMON_NAME).or_else(|| first(ORGANIZATION))?;
     let text = String::from_utf8_lossy(value.value());
-    let shown = text.chars().take(NAME_CHARS_MAX);
-    Some(shown.map(|c| if c.is_control() { '?' } else { c }).collect())
+    let truncated = text.chars().take(NAME_CHARS_MAX);
+    Some(truncated.map(|c| if c.is_control() { '?' } else { c }).collect())
 }
 
 #[cfg(test)]
@@ -149,24 +149,24 @@ mod tests {
     #[test]
     fn damaged_certificates_do_not_panic() {
         let der = issued("replica a");
-        let facts = Facts::read(&der).expect("a certificate");
-        assert_eq!(facts.subject, "replica a");
-        assert!(facts.not_before < facts.not_after && !facts.is_v1);
-        assert!(!facts.serial.is_empty());
+        let info = CertificateInfo::read(&der).expect("a certificate");
+        assert_eq!(info.subject, "replica a");
+        assert!(info.not_before < info.not_after && !info.is_v1);
+        assert!(!info.serial.is_empty());
         for end in 0..der.len() {
-            assert_eq!(Facts::read(&der[..end]), None, "cut off at {end}");
+            assert_eq!(CertificateInfo::read(&der[..end]), None, "cut off at {end}");
         }
         for at in 0..der.len() {
             for flip in [0xff, 0x80, 0x01] {
                 let mut bad = der.clone();
                 bad[at] ^= flip;
-                let _ = Facts::read(&bad);
+                let _ = CertificateInfo::read(&bad);
             }
         }
     }
 
     #[test]
-    fn the_common_name_is_exact_and_nothing_stands_in_for_it() {
+    fn common_name_is_exact_and_has_no_fallback() {
         let long = format!("root\0{}", "x".repeat(100));
         assert_eq!(common_name(&issued(&long)), Some(long));
 
@@ -176,15 +176,15 @@ mod tests {
             .distinguished_name
             .push(rcgen::DnType::OrganizationName, "root");
         let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
-        assert_eq!(Facts::read(certificate.der()).unwrap().subject, "root");
+        assert_eq!(CertificateInfo::read(certificate.der()).unwrap().subject, "root");
         assert_eq!(common_name(certificate.der()), None);
     }
 
     #[test]
     fn subject_names_are_cut_and_escaped() {
         let long = format!("\u{1b}[2J{}", "x".repeat(1_000));
-        let facts = Facts::read(&issued(&long)).expect("a certificate");
-        assert!(facts.subject.starts_with("?[2Jxxx"), "{}", facts.subject);
-        assert_eq!(facts.subject.chars().count(), NAME_CHARS_MAX);
+        let info = CertificateInfo::read(&issued(&long)).expect("a certificate");
+        assert!(info.subject.starts_with("?[2Jxxx"), "{}", info.subject);
+        assert_eq!(info.subject.chars().count(), NAME_CHARS_MAX);
     }
 }

@@ -1,4 +1,4 @@
-//! TLS of a client of the cluster.
+//! TLS for a client of the cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,34 +7,34 @@ use quorate_host::Network;
 use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 
-use crate::certificate::Facts;
-use crate::dial::Dialling;
+use crate::certificate::CertificateInfo;
+use crate::dial::TlsNetwork;
 use crate::error::{File, TlsError};
-use crate::kept::{Kept, Material};
-use crate::material::{H2, dialling, own, roots, servers_of};
+use crate::kept::{Reloadable, Reloader};
+use crate::material::{H2, client_config, load_identity, roots, server_verifier};
 use crate::pem::Content;
 
-/// Where a client's files are, in PEM.
+/// The paths of a client's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientFiles {
     /// The CA that signs the certificates of the replicas.
     pub ca: PathBuf,
-    /// The client's own certificate and its key, where the replicas ask for one.
+    /// The client's own certificate and key, if the replicas require one.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
 /// A client's TLS configuration, reloaded when its files change. Clones share it.
 #[derive(Clone)]
-pub struct ClientTls(Arc<Kept<Config>>);
+pub struct ClientTls(Arc<Reloader<Config>>);
 
 struct Config {
-    facts: Option<Facts>,
+    info: Option<CertificateInfo>,
     dialling: Arc<ClientConfig>,
 }
 
-impl Material for Config {
-    fn certificate(&self) -> Option<&Facts> {
-        self.facts.as_ref()
+impl Reloadable for Config {
+    fn certificate(&self) -> Option<&CertificateInfo> {
+        self.info.as_ref()
     }
 }
 
@@ -48,22 +48,22 @@ impl ClientTls {
         if let Some((cert, key)) = files.identity.clone() {
             paths.extend([(File::Certificate, cert), (File::Key, key)]);
         }
-        Ok(Self(Arc::new(Kept::load(
+        Ok(Self(Arc::new(Reloader::load(
             paths,
             Box::new(build),
             UnixTime::now(),
         )?)))
     }
 
-    /// A network that dials replicas through TLS. It does not listen.
+    /// Returns a network that dials replicas over TLS. It cannot listen.
     #[must_use]
-    pub fn network(&self, below: Arc<dyn Network>) -> Arc<dyn Network> {
-        let kept = Arc::clone(&self.0);
-        let config = Box::new(move || Arc::clone(&kept.current().dialling));
-        Arc::new(Dialling::new(below, config, None))
+    pub fn network(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
+        let reloader = Arc::clone(&self.0);
+        let config = Box::new(move || Arc::clone(&reloader.current().dialling));
+        Arc::new(TlsNetwork::new(inner, config, None))
     }
 
-    /// Reads the files again every [`LOOK_EVERY`](crate::LOOK_EVERY). It does not return; its owner drops it.
+    /// Reloads the files every [`LOOK_EVERY`](crate::LOOK_EVERY). Never returns; drop the future to stop it.
     pub async fn keep_fresh(self) {
         self.0.keep_fresh().await;
     }
@@ -74,13 +74,13 @@ fn build(contents: &[Content], now: UnixTime) -> Result<Config, TlsError> {
     let Some(ca) = find(File::Ca) else {
         unreachable!("a client's list of files has the CA");
     };
-    let servers = servers_of(ca, roots(ca)?)?;
+    let servers = server_verifier(ca, roots(ca)?)?;
     let own = match (find(File::Certificate), find(File::Key)) {
-        (Some(cert), Some(key)) => Some(own(cert, key, now)?),
+        (Some(cert), Some(key)) => Some(load_identity(cert, key, now)?),
         _ => None,
     };
     Ok(Config {
-        dialling: dialling(servers, own.as_ref(), &[H2]).map_err(|error| ca.unusable(error))?,
-        facts: own.map(|own| own.facts),
+        dialling: client_config(servers, own.as_ref(), &[H2]).map_err(|error| ca.unusable(error))?,
+        info: own.map(|own| own.info),
     })
 }

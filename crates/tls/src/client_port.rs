@@ -7,11 +7,11 @@ use quorate_host::Listener;
 use rustls::ServerConfig;
 use rustls::pki_types::UnixTime;
 
-use crate::accept::Accepting;
-use crate::certificate::Facts;
+use crate::accept::TlsListener;
+use crate::certificate::CertificateInfo;
 use crate::error::{File, TlsError};
-use crate::kept::{Kept, Material};
-use crate::material::{client_port, own};
+use crate::kept::{Reloadable, Reloader};
+use crate::material::{client_port, load_identity};
 use crate::pem::Content;
 
 /// The TLS settings of the client port. Files are in PEM.
@@ -48,8 +48,8 @@ impl ClientPortSettings {
         self.client_ca.is_some()
     }
 
-    /// Allows only these cipher suites in TLS 1.2, by their IANA names. If none of them is supported, clients need
-    /// TLS 1.3, which this does not restrict.
+    /// Allows only these cipher suites in TLS 1.2, by their IANA names. If none of them is supported, clients
+    /// need TLS 1.3, which this does not restrict.
     #[must_use]
     pub fn tls12_cipher_suites(mut self, names: impl IntoIterator<Item = String>) -> Self {
         self.tls12_suites = Some(names.into_iter().collect());
@@ -59,16 +59,16 @@ impl ClientPortSettings {
 
 /// The client port's TLS configuration, reloaded when its files change. Clones share it.
 #[derive(Clone)]
-pub struct ClientPortTls(Arc<Kept<Config>>);
+pub struct ClientPortTls(Arc<Reloader<Config>>);
 
 struct Config {
-    facts: Facts,
+    info: CertificateInfo,
     server: Arc<ServerConfig>,
 }
 
-impl Material for Config {
-    fn certificate(&self) -> Option<&Facts> {
-        Some(&self.facts)
+impl Reloadable for Config {
+    fn certificate(&self) -> Option<&CertificateInfo> {
+        Some(&self.info)
     }
 }
 
@@ -87,13 +87,13 @@ impl ClientPortTls {
         let mut paths = vec![(File::Certificate, cert), (File::Key, key)];
         paths.extend(client_ca.map(|path| (File::ClientCa, path)));
         let build = Box::new(move |contents: &[Content], now| build(contents, tls12_suites.as_deref(), now));
-        Ok(Self(Arc::new(Kept::load(paths, build, UnixTime::now())?)))
+        Ok(Self(Arc::new(Reloader::load(paths, build, UnixTime::now())?)))
     }
 
     /// Accepts the connections of `listener` through TLS.
     #[must_use]
     pub fn clients(&self, listener: Listener) -> Listener {
-        Accepting::listener(listener, {
+        TlsListener::listener(listener, {
             let tls = self.clone();
             Box::new(move || tls.current())
         })
@@ -113,9 +113,9 @@ fn build(contents: &[Content], tls12_suites: Option<&[String]>, now: UnixTime) -
     let [cert, key, client_ca @ ..] = contents else {
         unreachable!("the list of files starts with the certificate and the key");
     };
-    let own = own(cert, key, now)?;
+    let identity = load_identity(cert, key, now)?;
     Ok(Config {
-        server: client_port(cert, &own, client_ca.first(), tls12_suites)?,
-        facts: own.facts,
+        server: client_port(cert, &identity, client_ca.first(), tls12_suites)?,
+        info: identity.info,
     })
 }

@@ -1,8 +1,8 @@
-//! Dialling through TLS.
+//! Dials TLS connections.
 //!
-//! Promises: a connection that is handed out has verified the other side; an error keeps its kind when it is the
-//! network's, and says in words what is wrong when it is the handshake's. A handshake that fails is told once for each
-//! address and reason where the callers above would only see a silent peer.
+//! A returned connection has verified the server. A network error keeps its kind, and a handshake error gets
+//! a message that explains the problem. Between replicas, a failed handshake is also logged, once per address
+//! and reason, because the caller would only see an unresponsive peer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,79 +18,84 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// What a new connection is to use.
-type Now = Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
-/// Secures a listener.
-type Secure = Box<dyn Fn(Listener) -> Listener + Send + Sync>;
+/// Returns the configuration for a new connection.
+type CurrentConfig = Box<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
+/// Wraps a listener in TLS.
+type WrapListener = Box<dyn Fn(Listener) -> Listener + Send + Sync>;
 
-/// A network over another one.
-pub(crate) struct Dialling {
-    below: Arc<dyn Network>,
-    config: Now,
-    /// How listeners are secured, and with it: whether this is a replica's network, whose failures are told.
-    secure: Option<Secure>,
-    told: Mutex<BTreeMap<String, String>>,
+/// Wraps a network's connections in TLS.
+pub(crate) struct TlsNetwork {
+    inner: Arc<dyn Network>,
+    config: CurrentConfig,
+    /// Set only for a replica's network, which can listen and which logs failed handshakes.
+    wrap_listener: Option<WrapListener>,
+    logged: Mutex<BTreeMap<String, String>>,
 }
 
-impl Dialling {
-    pub(crate) fn new(below: Arc<dyn Network>, config: Now, secure: Option<Secure>) -> Self {
+impl TlsNetwork {
+    pub(crate) fn new(
+        inner: Arc<dyn Network>,
+        config: CurrentConfig,
+        wrap_listener: Option<WrapListener>,
+    ) -> Self {
         Self {
-            below,
+            inner,
             config,
-            secure,
-            told: Mutex::default(),
+            wrap_listener,
+            logged: Mutex::default(),
         }
     }
 
     async fn connect(&self, dialled: &str, name: &str) -> io::Result<Stream> {
         let host = server_name(host(name))
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{name} has no host")))?;
-        let stream = self.below.dial(dialled).await?;
+        let stream = self.inner.dial(dialled).await?;
+        let socket = stream.socket();
         let connector = TlsConnector::from((self.config)());
-        let connected = connector.connect(host, stream).await.map_err(in_words);
-        self.tell(name, connected.as_ref().err());
-        Ok(Stream::new(Verified(connected?)))
+        let connected = connector.connect(host, stream).await.map_err(explain);
+        self.log_result(name, connected.as_ref().err());
+        Ok(Stream::new(Verified(connected?)).over(socket))
     }
 
-    fn tell(&self, address: &str, error: Option<&io::Error>) {
-        if self.secure.is_none() {
+    fn log_result(&self, address: &str, error: Option<&io::Error>) {
+        if self.wrap_listener.is_none() {
             return;
         }
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(error) = error else {
-            told.remove(address);
+            logged.remove(address);
             return;
         };
         let why = error.to_string();
-        if told.get(address) != Some(&why) {
+        if logged.get(address) != Some(&why) {
             tracing::warn!(address, why, "cannot open a TLS connection to a replica");
-            told.insert(address.to_owned(), why);
+            logged.insert(address.to_owned(), why);
         }
     }
 }
 
-impl Network for Dialling {
+impl Network for TlsNetwork {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        self.below.resolve(address)
+        self.inner.resolve(address)
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(self.connect(address, address))
     }
 
-    fn dial_place<'a>(&'a self, place: SocketAddr, name: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move { self.connect(&place.to_string(), name).await })
+    fn dial_place<'a>(&'a self, resolved: SocketAddr, name: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move { self.connect(&resolved.to_string(), name).await })
     }
 
-    /// Without a handshake, which would take longer than the way.
-    fn knock(&self, place: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
-        self.below.knock(place)
+    /// Skips the TLS handshake, which would take longer than the round trip itself.
+    fn knock(&self, resolved: SocketAddr) -> BoxFuture<'_, io::Result<()>> {
+        self.inner.knock(resolved)
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
-            match &self.secure {
-                Some(secure) => Ok(secure(self.below.listen(address).await?)),
+            match &self.wrap_listener {
+                Some(wrap_listener) => Ok(wrap_listener(self.inner.listen(address).await?)),
                 None => Err(io::Error::new(
                     io::ErrorKind::Unsupported,
                     "a client's network does not listen",
@@ -108,17 +113,18 @@ pub(crate) fn host(address: &str) -> &str {
         .unwrap_or(host)
 }
 
-/// A host as certificates name it: an address as such, a name without the dot at its end.
+/// Converts a host to the form used in certificates: an IP address, or a DNS name without a trailing dot.
 pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, InvalidDnsNameError> {
     ServerName::try_from(host.strip_suffix('.').unwrap_or(host).to_owned())
 }
 
-/// The same error with words that say what to do. Never a refusal: this side reached somebody.
-pub(crate) fn in_words(error: io::Error) -> io::Error {
+/// Replaces a TLS error's message with one that says what to fix. The result is never `ConnectionRefused`,
+/// because the server was reached.
+pub(crate) fn explain(error: io::Error) -> io::Error {
     use AlertDescription as Alert;
     use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage as Invalid};
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
-    let words = match inner {
+    let message = match inner {
         Some(Invalid(InvalidMessage::InvalidContentType)) => {
             "the other side does not speak TLS; turn TLS on there, or off here".to_owned()
         }
@@ -148,11 +154,11 @@ pub(crate) fn in_words(error: io::Error) -> io::Error {
             _ => return error,
         },
     };
-    io::Error::new(io::ErrorKind::InvalidData, words)
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-/// A connection to somebody who was verified. That the other side refuses our own certificate is only heard when the
-/// first bytes are read, because TLS 1.3 does not wait for it.
+/// A connection to a verified server. In TLS 1.3 the client does not wait for its own certificate to be
+/// accepted, so a rejection only shows up on the first read.
 struct Verified(TlsStream<Stream>);
 
 impl AsyncRead for Verified {
@@ -162,9 +168,9 @@ impl AsyncRead for Verified {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, buffer).map_err(|error| {
-            // The end of an established connection is what it is.
+            // Only TLS errors are explained. Others, such as a closed connection, pass through unchanged.
             if error.kind() == io::ErrorKind::InvalidData {
-                in_words(error)
+                explain(error)
             } else {
                 error
             }

@@ -45,7 +45,7 @@ impl fmt::Display for File {
 /// Why a TLS file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The file is not there or may not be read.
+    /// The file is missing or cannot be read.
     #[error("the TLS {file} {} cannot be read; check the path and its permissions", path.display())]
     Unreadable {
         /// The role of the file.
@@ -105,7 +105,7 @@ pub enum TlsError {
         cert: PathBuf,
         /// Its subject name.
         subject: String,
-        /// "expired at", "is not valid before".
+        /// The violated bound, such as "expired at ..." or "is not valid before ...".
         validity: String,
     },
     /// The other replicas would reject the certificate.
@@ -115,7 +115,7 @@ pub enum TlsError {
         cert: PathBuf,
         /// Its subject name.
         subject: String,
-        /// By whom, and what to do.
+        /// The check that would fail, and how to fix it.
         by: String,
         /// The underlying error.
         #[source]

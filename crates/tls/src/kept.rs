@@ -1,8 +1,8 @@
-//! What was made of the files, kept up to date while the program runs.
+//! Reloads the TLS configuration when its files change.
 //!
-//! Promises: a change is in use within [`LOOK_EVERY`], for new connections; what cannot be used changes nothing and is
-//! told once. The content decides, not the time of a change: files that are links into a directory that is swapped
-//! (a mounted secret) are read like any others. Left out on purpose: who runs [`Kept::keep_fresh`]; its owner ends it.
+//! New connections use a change within [`LOOK_EVERY`]. Invalid files change nothing, and are logged once.
+//! Changes are detected by content, not by modification time, so symbolic links into a directory that is
+//! swapped (a mounted secret) work like other files. The owner must run [`Reloader::keep_fresh`].
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,52 +12,52 @@ use arc_swap::ArcSwap;
 use rustls::pki_types::UnixTime;
 use tokio::time::sleep;
 
-use crate::certificate::{Facts, unix_s};
+use crate::certificate::{CertificateInfo, unix_s};
 use crate::error::{File, TlsError};
 use crate::pem::Content;
 
-/// Between two looks at the files.
+/// The interval at which the files are checked for changes.
 pub const LOOK_EVERY: Duration = Duration::from_secs(3);
-/// A certificate that lives no longer than this is warned of, once a day.
+/// A certificate that expires within this many days causes one warning per day.
 const WARN_DAYS: i64 = 30;
 const DAY_S: i64 = 86_400;
 
-/// Makes something of the files.
+/// Builds a configuration from the contents of the files.
 type Build<M> = Box<dyn Fn(&[Content], UnixTime) -> Result<M, TlsError> + Send + Sync>;
 
-/// Something made of files.
-pub(crate) trait Material: Send + Sync + 'static {
-    /// The certificate that is shown to others.
-    fn certificate(&self) -> Option<&Facts>;
+/// A TLS configuration built from files.
+pub(crate) trait Reloadable: Send + Sync + 'static {
+    /// The certificate that this side presents, if any.
+    fn certificate(&self) -> Option<&CertificateInfo>;
 }
 
 /// TLS configuration that is rebuilt when its files change.
-pub(crate) struct Kept<M> {
+pub(crate) struct Reloader<M> {
     files: Vec<(File, PathBuf)>,
     build: Build<M>,
     current: ArcSwap<M>,
-    seen: Mutex<Seen>,
+    state: Mutex<ReloadState>,
 }
 
-struct Seen {
+struct ReloadState {
     in_use: Vec<Content>,
-    /// Why what is in the files now cannot be used, and whether that was told.
+    /// Why the current files cannot be used, and whether that has been logged.
     failing: Option<(String, bool)>,
-    days_told: Option<i64>,
+    days_warned: Option<i64>,
 }
 
-/// What is to be told after a look.
+/// An outcome of a reload that should be logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Word {
-    /// This is in use from now on.
-    Using(Option<Facts>),
-    /// The new files cannot be used; the old ones go on.
-    Broken(String),
-    /// The certificate in use ends in so many days.
-    Ends(Facts, i64),
+pub(crate) enum Event {
+    /// A new configuration is in use, with this certificate.
+    Loaded(Option<CertificateInfo>),
+    /// The new files cannot be used, so the previous configuration stays in use.
+    Invalid(String),
+    /// The certificate in use expires in this many days. Negative if it has expired.
+    Expires(CertificateInfo, i64),
 }
 
-impl<M: Material> Kept<M> {
+impl<M: Reloadable> Reloader<M> {
     /// Reads the files for the first time.
     pub(crate) fn load(
         files: Vec<(File, PathBuf)>,
@@ -66,77 +66,78 @@ impl<M: Material> Kept<M> {
     ) -> Result<Self, TlsError> {
         let in_use = read(&files)?;
         let current = ArcSwap::from_pointee(build(&in_use, now)?);
-        let seen = Mutex::new(Seen {
+        let state = Mutex::new(ReloadState {
             in_use,
             failing: None,
-            days_told: None,
+            days_warned: None,
         });
         Ok(Self {
             files,
             build,
             current,
-            seen,
+            state,
         })
     }
 
-    /// What new connections are to use.
+    /// The configuration for new connections.
     pub(crate) fn current(&self) -> Arc<M> {
         self.current.load_full()
     }
 
-    /// Tells what is in use, then looks at the files until it is dropped.
+    /// Logs the certificate in use, and then reloads the files periodically until the future is dropped.
     pub(crate) async fn keep_fresh(self: Arc<Self>) {
-        tell(Word::Using(self.current().certificate().cloned()));
+        log_event(Event::Loaded(self.current().certificate().cloned()));
         loop {
             let this = Arc::clone(&self);
-            // A file system may hang; the threads that serve must not.
-            let looked = tokio::task::spawn_blocking(move || this.look(UnixTime::now())).await;
-            looked.unwrap_or_default().into_iter().for_each(tell);
+            // A file system can hang, which must not block the runtime's threads.
+            let reloaded = tokio::task::spawn_blocking(move || this.reload(UnixTime::now())).await;
+            reloaded.unwrap_or_default().into_iter().for_each(log_event);
             sleep(LOOK_EVERY).await;
         }
     }
 
-    /// Looks at the files, and takes what is new in them.
-    pub(crate) fn look(&self, now: UnixTime) -> Vec<Word> {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut words = Vec::new();
+    /// Reads the files, and switches to them if they have changed and are valid.
+    pub(crate) fn reload(&self, now: UnixTime) -> Vec<Event> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut events = Vec::new();
         let found = read(&self.files).and_then(|found| {
-            let is_new = found != seen.in_use;
+            let is_new = found != state.in_use;
             let built = is_new.then(|| (self.build)(&found, now)).transpose()?;
-            Ok(built.map(|material| (material, found)))
+            Ok(built.map(|config| (config, found)))
         });
         match found {
-            Ok(None) => seen.failing = None,
-            Ok(Some((material, found))) => {
-                words.push(Word::Using(material.certificate().cloned()));
-                self.current.store(Arc::new(material));
-                *seen = Seen {
+            Ok(None) => state.failing = None,
+            Ok(Some((config, found))) => {
+                events.push(Event::Loaded(config.certificate().cloned()));
+                self.current.store(Arc::new(config));
+                *state = ReloadState {
                     in_use: found,
                     failing: None,
-                    days_told: None,
+                    days_warned: None,
                 };
             }
             Err(error) => {
                 let line = error.line();
-                // Only what fails twice in the same way is told: files are replaced one after the other.
-                let again = seen.failing.take().filter(|(before, _)| *before == line);
-                if matches!(again, Some((_, false))) {
-                    words.push(Word::Broken(line.clone()));
+                // Report an error only when it occurs twice in a row, because the files are replaced one at a
+                // time.
+                let repeated = state.failing.take().filter(|(before, _)| *before == line);
+                if matches!(repeated, Some((_, false))) {
+                    events.push(Event::Invalid(line.clone()));
                 }
-                seen.failing = Some((line, again.is_some()));
+                state.failing = Some((line, repeated.is_some()));
             }
         }
-        words.extend(self.end_nears(&mut seen, now));
-        words
+        events.extend(self.expiry_warning(&mut state, now));
+        events
     }
 
-    fn end_nears(&self, seen: &mut Seen, now: UnixTime) -> Option<Word> {
+    fn expiry_warning(&self, state: &mut ReloadState, now: UnixTime) -> Option<Event> {
         let current = self.current();
-        let facts = current.certificate()?;
+        let info = current.certificate()?;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let days = (unix_s(facts.not_after) - now).div_euclid(DAY_S);
-        let is_news = days <= WARN_DAYS && seen.days_told.replace(days) != Some(days);
-        is_news.then(|| Word::Ends(facts.clone(), days))
+        let days = (unix_s(info.not_after) - now).div_euclid(DAY_S);
+        let is_due = days <= WARN_DAYS && state.days_warned.replace(days) != Some(days);
+        is_due.then(|| Event::Expires(info.clone(), days))
     }
 }
 
@@ -147,27 +148,27 @@ fn read(files: &[(File, PathBuf)]) -> Result<Vec<Content>, TlsError> {
         .collect()
 }
 
-fn tell(word: Word) {
-    match word {
-        Word::Using(Some(Facts {
+fn log_event(event: Event) {
+    match event {
+        Event::Loaded(Some(CertificateInfo {
             subject,
             serial,
             not_after,
             ..
         })) => tracing::info!(subject, serial, %not_after, "loaded the TLS certificate"),
-        Word::Using(None) => tracing::debug!("loaded the TLS CA; no certificate is configured"),
-        Word::Broken(why) => {
+        Event::Loaded(None) => tracing::debug!("loaded the TLS CA; no certificate is configured"),
+        Event::Invalid(why) => {
             tracing::warn!(
                 why,
                 "the changed TLS files are invalid; the previous ones stay in use"
             );
         }
-        Word::Ends(facts, days) if days < 0 => tracing::error!(
-            subject = facts.subject, serial = facts.serial, not_after = %facts.not_after,
+        Event::Expires(info, days) if days < 0 => tracing::error!(
+            subject = info.subject, serial = info.serial, not_after = %info.not_after,
             "the TLS certificate has expired; new connections fail until its files are replaced"
         ),
-        Word::Ends(facts, days) => tracing::warn!(
-            subject = facts.subject, serial = facts.serial, not_after = %facts.not_after, days,
+        Event::Expires(info, days) => tracing::warn!(
+            subject = info.subject, serial = info.serial, not_after = %info.not_after, days,
             "the TLS certificate expires soon; replace its files, which are reloaded automatically"
         ),
     }
@@ -182,10 +183,10 @@ mod tests {
     use super::*;
     use crate::material;
 
-    struct Shown(Facts);
+    struct TestConfig(CertificateInfo);
 
-    impl Material for Shown {
-        fn certificate(&self) -> Option<&Facts> {
+    impl Reloadable for TestConfig {
+        fn certificate(&self) -> Option<&CertificateInfo> {
             Some(&self.0)
         }
     }
@@ -198,14 +199,17 @@ mod tests {
         UnixTime::since_unix_epoch(Duration::from_secs(unix_s.unsigned_abs()))
     }
 
-    fn keep(paths: &Paths) -> Kept<Shown> {
+    fn reloader_of(paths: &Paths) -> Reloader<TestConfig> {
         let files = vec![
             (File::Certificate, paths.cert.clone()),
             (File::Key, paths.key.clone()),
         ];
-        let build: Build<Shown> =
-            Box::new(|contents, now| Ok(Shown(material::own(&contents[0], &contents[1], now)?.facts)));
-        Kept::load(files, build, at(now_s())).expect("good files")
+        let build: Build<TestConfig> = Box::new(|contents, now| {
+            Ok(TestConfig(
+                material::load_identity(&contents[0], &contents[1], now)?.info,
+            ))
+        });
+        Reloader::load(files, build, at(now_s())).expect("good files")
     }
 
     fn named(name: &'static str) -> Wanted<'static> {
@@ -216,54 +220,54 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_is_taken_and_what_is_broken_is_told_once() {
+    fn valid_changes_are_loaded_and_invalid_ones_reported_once() {
         let authority = Authority::new("house");
         let directory = tempfile::tempdir().expect("a directory");
         let paths = authority.write(directory.path(), &named("first"));
-        let kept = keep(&paths);
-        let look = || kept.look(at(now_s()));
-        let in_use = || kept.current().0.subject.clone();
-        assert_eq!(look(), [], "nothing is new");
+        let reloader = reloader_of(&paths);
+        let reload = || reloader.reload(at(now_s()));
+        let in_use = || reloader.current().0.subject.clone();
+        assert_eq!(reload(), [], "nothing is new");
 
         let _ = authority.write(directory.path(), &named("second"));
-        assert!(matches!(&look()[..], [Word::Using(Some(facts))] if facts.subject == "second"));
+        assert!(matches!(&reload()[..], [Event::Loaded(Some(info))] if info.subject == "second"));
         assert_eq!(in_use(), "second");
-        assert_eq!(look(), []);
+        assert_eq!(reload(), []);
 
-        // The files are replaced one after the other, and a look comes between.
+        // A reload happens after the certificate is replaced, but before the key is.
         let third = authority.issue(&named("third"));
         fs::write(&paths.cert, &third.cert).expect("written");
-        assert_eq!((look(), in_use()), (vec![], "second".to_owned()));
+        assert_eq!((reload(), in_use()), (vec![], "second".to_owned()));
         fs::write(&paths.key, &third.key).expect("written");
-        assert!(matches!(&look()[..], [Word::Using(Some(facts))] if facts.subject == "third"));
+        assert!(matches!(&reload()[..], [Event::Loaded(Some(info))] if info.subject == "third"));
 
         fs::write(&paths.key, "nothing").expect("written");
-        assert_eq!(look(), [], "it may be half-written");
-        assert!(matches!(&look()[..], [Word::Broken(why)] if why.contains("holds no private key")));
-        assert_eq!(look(), [], "once is enough");
+        assert_eq!(reload(), [], "it may be half-written");
+        assert!(matches!(&reload()[..], [Event::Invalid(why)] if why.contains("holds no private key")));
+        assert_eq!(reload(), [], "once is enough");
         fs::remove_file(&paths.cert).expect("removed");
-        assert_eq!(look(), []);
-        assert!(matches!(&look()[..], [Word::Broken(why)] if why.contains("cannot be read")));
-        assert_eq!((look(), in_use()), (vec![], "third".to_owned()));
+        assert_eq!(reload(), []);
+        assert!(matches!(&reload()[..], [Event::Invalid(why)] if why.contains("cannot be read")));
+        assert_eq!((reload(), in_use()), (vec![], "third".to_owned()));
 
-        // Back to what is in use: all is well, and nothing is to be told.
+        // Restoring the files that are in use clears the error and reports nothing.
         fs::write(&paths.cert, &third.cert).expect("written");
         fs::write(&paths.key, &third.key).expect("written");
-        assert_eq!(look(), []);
+        assert_eq!(reload(), []);
         fs::write(&paths.key, "nothing").expect("written");
-        assert_eq!(look(), []);
-        assert_eq!(look().len(), 1, "broken again, told again");
+        assert_eq!(reload(), []);
+        assert_eq!(reload().len(), 1, "a new failure is reported again");
     }
 
     #[test]
-    fn the_end_is_told_once_a_day() {
+    fn expiry_is_reported_once_a_day() {
         let authority = Authority::new("house");
         let directory = tempfile::tempdir().expect("a directory");
-        let kept = keep(&authority.write(directory.path(), &named("a")));
-        let end = unix_s(kept.current().0.not_after);
-        let days = |before_end_s: i64| match &kept.look(at(end - before_end_s))[..] {
+        let reloader = reloader_of(&authority.write(directory.path(), &named("a")));
+        let end = unix_s(reloader.current().0.not_after);
+        let days = |before_end_s: i64| match &reloader.reload(at(end - before_end_s))[..] {
             [] => None,
-            [Word::Ends(facts, days)] if facts.subject == "a" => Some(*days),
+            [Event::Expires(info, days)] if info.subject == "a" => Some(*days),
             other => panic!("{other:?}"),
         };
         let cases = [
@@ -278,7 +282,7 @@ mod tests {
             (-2, None),
         ];
         for (before_end_s, want) in cases {
-            assert_eq!(days(before_end_s), want, "{before_end_s} s before its end");
+            assert_eq!(days(before_end_s), want, "{before_end_s} s before expiry");
         }
     }
 
@@ -286,7 +290,7 @@ mod tests {
     fn an_expired_new_certificate_changes_nothing() {
         let authority = Authority::new("house");
         let directory = tempfile::tempdir().expect("a directory");
-        let kept = keep(&authority.write(directory.path(), &named("good")));
+        let reloader = reloader_of(&authority.write(directory.path(), &named("good")));
         let _ = authority.write(
             directory.path(),
             &Wanted {
@@ -294,10 +298,10 @@ mod tests {
                 ..named("late")
             },
         );
-        assert_eq!(kept.look(at(now_s())), []);
+        assert_eq!(reloader.reload(at(now_s())), []);
         assert!(
-            matches!(&kept.look(at(now_s()))[..], [Word::Broken(why)] if why.contains("(late) expired at"))
+            matches!(&reloader.reload(at(now_s()))[..], [Event::Invalid(why)] if why.contains("(late) expired at"))
         );
-        assert_eq!(kept.current().0.subject, "good");
+        assert_eq!(reloader.current().0.subject, "good");
     }
 }

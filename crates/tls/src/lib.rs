@@ -1,27 +1,32 @@
-//! TLS for every socket between replicas and towards clients: a layer over [`quorate_host::Network`].
+//! TLS between replicas and for clients, as a layer over [`quorate_host::Network`].
 //!
-//! Promises: TLS 1.3 and nothing below it, but for clients, who may come with 1.2. Between replicas both sides show a
-//! certificate of the replicas' CA, and who dials also checks that it is for the host that it wanted; to clients a replica
-//! shows its certificate, and asks for theirs when it was given a CA for them. What is wrong with the files is one clear line
-//! before anything is opened. The files are read again while the program runs: new connections use what is new, a broken new
-//! file leaves everything as it was. A failed handshake is never reported as a refused connection, because that would be
-//! evidence of a death.
+//! - Replicas use TLS 1.3 with each other. Clients may also use TLS 1.2.
+//! - Between replicas, both sides present a certificate from the replicas' CA, and the dialling side also
+//!   checks that it is valid for the dialled host.
+//! - A replica presents its certificate to clients, and requires theirs if a client CA is configured.
+//! - A problem with the files is reported as one line, before any socket is opened.
+//! - The files are reloaded at run time. New connections use the new files, and invalid files change nothing.
+//!   Established connections keep the certificate that they were opened with.
+//! - A failed handshake is never reported as a refused connection, which failover treats as evidence that the
+//!   peer has died.
 //!
-//! Left out on purpose: revocation lists (replace the CA, or let certificates live shortly), TLS on the HTTP port,
-//! session resumption (it would outlive a change of the CA), and connections that stand: they keep the certificate that
-//! they were opened with.
+//! Deliberately unsupported: revocation lists (replace the CA, or use short-lived certificates), TLS on the
+//! HTTP port, and session resumption (a session would outlive a change of the CA).
 
 mod accept;
 mod certificate;
 mod client;
 mod client_port;
 mod dial;
+mod direct;
 mod error;
 mod kept;
 mod material;
 mod pem;
+mod provider;
 mod replica;
 mod self_signed;
+mod verifier;
 
 pub use client::{ClientFiles, ClientTls};
 pub use client_port::{ClientPortSettings, ClientPortTls};

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage, WebPkiClientVerifier};
@@ -11,58 +12,55 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, InconsistentKeys, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
-use crate::certificate::{Facts, unix_s};
+use crate::certificate::{CertificateInfo, unix_s};
 use crate::error::TlsError;
 use crate::pem::Content;
+use crate::provider::provider;
+use crate::verifier::Verifier;
 
-/// What gRPC speaks; clients in other languages insist on hearing it.
+/// The ALPN id of HTTP/2. gRPC clients in other languages require it to be negotiated.
 pub(crate) const H2: &[u8] = b"h2";
 
 /// A certificate with its key.
 #[derive(Debug)]
-pub(crate) struct Own {
+pub(crate) struct Identity {
     pub(crate) key: Arc<CertifiedKey>,
-    pub(crate) facts: Facts,
-}
-
-/// The cryptography; the process's default is not asked, because others may have set it.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    pub(crate) info: CertificateInfo,
 }
 
 /// Reads a certificate and its key, and checks that they match and are valid now.
-pub(crate) fn own(cert: &Content, key: &Content, now: UnixTime) -> Result<Own, TlsError> {
+pub(crate) fn load_identity(cert: &Content, key: &Content, now: UnixTime) -> Result<Identity, TlsError> {
     let mut chain = cert.certificates()?;
     let signer = provider().key_provider.load_private_key(key.key()?);
     let signer = signer.map_err(|_| {
         key.not_pem("has an unsupported type or size (reissue the certificate with a new key)")
     })?;
     // TLS sends the key's own certificate first, but some tools write the CA first.
-    let matches = |one: &CertificateDer<'static>| {
-        CertifiedKey::new(vec![one.clone()], Arc::clone(&signer))
+    let matches = |certificate: &CertificateDer<'static>| {
+        CertifiedKey::new(vec![certificate.clone()], Arc::clone(&signer))
             .keys_match()
             .is_ok()
     };
     let leaf = chain.iter().position(matches).unwrap_or(0);
     chain[..=leaf].reverse();
-    let facts = Facts::read(&chain[0]);
-    let facts = facts.ok_or_else(|| cert.unusable(rustls::CertificateError::BadEncoding.into()))?;
-    if facts.is_v1 {
+    let info = CertificateInfo::read(&chain[0]);
+    let info = info.ok_or_else(|| cert.unusable(rustls::CertificateError::BadEncoding.into()))?;
+    if info.is_v1 {
         return Err(cert.not_pem(
             "is X.509 version 1 (reissue it with a subjectAltName: openssl x509 -req -extfile FILE)",
         ));
     }
     let out_of_time = |validity| TlsError::OutOfTime {
         cert: cert.path.clone(),
-        subject: facts.subject.clone(),
+        subject: info.subject.clone(),
         validity,
     };
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    if now > unix_s(facts.not_after) {
-        return Err(out_of_time(format!("expired at {}", facts.not_after)));
+    if now > unix_s(info.not_after) {
+        return Err(out_of_time(format!("expired at {}", info.not_after)));
     }
-    if now < unix_s(facts.not_before) {
-        return Err(out_of_time(format!("is not valid before {}", facts.not_before)));
+    if now < unix_s(info.not_before) {
+        return Err(out_of_time(format!("is not valid before {}", info.not_before)));
     }
     let pair = CertifiedKey::new(chain, signer);
     pair.keys_match().map_err(|error| match error {
@@ -74,10 +72,11 @@ pub(crate) fn own(cert: &Content, key: &Content, now: UnixTime) -> Result<Own, T
         error => key.unusable(error),
     })?;
     let key = Arc::new(pair);
-    Ok(Own { key, facts })
+    Ok(Identity { key, info })
 }
 
-/// Reads a CA: every certificate in the file is trusted, so that the old and the new one can stand there while they change.
+/// Reads a CA file. Every certificate in it is trusted, so it can hold both the old and the new CA during a
+/// rotation.
 pub(crate) fn roots(ca: &Content) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in ca.certificates()? {
@@ -86,38 +85,45 @@ pub(crate) fn roots(ca: &Content) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(roots))
 }
 
-/// Verifies servers of a CA.
-pub(crate) fn servers_of(
+/// Builds a verifier for server certificates issued by this CA.
+pub(crate) fn server_verifier(
     ca: &Content,
     roots: Arc<RootCertStore>,
-) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
-    WebPkiServerVerifier::builder_with_provider(roots, provider())
-        .build()
-        .map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let webpki = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
+    Ok(Arc::new(Verifier {
+        webpki: webpki.map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))?,
+        roots,
+        algorithms: provider().signature_verification_algorithms,
+    }))
 }
 
-/// Verifies clients of a CA.
-pub(crate) fn clients_of(
+/// Builds a verifier for client certificates issued by this CA.
+pub(crate) fn client_verifier(
     ca: &Content,
     roots: Arc<RootCertStore>,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    WebPkiClientVerifier::builder_with_provider(roots, provider())
-        .build()
-        .map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))
+    let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
+    Ok(Arc::new(Verifier {
+        webpki: webpki.map_err(|error| ca.unusable(rustls::Error::General(error.to_string())))?,
+        roots,
+        algorithms: provider().signature_verification_algorithms,
+    }))
 }
 
-/// How the client port accepts connections. `tls12_suites` restricts TLS 1.2 to the suites with these IANA names.
+/// Builds the client port's configuration. `tls12_suites` restricts TLS 1.2 to the suites with these IANA
+/// names.
 pub(crate) fn client_port(
     cert: &Content,
-    own: &Own,
+    identity: &Identity,
     client_ca: Option<&Content>,
     tls12_suites: Option<&[String]>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
     let clients = match client_ca {
-        Some(ca) => clients_of(ca, roots(ca)?)?,
+        Some(ca) => client_verifier(ca, roots(ca)?)?,
         None => Arc::new(NoClientAuth),
     };
-    let mut provider = ring::default_provider();
+    let mut provider = Arc::unwrap_or_clone(provider());
     if let Some(allowed) = tls12_suites {
         provider.cipher_suites.retain(|suite| {
             suite.tls13().is_some()
@@ -134,12 +140,13 @@ pub(crate) fn client_port(
         vec![&TLS13]
     };
     let protocols = [H2, b"http/1.1", b"http/1.0"];
-    accepting(own, clients, Arc::new(provider), &versions, &protocols).map_err(|error| cert.unusable(error))
+    server_config(identity, clients, Arc::new(provider), &versions, &protocols)
+        .map_err(|error| cert.unusable(error))
 }
 
-/// How connections are accepted, in one of these versions of TLS.
-pub(crate) fn accepting(
-    own: &Own,
+/// Builds the configuration for accepting connections with these TLS versions.
+pub(crate) fn server_config(
+    identity: &Identity,
     clients: Arc<dyn ClientCertVerifier>,
     provider: Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
@@ -148,25 +155,29 @@ pub(crate) fn accepting(
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)?
         .with_client_cert_verifier(clients)
-        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key))));
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-    // A resumed session would not be verified anew; without a ticketer there are no tickets of TLS 1.2 either.
+    // Disable resumption, which would skip verification. Without a ticketer, TLS 1.2 issues no tickets
+    // either.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-/// How connections are dialled.
-pub(crate) fn dialling(
-    servers: Arc<WebPkiServerVerifier>,
-    own: Option<&Own>,
+/// Builds the configuration for dialling connections.
+pub(crate) fn client_config(
+    servers: Arc<dyn ServerCertVerifier>,
+    identity: Option<&Identity>,
     protocols: &[&[u8]],
 ) -> Result<Arc<ClientConfig>, rustls::Error> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
-        .with_webpki_verifier(servers);
-    let mut config = match own {
-        Some(own) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)))),
+        .dangerous()
+        .with_custom_certificate_verifier(servers);
+    let mut config = match identity {
+        Some(identity) => {
+            config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&identity.key))))
+        }
         None => config.with_no_client_auth(),
     };
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
@@ -174,7 +185,9 @@ pub(crate) fn dialling(
     Ok(Arc::new(config))
 }
 
-/// The first certificate of a chain and those below it.
-pub(crate) fn split<'a>(own: &'a Own) -> Option<(&'a CertificateDer<'a>, &'a [CertificateDer<'a>])> {
-    own.key.cert.split_first()
+/// Splits the chain into the leaf certificate and the intermediates.
+pub(crate) fn split_chain<'a>(
+    identity: &'a Identity,
+) -> Option<(&'a CertificateDer<'a>, &'a [CertificateDer<'a>])> {
+    identity.key.cert.split_first()
 }

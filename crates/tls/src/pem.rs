@@ -15,7 +15,7 @@ use crate::error::{File, TlsError};
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const DAMAGED: &str = "is damaged or cut off";
 
-/// A file as it was read. It has no `Debug`: it may be a key.
+/// The contents of a file. It does not implement `Debug`, because it may hold a private key.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Content {
     pub(crate) file: File,
@@ -24,7 +24,7 @@ pub(crate) struct Content {
 }
 
 impl Content {
-    /// Reads `path`, which has to be `file`.
+    /// Reads `path`. `file` says which file of the configuration it is.
     pub(crate) fn read(file: File, path: &Path) -> Result<Self, TlsError> {
         let unreadable = |cause| TlsError::Unreadable {
             file,
@@ -36,7 +36,7 @@ impl Content {
             path: path.to_owned(),
             bytes,
         };
-        // Not a pipe or a device: opening one may wait for ever.
+        // Reject pipes and devices, because opening one can block forever.
         if !fs::metadata(path).map_err(unreadable)?.is_file() {
             return Err(content(Vec::new()).not_pem("is not a file"));
         }
@@ -129,14 +129,17 @@ impl Content {
             why,
             wanted: match self.file {
                 File::Certificate => "the certificate and any intermediate certificates",
-                File::Key => "an unencrypted key: RSA of 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519",
+                File::Key => {
+                    "an unencrypted key: RSA of 2048 to 4096 bits, ECDSA P-256, P-384 or P-521, or Ed25519"
+                }
                 File::Ca | File::ClientCa => "the certificates of the CA",
             },
         }
     }
 }
 
-/// Undoes what editors, YAML, JSON and `cat` do to PEM: byte order marks, UTF-16, indentation, and escaped or lost line breaks.
+/// Undoes what editors, YAML, JSON and `cat` do to PEM: byte order marks, UTF-16, indentation, and escaped or
+/// lost line breaks.
 fn normalized(bytes: &[u8]) -> String {
     // PEM is ASCII, so this drops only byte order marks, the zero bytes of UTF-16, and parts of comments.
     let ascii = bytes.iter().filter(|byte| (1..128).contains(*byte));

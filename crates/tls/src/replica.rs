@@ -1,15 +1,13 @@
-//! TLS of one replica.
+//! TLS for one replica.
 //!
-//! Promises: what would make the other replicas refuse this one (another CA, a name that is missing, a purpose that is not
-//! allowed) is found before anything is opened. Replicas speak TLS 1.3 with each other; clients may come with 1.2, and
-//! nothing older.
+//! Loading detects anything for which the other replicas would reject this one: a wrong CA, a missing host
+//! name or a missing key usage. Replicas use TLS 1.3 with each other. Clients may also use TLS 1.2.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_host::{Listener, Network};
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::UnixTime;
 use rustls::server::ServerConfig;
@@ -17,17 +15,20 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig};
 
-use crate::accept::Accepting;
-use crate::certificate::Facts;
-use crate::dial::{Dialling, host, server_name};
+use crate::accept::TlsListener;
+use crate::certificate::CertificateInfo;
+use crate::dial::{TlsNetwork, host, server_name};
 use crate::error::{File, TlsError};
-use crate::kept::{Kept, Material};
+use crate::kept::{Reloadable, Reloader};
 use crate::material::{
-    Own, accepting, client_port, clients_of, dialling, own, provider, roots, servers_of, split,
+    Identity, client_config, client_port, client_verifier, load_identity, roots, server_config,
+    server_verifier, split_chain,
 };
 use crate::pem::Content;
+use crate::provider::provider;
+use crate::verifier::is_ca_used_as_leaf;
 
-/// Where a replica's files are, in PEM.
+/// The paths of a replica's PEM files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaFiles {
     /// The replica's certificate, followed by any intermediate certificates. It must allow server and client
@@ -35,7 +36,8 @@ pub struct ReplicaFiles {
     pub cert: PathBuf,
     /// Its key.
     pub key: PathBuf,
-    /// The CA of all replicas. Any holder of a certificate from it can act as a replica, so use it for nothing else.
+    /// The CA of all replicas. Any holder of a certificate from it can act as a replica, so use it for
+    /// nothing else.
     pub ca: PathBuf,
     /// The CA of clients. If set, clients must present a certificate.
     pub client_ca: Option<PathBuf>,
@@ -43,23 +45,24 @@ pub struct ReplicaFiles {
 
 /// A replica's TLS configuration, reloaded when its files change. Clones share it.
 #[derive(Clone)]
-pub struct ReplicaTls(Arc<Kept<Configs>>);
+pub struct ReplicaTls(Arc<Reloader<Configs>>);
 
 struct Configs {
-    facts: Facts,
+    info: CertificateInfo,
     dialling: Arc<ClientConfig>,
     replicas: Arc<ServerConfig>,
     clients: Arc<ServerConfig>,
 }
 
-impl Material for Configs {
-    fn certificate(&self) -> Option<&Facts> {
-        Some(&self.facts)
+impl Reloadable for Configs {
+    fn certificate(&self) -> Option<&CertificateInfo> {
+        Some(&self.info)
     }
 }
 
 impl ReplicaTls {
-    /// Reads the files of a replica that others dial at `addresses`, each `host:port`, and checks them as they would.
+    /// Reads a replica's files, and verifies its certificate as its peers would when they dial `addresses`
+    /// (each `host:port`).
     ///
     /// # Errors
     /// [`TlsError`] says what to fix.
@@ -78,33 +81,39 @@ impl ReplicaTls {
         ];
         paths.extend(files.client_ca.clone().map(|path| (File::ClientCa, path)));
         let build = Box::new(move |contents: &[Content], now| build(contents, &hosts, now));
-        Ok(Self(Arc::new(Kept::load(paths, build, UnixTime::now())?)))
+        Ok(Self(Arc::new(Reloader::load(paths, build, UnixTime::now())?)))
     }
 
-    /// The network between replicas: both sides show a certificate of the replicas' CA, and that of the dialled side is
-    /// for the dialled host.
+    /// Returns the network between replicas. Both sides present a certificate from the replicas' CA, and the
+    /// server's must be valid for the dialled host.
     #[must_use]
-    pub fn replicas(&self, below: Arc<dyn Network>) -> Arc<dyn Network> {
+    pub fn replicas(&self, inner: Arc<dyn Network>) -> Arc<dyn Network> {
         let (dial, accept) = (Arc::clone(&self.0), Arc::clone(&self.0));
-        Arc::new(Dialling::new(
-            below,
+        Arc::new(TlsNetwork::new(
+            inner,
             Box::new(move || Arc::clone(&dial.current().dialling)),
             Some(Box::new(move |listener| {
-                let kept = Arc::clone(&accept);
-                Accepting::listener(listener, Box::new(move || Arc::clone(&kept.current().replicas)))
+                let reloader = Arc::clone(&accept);
+                TlsListener::listener(
+                    listener,
+                    Box::new(move || Arc::clone(&reloader.current().replicas)),
+                )
             })),
         ))
     }
 
-    /// What clients dial: the replica shows its certificate, and they theirs when there is a CA for them.
+    /// Wraps the client listener in TLS. Clients must present a certificate if a client CA is configured.
     #[must_use]
     pub fn clients(&self, listener: Listener) -> Listener {
-        let kept = Arc::clone(&self.0);
-        Accepting::listener(listener, Box::new(move || Arc::clone(&kept.current().clients)))
+        let reloader = Arc::clone(&self.0);
+        TlsListener::listener(
+            listener,
+            Box::new(move || Arc::clone(&reloader.current().clients)),
+        )
     }
 
-    /// Tells which certificate is in use, then reads the files again every [`LOOK_EVERY`](crate::LOOK_EVERY) and warns
-    /// when the certificate nears its end. It does not return; its owner drops it.
+    /// Logs the certificate in use, then reloads the files every [`LOOK_EVERY`](crate::LOOK_EVERY) and warns
+    /// when the certificate is about to expire. Never returns; drop the future to stop it.
     pub async fn keep_fresh(self) {
         self.0.keep_fresh().await;
     }
@@ -115,46 +124,47 @@ fn build(contents: &[Content], hosts: &BTreeSet<String>, now: UnixTime) -> Resul
     let (Some(cert), Some(key), Some(ca)) = (find(File::Certificate), find(File::Key), find(File::Ca)) else {
         unreachable!("a replica's list of files has all three");
     };
-    let own = own(cert, key, now)?;
+    let identity = load_identity(cert, key, now)?;
     let trusted = roots(ca)?;
-    let servers = servers_of(ca, Arc::clone(&trusted))?;
-    let replicas = clients_of(ca, trusted)?;
-    as_others_see_it(cert, ca, &own, &servers, &*replicas, hosts, now)?;
+    let servers = server_verifier(ca, Arc::clone(&trusted))?;
+    let replicas = client_verifier(ca, trusted)?;
+    verify_as_peer(cert, ca, &identity, &*servers, &*replicas, hosts, now)?;
     let unusable = |error| cert.unusable(error);
     Ok(Configs {
-        dialling: dialling(servers, Some(&own), &[]).map_err(unusable)?,
-        replicas: accepting(&own, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
-        clients: client_port(cert, &own, find(File::ClientCa), None)?,
-        facts: own.facts,
+        dialling: client_config(servers, Some(&identity), &[]).map_err(unusable)?,
+        replicas: server_config(&identity, replicas, provider(), &[&TLS13], &[]).map_err(unusable)?,
+        clients: client_port(cert, &identity, find(File::ClientCa), None)?,
+        info: identity.info,
     })
 }
 
-fn as_others_see_it(
+fn verify_as_peer(
     cert: &Content,
     ca: &Content,
-    own: &Own,
-    servers: &WebPkiServerVerifier,
+    identity: &Identity,
+    servers: &dyn ServerCertVerifier,
     replicas: &dyn ClientCertVerifier,
     hosts: &BTreeSet<String>,
     now: UnixTime,
 ) -> Result<(), TlsError> {
-    let refused = |by: String, cause| TlsError::Refused {
+    let rejected = |by: String, cause| TlsError::Refused {
         cert: cert.path.clone(),
-        subject: own.facts.subject.clone(),
+        subject: identity.info.subject.clone(),
         by,
         cause: Box::new(brief(cause)),
     };
-    let Some((first, below)) = split(own) else {
+    let Some((leaf, intermediates)) = split_chain(identity) else {
         return Ok(());
     };
     replicas
-        .verify_client_cert(first, below, now)
-        .map_err(|cause| refused(format!("by the other replicas; {}", fix(&cause, ca)), cause))?;
+        .verify_client_cert(leaf, intermediates, now)
+        .map_err(|cause| rejected(format!("by the other replicas; {}", fix_hint(&cause, ca)), cause))?;
     for host in hosts {
         let verified = server_name(host)
             .map_err(|error| rustls::Error::General(error.to_string()))
-            .and_then(|name| servers.verify_server_cert(first, below, &name, &[], now));
-        verified.map_err(|cause| refused(format!("for the host {host:?}; {}", fix(&cause, ca)), cause))?;
+            .and_then(|name| servers.verify_server_cert(leaf, intermediates, &name, &[], now));
+        verified
+            .map_err(|cause| rejected(format!("for the host {host:?}; {}", fix_hint(&cause, ca)), cause))?;
     }
     Ok(())
 }
@@ -171,9 +181,14 @@ fn brief(cause: rustls::Error) -> rustls::Error {
 }
 
 /// How to reissue a certificate that failed verification.
-fn fix(cause: &rustls::Error, ca: &Content) -> String {
+fn fix_hint(cause: &rustls::Error, ca: &Content) -> String {
     use CertificateError as E;
     let ca = ca.path.display();
+    if is_ca_used_as_leaf(cause) {
+        return format!(
+            "it is a CA certificate; have the CA in {ca} sign it, or reissue it with basicConstraints=CA:FALSE"
+        );
+    }
     let rustls::Error::InvalidCertificate(cause) = cause else {
         return "list the replica under a valid DNS name or IP address".to_owned();
     };
@@ -186,13 +201,10 @@ fn fix(cause: &rustls::Error, ca: &Content) -> String {
         }
         E::UnsupportedSignatureAlgorithmContext { .. }
         | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "reissue it with SHA-256 or SHA-384, signed by an RSA, P-256, P-384 or Ed25519 key".to_owned()
+            "reissue it with SHA-256 or SHA-384, signed by an RSA, P-256, P-384, P-521 or Ed25519 key"
+                .to_owned()
         }
         E::Expired | E::ExpiredContext { .. } => "renew the intermediate certificate".to_owned(),
-        // rustls has no variant for this error of its verifier.
-        E::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "it is a CA certificate; use it to sign a certificate with basicConstraints=CA:FALSE".to_owned()
-        }
         _ => format!("have the CA in {ca} sign it, and append any intermediate certificates"),
     }
 }

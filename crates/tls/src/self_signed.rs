@@ -1,39 +1,40 @@
-//! Dials a server that is not a replica and may present its CA's own certificate, as a Kubernetes API server with a
-//! self-signed certificate does. Go and OpenSSL accept that; webpki alone does not.
+//! Dials a server that is not a replica and may present its CA's own certificate, as a Kubernetes API server
+//! with a self-signed certificate does. Go and OpenSSL accept that; webpki alone does not.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use quorate_host::Network;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::certificate::Facts;
-use crate::dial::Dialling;
+use crate::certificate::CertificateInfo;
+use crate::dial::TlsNetwork;
 use crate::error::{File, TlsError};
-use crate::kept::{Kept, Material};
-use crate::material::{H2, provider, roots, servers_of};
+use crate::kept::{Reloadable, Reloader};
+use crate::material::{H2, roots, server_verifier};
 use crate::pem::Content;
+use crate::provider::provider;
 
-/// Returns a network that dials HTTP/2 servers over TLS 1.2 or 1.3. A server's certificate must be signed by one in the
-/// file `ca`, or be one of them.
+/// Returns a network that dials HTTP/2 servers over TLS 1.2 or 1.3. A server's certificate must be signed by
+/// one in the file `ca`, or be one of them.
 ///
 /// # Errors
 /// [`TlsError`] if the file cannot be used.
-pub fn https_network(ca: &Path, below: Arc<dyn Network>) -> Result<Arc<dyn Network>, TlsError> {
-    let kept = Kept::load(vec![(File::Ca, ca.to_owned())], Box::new(build), UnixTime::now())?;
-    let config = Arc::clone(&kept.current().0);
+pub fn https_network(ca: &Path, inner: Arc<dyn Network>) -> Result<Arc<dyn Network>, TlsError> {
+    let reloader = Reloader::load(vec![(File::Ca, ca.to_owned())], Box::new(build), UnixTime::now())?;
+    let config = Arc::clone(&reloader.current().0);
     let config = Box::new(move || Arc::clone(&config));
-    Ok(Arc::new(Dialling::new(below, config, None)))
+    Ok(Arc::new(TlsNetwork::new(inner, config, None)))
 }
 
 struct Config(Arc<ClientConfig>);
 
-impl Material for Config {
-    fn certificate(&self) -> Option<&Facts> {
+impl Reloadable for Config {
+    fn certificate(&self) -> Option<&CertificateInfo> {
         None
     }
 }
@@ -41,7 +42,7 @@ impl Material for Config {
 fn build(contents: &[Content], _: UnixTime) -> Result<Config, TlsError> {
     let ca = &contents[0];
     let verifier = Verifier {
-        webpki: servers_of(ca, roots(ca)?)?,
+        webpki: server_verifier(ca, roots(ca)?)?,
         trusted: ca.certificates()?,
     };
     let mut config = ClientConfig::builder_with_provider(provider())
@@ -56,7 +57,7 @@ fn build(contents: &[Content], _: UnixTime) -> Result<Config, TlsError> {
 
 #[derive(Debug)]
 struct Verifier {
-    webpki: Arc<WebPkiServerVerifier>,
+    webpki: Arc<dyn ServerCertVerifier>,
     trusted: Vec<CertificateDer<'static>>,
 }
 
@@ -74,7 +75,8 @@ impl ServerCertVerifier for Verifier {
             .webpki
             .verify_server_cert(cert, intermediates, name, ocsp, now)
         {
-            // "A CA's certificate is used as a server's." webpki checks the dates before that, and the name after it.
+            // webpki rejects a CA certificate that is used as a server's. It checks the dates before that,
+            // but the name after it, so check the name here.
             Err(Error::InvalidCertificate(CertificateError::Other(_))) if is_trusted => {
                 verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
                 Ok(ServerCertVerified::assertion())
@@ -110,6 +112,7 @@ impl ServerCertVerifier for Verifier {
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
     use rustls::RootCertStore;
+    use rustls::client::WebPkiServerVerifier;
 
     use super::*;
 

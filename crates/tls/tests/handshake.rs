@@ -1,4 +1,5 @@
-//! Handshakes over real sockets: who is let in, who is not, and what both sides are told.
+//! Handshakes over real sockets: which peers are accepted, which are rejected, and the errors that both sides
+//! see.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::io;
@@ -15,16 +16,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Nothing here takes this long; a test that hangs should say so.
-const LONG: Duration = Duration::from_secs(60);
+/// No step takes this long, so a test that hangs fails instead.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A CA, and files of somebody that it knows.
-struct House {
+/// A CA, and a directory for the files that it issues.
+struct TestCa {
     authority: Authority,
     directory: TempDir,
 }
 
-impl House {
+impl TestCa {
     fn new(name: &str) -> Self {
         Self {
             authority: Authority::new(name),
@@ -69,7 +70,7 @@ fn client(ca: &Path, own: Option<&Paths>) -> Arc<dyn Network> {
     ClientTls::load(&files).unwrap().network(Arc::new(Tcp))
 }
 
-/// Gives back whatever comes on each connection; the error of each that fails goes to the receiver.
+/// Starts an echo server. Returns its address, and a receiver for the errors of failed connections.
 fn echo(mut listener: Listener) -> (String, tokio::sync::mpsc::UnboundedReceiver<io::Error>) {
     let address = listener.local_address().unwrap();
     let (failed, failures) = tokio::sync::mpsc::unbounded_channel();
@@ -85,7 +86,7 @@ fn echo(mut listener: Listener) -> (String, tokio::sync::mpsc::UnboundedReceiver
                             stream.write_all(&bytes[..read]).await.unwrap();
                             stream.flush().await.unwrap();
                         }
-                        // Who leaves without a farewell has left.
+                        // A close without `close_notify` is not a failure.
                         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
                         Err(error) => {
                             failed.send(error).unwrap();
@@ -103,9 +104,9 @@ async fn listen(network: &dyn Network) -> Listener {
     network.listen("127.0.0.1:0").await.unwrap()
 }
 
-/// Dials, and asks for an echo.
-async fn ask(network: &dyn Network, address: &str) -> io::Result<()> {
-    let asking = async {
+/// Dials the echo server and checks one round trip.
+async fn ping(network: &dyn Network, address: &str) -> io::Result<()> {
+    let exchange = async {
         let mut stream = network.dial(address).await?;
         stream.write_all(b"ping").await?;
         stream.flush().await?;
@@ -114,58 +115,64 @@ async fn ask(network: &dyn Network, address: &str) -> io::Result<()> {
         assert_eq!(&four, b"ping");
         Ok(())
     };
-    timeout(LONG, asking).await.expect("it ends soon")
+    timeout(TEST_TIMEOUT, exchange).await.expect("it ends soon")
 }
 
-async fn refused(network: &dyn Network, address: &str) -> String {
-    let error = ask(network, address).await.expect_err("refused");
+async fn rejection_message(network: &dyn Network, address: &str) -> String {
+    let error = ping(network, address).await.expect_err("refused");
     assert_ne!(
         error.kind(),
         io::ErrorKind::ConnectionRefused,
-        "that would be evidence of a death: {error}"
+        "a refused connection would be evidence that the peer died: {error}"
     );
     error.to_string()
 }
 
 #[tokio::test]
-async fn replicas_of_one_ca_meet_and_nobody_else_does() {
-    let (house, other) = (House::new("house"), House::new("another house"));
-    let network = house.network();
+async fn only_replicas_of_the_same_ca_can_connect() {
+    let (cluster, other) = (TestCa::new("house"), TestCa::new("another house"));
+    let network = cluster.network();
     let (address, mut failures) = echo(listen(&*network).await);
-    let mut why = async || timeout(LONG, failures.recv()).await.unwrap().unwrap().to_string();
-    ask(&*network, &address).await.unwrap();
+    let mut why = async || {
+        timeout(TEST_TIMEOUT, failures.recv())
+            .await
+            .unwrap()
+            .unwrap()
+            .to_string()
+    };
+    ping(&*network, &address).await.unwrap();
 
-    let line = refused(&*house.client(false), &address).await;
+    let line = rejection_message(&*cluster.client(false), &address).await;
     assert_eq!(line, "the other side asks for a certificate, and none was given");
     assert!(
         why().await.contains("no certificates"),
         "the listener's side knows, too"
     );
 
-    // Of another CA, and willing to trust this one.
+    // A client that has a certificate from another CA, but trusts this one.
     let theirs = other.paths(&Wanted::LOOPBACK);
-    let ca = house.paths(&Wanted::LOOPBACK).ca;
-    let line = refused(&*client(&ca, Some(&theirs)), &address).await;
+    let ca = cluster.paths(&Wanted::LOOPBACK).ca;
+    let line = rejection_message(&*client(&ca, Some(&theirs)), &address).await;
     assert_eq!(
         line,
         "the other side does not trust the CA of this side's certificate"
     );
     assert!(why().await.contains("UnknownIssuer"));
 
-    let line = refused(&*other.network(), &address).await;
+    let line = rejection_message(&*other.network(), &address).await;
     assert!(
         line.starts_with("the other side's certificate is not accepted: UnknownIssuer"),
         "{line}"
     );
     assert!(why().await.contains("UnknownCA"));
 
-    ask(&*network, &address).await.unwrap();
+    ping(&*network, &address).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_replica_is_known_by_the_name_it_was_dialled_by() {
-    let house = House::new("house");
-    let elsewhere = house.paths(&Wanted {
+async fn certificate_must_match_the_dialled_name() {
+    let cluster = TestCa::new("house");
+    let elsewhere = cluster.paths(&Wanted {
         name: "b",
         hosts: &["replica-b.test"],
         ..Wanted::LOOPBACK
@@ -178,71 +185,78 @@ async fn a_replica_is_known_by_the_name_it_was_dialled_by() {
     };
     let tls = ReplicaTls::load(&files, ["replica-b.test:1"]).unwrap();
     let (address, _failures) = echo(listen(&*tls.replicas(Arc::new(Tcp))).await);
-    let dialler = house.network();
-    let line = refused(&*dialler, &address).await;
+    let dialler = cluster.network();
+    let line = rejection_message(&*dialler, &address).await;
     assert!(
         line.contains("127.0.0.1") && line.contains("replica-b.test"),
         "{line}"
     );
 
-    // A liveness link dials the place that the name was resolved to, and means the name.
-    let place: SocketAddr = address.parse().unwrap();
-    dialler.dial_place(place, "replica-b.test:2382").await.unwrap();
-    let wrong = dialler.dial_place(place, "replica-c.test:2382").await.map(drop);
+    // A liveness link dials the resolved address, but verifies the certificate against the name.
+    let resolved: SocketAddr = address.parse().unwrap();
+    dialler.dial_place(resolved, "replica-b.test:2382").await.unwrap();
+    let wrong = dialler
+        .dial_place(resolved, "replica-c.test:2382")
+        .await
+        .map(drop);
     assert!(wrong.unwrap_err().to_string().contains("replica-c.test"));
 }
 
 #[tokio::test]
 async fn clients_need_a_certificate_only_where_there_is_a_ca_for_them() {
-    let (house, clients) = (House::new("house"), House::new("clients"));
+    let (cluster, clients) = (TestCa::new("house"), TestCa::new("clients"));
     let ca = clients.paths(&Wanted::LOOPBACK).ca;
-    let house_ca = house.paths(&Wanted::LOOPBACK).ca;
-    let with = clients.paths(&Wanted {
+    let cluster_ca = cluster.paths(&Wanted::LOOPBACK).ca;
+    let client_paths = clients.paths(&Wanted {
         name: "worker",
         server: false,
         ..Wanted::LOOPBACK
     });
-    let open = house.replica(None).clients(listen(&Tcp).await);
+    let open = cluster.replica(None).clients(listen(&Tcp).await);
     let (open, _failures) = echo(open);
-    ask(&*client(&house_ca, None), &open).await.unwrap();
-    ask(&*client(&house_ca, Some(&with)), &open).await.unwrap();
+    ping(&*client(&cluster_ca, None), &open).await.unwrap();
+    ping(&*client(&cluster_ca, Some(&client_paths)), &open)
+        .await
+        .unwrap();
 
-    let closed = house.replica(Some(&ca)).clients(listen(&Tcp).await);
+    let closed = cluster.replica(Some(&ca)).clients(listen(&Tcp).await);
     let (closed, _failures) = echo(closed);
-    ask(&*client(&house_ca, Some(&with)), &closed).await.unwrap();
-    let line = refused(&*client(&house_ca, None), &closed).await;
+    ping(&*client(&cluster_ca, Some(&client_paths)), &closed)
+        .await
+        .unwrap();
+    let line = rejection_message(&*client(&cluster_ca, None), &closed).await;
     assert!(line.contains("asks for a certificate"), "{line}");
-    let line = refused(&*house.client(true), &closed).await;
+    let line = rejection_message(&*cluster.client(true), &closed).await;
     assert!(
         line.contains("does not trust the CA"),
-        "a replica's CA is none of clients: {line}"
+        "the replicas' CA is not a client CA: {line}"
     );
 }
 
 #[tokio::test]
-async fn tls_and_no_tls_are_told_from_each_other() {
-    let house = House::new("house");
-    let (address, mut failures) = echo(listen(&*house.network()).await);
+async fn plaintext_peer_gets_a_clear_error_in_both_directions() {
+    let cluster = TestCa::new("house");
+    let (address, mut failures) = echo(listen(&*cluster.network()).await);
     let mut plain = Tcp.dial(&address).await.unwrap();
     plain
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         .await
         .unwrap();
     plain.write_all(&[0; 1_000]).await.unwrap();
-    let mut answer = Vec::new();
-    timeout(LONG, plain.read_to_end(&mut answer))
+    let mut response = Vec::new();
+    timeout(TEST_TIMEOUT, plain.read_to_end(&mut response))
         .await
         .unwrap()
         .unwrap();
     assert_eq!(
-        answer.first(),
+        response.first(),
         Some(&0x15),
-        "an alert, and not a reset: {answer:?}"
+        "an alert, and not a reset: {response:?}"
     );
-    let why = timeout(LONG, failures.recv()).await.unwrap().unwrap();
+    let why = timeout(TEST_TIMEOUT, failures.recv()).await.unwrap().unwrap();
     assert_eq!(why.kind(), io::ErrorKind::InvalidData);
 
-    let says: [(&[u8], &str); 3] = [
+    let cases: [(&[u8], &str); 3] = [
         (b"", "during the TLS handshake; check that it has TLS enabled"),
         (
             b"HTTP/1.1 400 Bad Request\r\n\r\n",
@@ -250,60 +264,61 @@ async fn tls_and_no_tls_are_told_from_each_other() {
         ),
         (&[0, 0, 18, 4, 0, 0, 0, 0, 0], "does not speak TLS"),
     ];
-    for (answer, want) in says {
+    for (response, want) in cases {
         let mut listener = listen(&Tcp).await;
         let address = listener.local_address().unwrap();
         tokio::spawn(async move {
             let mut stream = listener.accept().await.unwrap();
-            let _ = stream.write_all(answer).await;
-            // Not before the other side has heard it: closed with bytes unread, it would be a reset.
+            let _ = stream.write_all(response).await;
+            // Drain the socket, because closing with unread bytes would reset the connection before the
+            // client reads the response.
             let _ = stream.shutdown().await;
             while !matches!(stream.read(&mut [0; 16]).await, Ok(0) | Err(_)) {}
         });
-        let line = refused(&*house.network(), &address).await;
+        let line = rejection_message(&*cluster.network(), &address).await;
         assert!(line.contains(want), "{line}");
     }
 }
 
 #[tokio::test]
-async fn what_the_network_says_is_not_changed() {
-    let network = House::new("house").network();
-    let nobody = listen(&Tcp).await.local_address().unwrap();
-    let error = network.dial(&nobody).await.map(drop).unwrap_err();
+async fn network_results_pass_through_unchanged() {
+    let network = TestCa::new("house").network();
+    let closed_port = listen(&Tcp).await.local_address().unwrap();
+    let error = network.dial(&closed_port).await.map(drop).unwrap_err();
     assert_eq!(
         error.kind(),
         io::ErrorKind::ConnectionRefused,
-        "evidence stays evidence"
+        "a refused connection keeps its error kind"
     );
     assert_eq!(
         network.resolve("127.0.0.1:7").await.unwrap(),
         ["127.0.0.1:7".parse().unwrap()]
     );
-    let client = House::new("house").client(false);
+    let client = TestCa::new("house").client(false);
     let listening = client.listen("127.0.0.1:0").await.map(drop).unwrap_err();
     assert_eq!(listening.kind(), io::ErrorKind::Unsupported);
 }
 
 #[tokio::test]
-async fn a_silent_stranger_holds_up_nobody_and_is_given_up() {
-    let network = House::new("house").network();
+async fn silent_client_times_out_without_blocking_others() {
+    let network = TestCa::new("house").network();
     let (address, mut failures) = echo(listen(&*network).await);
     let mut silent = Tcp.dial(&address).await.unwrap();
-    ask(&*network, &address).await.unwrap();
-    let why = timeout(LONG, failures.recv()).await.unwrap().unwrap();
+    ping(&*network, &address).await.unwrap();
+    let why = timeout(TEST_TIMEOUT, failures.recv()).await.unwrap().unwrap();
     assert_eq!(why.kind(), io::ErrorKind::TimedOut);
     assert_eq!(silent.read(&mut [0; 8]).await.unwrap(), 0, "closed");
 }
 
 #[tokio::test]
-async fn the_end_of_the_other_side_is_noticed_at_once() {
-    let network = House::new("house").network();
+async fn peer_close_is_detected_immediately() {
+    let network = TestCa::new("house").network();
     let mut listener = listen(&*network).await;
     let address = listener.local_address().unwrap();
     let accepting = async {
         let mut stream = listener.accept().await.unwrap();
         stream.read_exact(&mut [0; 4]).await.unwrap();
-        // As the kernel does it for a killed process: no word of farewell.
+        // Close without `close_notify`, as the kernel does for a killed process.
         drop(stream);
     };
     let dialling = async {
@@ -312,7 +327,7 @@ async fn the_end_of_the_other_side_is_noticed_at_once() {
         stream.flush().await.unwrap();
         stream.read(&mut [0; 4]).await
     };
-    let (read, ()) = timeout(LONG, async { tokio::join!(dialling, accepting) })
+    let (read, ()) = timeout(TEST_TIMEOUT, async { tokio::join!(dialling, accepting) })
         .await
         .unwrap();
     assert!(!matches!(read, Ok(bytes) if bytes > 0), "{read:?}");
@@ -323,8 +338,8 @@ async fn the_end_of_the_other_side_is_noticed_at_once() {
 
 #[tokio::test]
 async fn new_connections_use_new_files_and_old_ones_live_on() {
-    let houses = [House::new("first"), House::new("second"), House::new("third")];
-    let paths = houses[0].paths(&Wanted::LOOPBACK);
+    let clusters = [TestCa::new("first"), TestCa::new("second"), TestCa::new("third")];
+    let paths = clusters[0].paths(&Wanted::LOOPBACK);
     let files = ReplicaFiles {
         cert: paths.cert.clone(),
         key: paths.key.clone(),
@@ -332,24 +347,24 @@ async fn new_connections_use_new_files_and_old_ones_live_on() {
         client_ca: None,
     };
     let tls = ReplicaTls::load(&files, ["127.0.0.1:1"]).unwrap();
-    let _keeper = AbortOnDropHandle::new(tokio::spawn(tls.clone().keep_fresh()));
+    let _reload_task = AbortOnDropHandle::new(tokio::spawn(tls.clone().keep_fresh()));
     let (address, _failures) = echo(tls.clients(listen(&Tcp).await));
-    let clients = houses.each_ref().map(|house| house.client(false));
-    ask(&*clients[0], &address).await.unwrap();
+    let clients = clusters.each_ref().map(|cluster| cluster.client(false));
+    ping(&*clients[0], &address).await.unwrap();
     for (before, now) in [(0, 1), (1, 2)] {
-        let mut standing = clients[before].dial(&address).await.unwrap();
-        let _ = houses[now]
+        let mut established = clients[before].dial(&address).await.unwrap();
+        let _ = clusters[now]
             .authority
             .write(paths.cert.parent().unwrap(), &Wanted::LOOPBACK);
         let began = Instant::now();
-        while ask(&*clients[now], &address).await.is_err() {
-            assert!(began.elapsed() < LONG, "the new files are never used");
+        while ping(&*clients[now], &address).await.is_err() {
+            assert!(began.elapsed() < TEST_TIMEOUT, "the new files are never used");
             sleep(Duration::from_millis(50)).await;
         }
-        let line = refused(&*clients[before], &address).await;
+        let line = rejection_message(&*clients[before], &address).await;
         assert!(line.contains("UnknownIssuer"), "{line}");
-        standing.write_all(b"ping").await.unwrap();
-        standing.flush().await.unwrap();
-        standing.read_exact(&mut [0; 4]).await.unwrap();
+        established.write_all(b"ping").await.unwrap();
+        established.flush().await.unwrap();
+        established.read_exact(&mut [0; 4]).await.unwrap();
     }
 }

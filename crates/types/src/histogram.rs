@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 const FIRST_BOUND_MICROS: u32 = 125;
-/// The bounds double up to 8.192 s, so they include those of etcd's disk histograms. The last bucket has no bound.
+/// The bounds double up to 8.192 s, so they include those of etcd's disk histograms. The last bucket has no
+/// bound.
 const BUCKETS: usize = 18;
 
 /// Counts durations in exponential buckets.

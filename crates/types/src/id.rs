@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A counter: a `u64` with a name.
+/// Defines a `u64` newtype for a counter.
 macro_rules! counter {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -54,7 +54,7 @@ counter!(
     LogTime
 );
 
-/// Why a text is not an id.
+/// The error for a string that is not an id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParseIdError;
 
@@ -66,7 +66,7 @@ impl fmt::Display for ParseIdError {
 
 impl std::error::Error for ParseIdError {}
 
-/// A random 128-bit id, shown as 32 hexadecimal digits.
+/// Defines a random 128-bit id, formatted as 32 hexadecimal digits.
 macro_rules! random_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -117,15 +117,16 @@ random_id!(
     ClusterId
 );
 random_id!(
-    /// Names one run of a replica's process. Two runs at the same address differ in it.
+    /// Identifies one run of a replica's process. It changes at every restart.
     BootId
 );
 random_id!(
-    /// Names one data directory. A wiped volume gets a new one, so that it cannot vote under its predecessor's id.
+    /// Identifies one data directory. A wiped volume gets a new one, so that it cannot vote under its
+    /// predecessor's id.
     Incarnation
 );
 random_id!(
-    /// Names one client that numbers its writes.
+    /// Identifies a client that attaches request ids to its writes.
     ClientId
 );
 
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_ids() {
+    fn malformed_ids_are_rejected() {
         for text in [
             "",
             "0",

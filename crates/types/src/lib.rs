@@ -1,8 +1,8 @@
-//! The vocabulary that every crate of Quorate shares: ids, log positions, members, limits.
+//! The basic types that all Quorate crates share: ids, log positions, members and limits.
 //!
-//! Promises: plain values without behaviour beyond order, text form and validation. Left out on purpose: async,
-//! IO, clocks, randomness, and any encoding (durable forms live in `quorate-format`, wire forms in `quorate-api`
-//! and in the peer protocol of `quorate-replica`).
+//! They are plain values with ordering, formatting and validation. This crate has no async code, I/O, clocks,
+//! randomness or encodings. Stored encodings are in `quorate-format`, and wire encodings are in `quorate-api`
+//! and the peer protocol of `quorate-replica`.
 
 mod histogram;
 mod id;

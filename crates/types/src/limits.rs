@@ -1,17 +1,18 @@
-//! Every limit that a caller can meet, with its unit. A limit's error names the limit and what to do.
+//! The limits that a caller can reach. The error for a limit names it and says what to do.
 
-/// Longest name of a replica, bytes: what a DNS label holds.
+/// Longest name of a replica, in bytes: the length of a DNS label.
 pub const MEMBER_NAME_BYTES_MAX: usize = 63;
-/// Longest `host:port`, bytes: a DNS name of 253, a colon, a port.
+/// Longest `host:port`, in bytes: a DNS name of 253, a colon and a port.
 pub const ADDRESS_BYTES_MAX: usize = 260;
-/// Replicas that may form a group at first: one for a laptop, three or five for work.
+/// The allowed sizes of a new cluster: one replica for development, three or five for production.
 pub const GROUP_SIZES: [usize; 3] = [1, 3, 5];
-/// Voters at most: each write waits for a majority of them.
+/// The maximum number of voters. Each write waits for a majority of them.
 pub const VOTERS_MAX: usize = 7;
 
 /// Largest command of the coordinator API, bytes, encoded. Also etcd's default request limit.
 pub const COMMAND_BYTES_MAX: usize = 1_572_864;
-/// Largest command in the log, bytes, encoded: an etcd request at the highest `max_request_bytes`, and its envelope.
+/// Largest command in the log, bytes, encoded: an etcd request at the highest `max_request_bytes`, and its
+/// envelope.
 pub const PROPOSAL_BYTES_MAX: usize = 11 * 1024 * 1024;
 /// Largest gRPC message that clients may send, bytes: a command and its envelope.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 65_536;
@@ -19,46 +20,47 @@ pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 65_536;
 pub const PEER_MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Largest record in a snapshot or backup file, bytes. A larger one is written in parts.
 pub const SNAPSHOT_RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Entries that one append message carries at most, bytes, unless a single entry is larger.
+/// Bytes of entries in one append message, unless a single entry is larger.
 pub const APPEND_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Proposals that wait for their outcome at one replica; more are refused as overloaded.
+/// Proposals in flight at one replica; more are rejected as overloaded.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 16_384;
-/// Bytes of proposals that wait for their outcome at one replica; more are refused as overloaded.
+/// Bytes of proposals in flight at one replica; more are rejected as overloaded.
 pub const PROPOSAL_BYTES_IN_FLIGHT_MAX: usize = 64 * 1024 * 1024;
-/// Clients of the machine that one replica is at most, to number the writes that it passes on for clients which know no
-/// redirect. Each bears almost [`CLIENT_ANSWERS_MAX`] writes in flight.
+/// Client ids that one replica uses for the request ids of the writes that it forwards. Each supports almost
+/// [`CLIENT_ANSWERS_MAX`] writes in flight.
 pub const FORWARDING_CLIENTS_MAX: usize = 16;
-/// Reads that wait for one barrier at one replica; more are refused as overloaded.
+/// Reads that wait for one barrier at one replica; more are rejected as overloaded.
 pub const READS_WAITING_MAX: usize = 65_536;
 
 /// Watchers at one replica.
 pub const WATCHERS_MAX: usize = 10_000;
 /// Changes of a keyspace that are kept for watchers that resume; older ones are compacted.
 pub const WATCH_HISTORY_CHANGES: usize = 65_536;
-/// Bytes of keys and values that these changes hold at most; older changes are compacted. It bounds what a few huge
-/// objects, altered again and again, can keep in memory.
+/// Bytes of keys and values in those changes; older changes are compacted. This bounds the memory that
+/// repeated updates of a few large objects can use.
 pub const WATCH_HISTORY_BYTES: usize = 64 * 1024 * 1024;
 
-/// Clients that number their writes; the least recently used are evicted beyond it.
+/// Clients that are registered for request ids. Above this number, the least recently used are evicted.
 pub const CLIENTS_MAX: usize = 16_384;
-/// Clients above [`CLIENTS_MAX`] that may register before the leader has evicted others; more are refused.
+/// Clients above [`CLIENTS_MAX`] that may register before the leader has evicted others; more are rejected.
 pub const CLIENTS_OVERSHOOT_MAX: usize = 1_024;
 /// Clients that one command may evict.
 pub const EVICTIONS_PER_COMMAND_MAX: usize = 256;
-/// Answers that are kept for one client above the floor that it has acknowledged.
+/// Results that are cached for one client above the floor that it has acknowledged.
 pub const CLIENT_ANSWERS_MAX: usize = 1_024;
 /// A client that has not written for this long may be evicted, milliseconds of log time.
 pub const CLIENT_IDLE_MS: u64 = 3_600_000;
 
 /// Sessions of workers.
 pub const SESSIONS_MAX: usize = 131_072;
-/// The same before feature level 5.
+/// The limit on sessions before feature level 5.
 pub const SESSIONS_BEFORE_WORK_MAX: usize = 65_536;
 /// Shortest time to live of a session, milliseconds.
 pub const SESSION_TTL_MS_MIN: u64 = 1_000;
 /// Longest time to live of a session, milliseconds: one day.
 pub const SESSION_TTL_MS_MAX: u64 = 86_400_000;
-/// How long a new leader answers others before the first sessions come back, milliseconds; less when there are few.
+/// How long workers wait before the first of them resumes its session at a new leader, so that other requests
+/// are served first, in milliseconds. The wait is shorter when there are few sessions.
 pub const OTHERS_FIRST_MS_MAX: u64 = 50;
 /// Longest name, zone, resource group or unit of capacity of a worker, bytes.
 pub const WORKER_TEXT_BYTES_MAX: usize = 255;
@@ -66,25 +68,28 @@ pub const WORKER_TEXT_BYTES_MAX: usize = 255;
 pub const WORKER_CAPACITIES_MAX: usize = 64;
 /// Leases of etcd's clients.
 pub const KV_LEASES_MAX: usize = 1_048_576;
-/// Renewals of leases, and questions about them, that wait at one replica; more are refused as overloaded.
+/// Lease renewals and queries that wait at one replica; more are rejected as overloaded.
 pub const LEASE_QUESTIONS_MAX: usize = 65_536;
-/// Longest time to live of a lease of etcd's, seconds: as etcd has it.
+/// Longest TTL of an etcd lease, in seconds, as in etcd.
 pub const KV_LEASE_TTL_S_MAX: u64 = 9_000_000_000;
-/// Longest name of a user or role of etcd's, bytes. Tokens carry it in the head of every call.
+/// Longest name of an etcd user or role, in bytes. The token in every request's headers contains the user
+/// name.
 pub const KV_AUTH_NAME_BYTES_MAX: usize = 1_024;
-/// The highest cost of a bcrypt hash. Anyone can make a replica verify one, and this cost takes about a second.
+/// The highest cost of a bcrypt hash. Anyone can make a replica verify one, and this cost takes about a
+/// second.
 pub const KV_BCRYPT_COST_MAX: u32 = 14;
-/// The highest revision that a restored cluster may start at. etcd's API has signed revisions, and they must be able to grow.
+/// The highest revision that a restored cluster may start at. etcd's API has signed revisions, and they must
+/// be able to grow.
 pub const KV_RESTORED_REVISION_MAX: u64 = 1 << 62;
-/// Users of etcd's keys.
+/// Users of the etcd API.
 pub const KV_USERS_MAX: usize = 10_000;
-/// Roles of etcd's users.
+/// Roles of the etcd API.
 pub const KV_ROLES_MAX: usize = 10_000;
-/// Roles that one of these users has: each is looked at when it asks for a key.
+/// Roles of one etcd user. Every permission check goes through them.
 pub const KV_ROLES_PER_USER_MAX: usize = 1_000;
-/// Permissions of one of these roles. They are one row, which is written anew with every change.
+/// Permissions of one etcd role. They are stored in one row, which every change rewrites.
 pub const KV_PERMISSIONS_PER_ROLE_MAX: usize = 10_000;
-/// Bytes of the keys in the permissions of one role: they are one row, which has to fit into messages and snapshots.
+/// Bytes of the keys in one etcd role's permissions. Their row must fit into messages and snapshots.
 pub const KV_PERMISSION_BYTES_PER_ROLE_MAX: usize = 1_048_576;
 /// Alarms of the etcd API that are active at once.
 pub const KV_ALARMS_MAX: usize = 64;
@@ -102,50 +107,51 @@ pub const ROLE_TTL_MS_MIN: u64 = 1_000;
 pub const ROLE_TTL_MS_MAX: u64 = 30_000;
 /// Longest hold time before a candidate preempts.
 pub const ROLE_PREEMPT_AFTER_MS_MAX: u64 = 86_400_000;
-/// Works that one command takes back from a worker that is gone: what applying it may take.
+/// Assignments that one command reclaims from a departed worker. This bounds the time to apply the command.
 pub const RECLAIMED_PER_COMMAND_MAX: usize = 512;
-/// Objects that one step of a chore goes through.
+/// Objects that one step of a background job processes.
 pub const CHORE_STEP_MAX: usize = 256;
-/// Reports of a worker that travel in one message and are one entry of the log.
+/// Worker reports in one message, which becomes one log entry.
 pub const REPORTS_PER_MESSAGE_MAX: usize = 512;
-/// Longest reason of a failed work that is kept, bytes.
+/// Longest stored failure reason of an assignment, in bytes.
 pub const FAILURE_BYTES_MAX: usize = 255;
-/// A work that somebody has moved by hand is left there by the balancer for this long, milliseconds of log time: long enough to
-/// mend what made it necessary, and nobody has to remember to let go of it.
+/// How long the balancer leaves a manually moved assignment in place, in milliseconds of log time. That is
+/// long enough to fix the cause, and the operator need not remember to release the assignment.
 pub const MOVED_WORK_STAYS_MS: u64 = 3_600_000;
-/// Replicas in which a collection is loaded.
+/// Query replicas of one loaded collection.
 pub const QUERY_REPLICAS_MAX: usize = 16;
-/// Segments that a replica still serves until those that replace them are there, and of the latter; when there are more, all of the
-/// former go at once.
+/// The limit on both the old segments that a query replica serves until their replacements are loaded, and
+/// those replacements. Above it, all the old segments are released at once.
 pub const REPLACED_SEGMENTS_MAX: usize = 256;
-/// Groups of query nodes (Milvus: 1024).
+/// Resource groups of query nodes (Milvus: 1024).
 pub const RESOURCE_GROUPS_MAX: usize = 1_024;
-/// Query nodes that an operator has put into another group than they name themselves.
+/// Query nodes that an operator has moved out of the resource group that they registered with.
 pub const TRANSFERRED_NODES_MAX: usize = 4_096;
-/// Largest segment, bytes: one that is as large takes no more rows (Milvus `dataCoord.segment.maxSize`: 1 GiB, of which it
-/// fills half).
+/// The size at which a segment accepts no more rows, in bytes (Milvus `dataCoord.segment.maxSize`: 1 GiB, of
+/// which it fills half).
 pub const SEGMENT_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Fewest rows for which a segment has room, however large a row may be.
+/// The smallest row capacity of a segment, however large a row may be.
 pub const SEGMENT_ROWS_MIN: u64 = 8_192;
-/// Most rows for which a segment has room, however small they are.
+/// The largest row capacity of a segment, however small its rows are.
 pub const SEGMENT_ROWS_MAX: u64 = 16_777_216;
-/// A promise of room in a segment holds this long, milliseconds of log time (Milvus
+/// How long an assignment of rows to a segment is valid, in milliseconds of log time (Milvus
 /// `dataCoord.segment.assignmentExpiration`: 2000).
 pub const ASSIGNMENT_MS: u64 = 2_000;
-/// A segment takes no more rows when nobody has asked it for room for this long, milliseconds of log time (Milvus
+/// A segment accepts no more rows after this long without an assignment, in milliseconds of log time (Milvus
 /// `dataCoord.segment.maxIdleTime`).
 pub const SEGMENT_IDLE_MS_MAX: u64 = 600_000;
-/// Unless it has fewer bytes than this, so that rare writes do not make a small segment each (Milvus
-/// `dataCoord.segment.minSizeFromIdleToSealed`).
+/// The idle limit does not apply to a segment with fewer bytes, so that rare writes do not each create a
+/// small segment (Milvus `dataCoord.segment.minSizeFromIdleToSealed`).
 pub const SEGMENT_IDLE_BYTES_MIN: u64 = 16 * 1024 * 1024;
-/// A segment takes rows for no longer than this, milliseconds of log time: one day (Milvus `dataCoord.segment.maxLife`).
+/// A segment accepts rows for at most this long, in milliseconds of log time: one day (Milvus
+/// `dataCoord.segment.maxLife`).
 pub const SEGMENT_AGE_MS_MAX: u64 = 86_400_000;
-/// A dropped segment is forgotten after this time, milliseconds of log time: whoever deletes its files has to know them
-/// (Milvus `dataCoord.gc.dropTolerance`).
+/// A dropped segment is purged after this long, in milliseconds of log time. Until then, a garbage collector
+/// can look up its files (Milvus `dataCoord.gc.dropTolerance`).
 pub const DROPPED_SEGMENT_MS: u64 = 10_800_000;
-/// Wishes for room in segments that one request may have.
+/// Segment assignments that one request may ask for.
 pub const ASSIGNMENTS_PER_REQUEST_MAX: usize = 256;
-/// Rows for which one wish may ask.
+/// Rows in one requested segment assignment.
 pub const ROWS_PER_ASSIGNMENT_MAX: u64 = 65_536;
 /// Segments that one request may name, or one command changes.
 pub const SEGMENTS_PER_COMMAND_MAX: usize = 256;
@@ -153,13 +159,13 @@ pub const SEGMENTS_PER_COMMAND_MAX: usize = 256;
 pub const CHANNELS_PER_REQUEST_MAX: usize = 256;
 /// Binlogs that one request may add to one segment.
 pub const BINLOGS_PER_SAVE_MAX: usize = 256;
-/// Binlogs of a segment: they are part of its row. Compaction makes one of many.
+/// Binlogs of one segment, which are stored in its row. Compaction merges them.
 pub const BINLOGS_PER_SEGMENT_MAX: usize = 1_024;
-/// Files of a binlog: one for each field, and for those of the system.
+/// Files of one binlog: one for each field, including the system fields.
 pub const BINLOG_FIELDS_MAX: usize = FIELDS_MAX + 8;
-/// Longest name that a message queue gives to a message, bytes.
+/// Longest id of a message in a message queue, in bytes.
 pub const MESSAGE_ID_BYTES_MAX: usize = 255;
-/// An index is given up for a segment after it failed this often: some two minutes with the rests in between.
+/// Indexing a segment is abandoned after this many failures, which take about two minutes with backoff.
 pub const INDEX_FAILURES_MAX: u32 = 10;
 /// A segment with fewer rows is not indexed (Milvus `indexCoord.segment.minSegmentNumRowsToEnableIndex`).
 pub const INDEX_ROWS_MIN: u64 = 1_024;
@@ -167,7 +173,7 @@ pub const INDEX_ROWS_MIN: u64 = 1_024;
 pub const INDEX_FILES_MAX: usize = 256;
 /// Longest name of such a file, bytes.
 pub const INDEX_FILE_BYTES_MAX: usize = 255;
-/// Segments that one question about their indexes may name.
+/// Segments in one query about their indexes.
 pub const SEGMENTS_PER_REQUEST_MAX: usize = 1_000;
 /// Ids that one request may allocate.
 pub const IDS_PER_REQUEST_MAX: u64 = 1_000_000;
@@ -175,9 +181,9 @@ pub const IDS_PER_REQUEST_MAX: u64 = 1_000_000;
 pub const TIMESTAMPS_PER_REQUEST_MAX: u32 = 1 << 18;
 /// Rows in one page of a listing.
 pub const PAGE_ROWS_MAX: u32 = 1_000;
-/// Rows that a page of a listing looks through at once for those that are wanted; then it ends, shorter than asked for.
+/// Rows that one page of a filtered listing scans. The page then ends, even if it is shorter than requested.
 pub const PAGE_LOOKED_AT_MAX: usize = 1_000;
-/// Rows in one page of a listing when the caller does not say.
+/// Rows in one page of a listing by default.
 pub const PAGE_ROWS_DEFAULT: u32 = 100;
 
 /// Longest name of a database, collection, partition, alias or field, bytes (Milvus: 255).
@@ -190,11 +196,11 @@ pub const DATABASES_MAX: usize = 64;
 pub const COLLECTIONS_MAX: usize = 65_536;
 /// Partitions of a collection (Milvus `rootCoord.maxPartitionNum`).
 pub const PARTITIONS_PER_COLLECTION_MAX: usize = 4_096;
-/// Partitions of a collection with a partition key when the caller does not say (Milvus: 16).
+/// The default number of partitions of a collection with a partition key (Milvus: 16).
 pub const PARTITIONS_WITH_KEY_DEFAULT: u32 = 16;
 /// Sum over all collections of shards times partitions (Milvus `rootCoord.maxGeneralCapacity`).
 pub const GENERAL_CAPACITY_MAX: u64 = 65_536;
-/// Aliases of a collection. Milvus has no limit; here a collection's row names its aliases, so there is one.
+/// Aliases of a collection. Milvus has no limit, but here they are stored in the collection's row.
 pub const ALIASES_PER_COLLECTION_MAX: usize = 256;
 /// Shards of a collection (Milvus `proxy.maxShardNum`).
 pub const SHARDS_MAX: u32 = 16;
@@ -212,7 +218,7 @@ pub const BINARY_DIMENSION_MAX: u32 = 8 * DIMENSION_MAX;
 pub const VARCHAR_BYTES_MAX: u32 = 65_535;
 /// Elements of an array field (Milvus: 4096).
 pub const ARRAY_CAPACITY_MAX: u32 = 4_096;
-/// Id of the first field of a schema; those below are the system's (Milvus: 100).
+/// The id of a schema's first field. Lower ids are for system fields (Milvus: 100).
 pub const FIELD_ID_FIRST: u64 = 100;
 /// Physical channels that collections share (Milvus `rootCoord.dmlChannelNum`).
 pub const PHYSICAL_CHANNELS: u32 = 16;
@@ -227,7 +233,7 @@ pub const PROPERTY_VALUE_BYTES_MAX: usize = 4_096;
 mod tests {
     use super::*;
 
-    // Limits lean on one another; a change of one must not break its neighbour.
+    // These limits depend on each other.
     const _: () = assert!(COMMAND_BYTES_MAX < APPEND_BYTES_MAX);
     const _: () = assert!(APPEND_BYTES_MAX + PROPOSAL_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
     const _: () = assert!(PAGE_ROWS_DEFAULT <= PAGE_ROWS_MAX);

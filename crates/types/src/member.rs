@@ -5,7 +5,7 @@ use std::fmt;
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBER_NAME_BYTES_MAX};
 use crate::{Incarnation, NodeId};
 
-/// One configured participant: who it is and where it listens. Names in addresses are resolved at each dial.
+/// A member's identity and addresses. Host names are resolved at each dial.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Member {
     /// Its id in the Raft group.
@@ -118,8 +118,12 @@ pub struct AddressError {
 
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown: String = self.address.chars().take(80).collect();
-        write!(f, "{shown:?} is not an address: {}; write host:port", self.why)
+        let truncated: String = self.address.chars().take(80).collect();
+        write!(
+            f,
+            "{truncated:?} is not an address: {}; write host:port",
+            self.why
+        )
     }
 }
 
@@ -132,37 +136,37 @@ impl std::error::Error for AddressError {}
 /// # Errors
 /// [`AddressError`] names what is missing or wrong.
 pub fn check_address(address: &str) -> Result<(), AddressError> {
-    let wrong = |why| {
+    let invalid = |why| {
         Err(AddressError {
             address: address.to_owned(),
             why,
         })
     };
     if address.len() > ADDRESS_BYTES_MAX {
-        return wrong("it is longer than 260 bytes");
+        return invalid("it is longer than 260 bytes");
     }
     if address.contains("://") {
-        return wrong("it is a URL");
+        return invalid("it is a URL");
     }
     let Some((host, port)) = address.rsplit_once(':') else {
-        return wrong("it has no port");
+        return invalid("it has no port");
     };
     let bracketed = host.starts_with('[') && host.ends_with(']');
     if host.is_empty() || host == "[]" {
-        return wrong("it has no host");
+        return invalid("it has no host");
     }
     if host.contains(':') && !bracketed {
-        return wrong("an IPv6 host needs brackets");
+        return invalid("an IPv6 host needs brackets");
     }
     if host
         .chars()
         .any(|c| c.is_whitespace() || c.is_control() || c == '/')
     {
-        return wrong("its host contains an invalid character");
+        return invalid("its host contains an invalid character");
     }
     match port.parse::<u16>() {
         Ok(_) if port.bytes().all(|b| b.is_ascii_digit()) => Ok(()),
-        _ => wrong("its port is not a number from 0 to 65535"),
+        _ => invalid("its port is not a number from 0 to 65535"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Where a log entry stands: term, the leader of that term, index.
+//! Terms, indexes and positions in the Raft log.
 
 use std::fmt;
 

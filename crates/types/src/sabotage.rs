@@ -1,11 +1,12 @@
-//! Bugs to be injected, to see that the tests would find them.
+//! Deliberate bugs, which verify that the tests would find real ones.
 //!
-//! Promises: without the feature `sabotage`, which only tests turn on, the macros [`sabotage!`](crate::sabotage!) and
-//! [`when_sabotage!`](crate::when_sabotage!) leave nothing of what stands in them, so no program of ours has a bug to turn on. With it
-//! one bug at a time is there: the one that the environment variable `QUORATE_SABOTAGE` names, or, for the pure parts, the one
-//! that a test chooses for a call. Left out on purpose: everything that finds them; see `tests/simulation/sabotage.rs`.
+//! Only tests enable the `sabotage` feature. Without it, [`sabotage!`](crate::sabotage!) and
+//! [`when_sabotage!`](crate::when_sabotage!) expand to nothing, so a release contains none of these bugs.
+//! With it, one bug at a time is active: the one that the environment variable `QUORATE_SABOTAGE` names, or
+//! the one that a test selects for its own thread. The tests that find them are in
+//! `tests/simulation/sabotage.rs`.
 
-/// Does something wrong on purpose: `sabotage!(NoReadBarrier => return Ok(old));`. Nothing without the feature.
+/// Runs faulty code if the named bug is active: `sabotage!(NoReadBarrier => return Ok(old));`.
 #[cfg(feature = "sabotage")]
 #[macro_export]
 macro_rules! sabotage {
@@ -16,45 +17,45 @@ macro_rules! sabotage {
     };
 }
 
-/// Nothing without the feature.
+/// Expands to nothing, because the `sabotage` feature is off.
 #[cfg(not(feature = "sabotage"))]
 #[macro_export]
 macro_rules! sabotage {
     ($bug:ident => $($wrong:tt)*) => {};
 }
 
-/// Items that only sabotage and its tests need.
+/// Declares items that exist only with the `sabotage` feature.
 #[cfg(feature = "sabotage")]
 #[macro_export]
 macro_rules! when_sabotage {
     ($($item:item)*) => { $($item)* };
 }
 
-/// Nothing without the feature.
+/// Expands to nothing, because the `sabotage` feature is off.
 #[cfg(not(feature = "sabotage"))]
 #[macro_export]
 macro_rules! when_sabotage {
     ($($item:item)*) => {};
 }
 
-/// The environment variable that names the bug of a process.
+/// The environment variable that selects the active bug of a process.
 pub const BUG: &str = "QUORATE_SABOTAGE";
-/// Whether bugs can be chosen at all.
+/// Whether the `sabotage` feature is on.
 pub const IS_BUILT_IN: bool = cfg!(feature = "sabotage");
 
 macro_rules! bugs {
-    ($($bug:ident = $name:literal: $says:literal;)*) => {
-        /// What can be wrong on purpose.
+    ($($bug:ident = $name:literal: $description:literal;)*) => {
+        /// A bug that can be injected.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Bug {
-            $(#[doc = $says] $bug,)*
+            $(#[doc = $description] $bug,)*
         }
 
         impl Bug {
-            /// All of them.
+            /// All bugs.
             pub const ALL: &[Self] = &[$(Self::$bug,)*];
 
-            /// What the environment variable calls it.
+            /// The bug's name in the environment variable.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -62,11 +63,11 @@ macro_rules! bugs {
                 }
             }
 
-            /// What is wrong, in words.
+            /// A one-line description of the bug.
             #[must_use]
             pub fn says(self) -> &'static str {
                 match self {
-                    $(Self::$bug => $says,)*
+                    $(Self::$bug => $description,)*
                 }
             }
         }
@@ -74,20 +75,21 @@ macro_rules! bugs {
 }
 
 bugs! {
-    NoReadBarrier = "no-read-barrier": "reads are answered without asking whether this replica still leads";
+    NoReadBarrier = "no-read-barrier": "reads skip the leadership check";
     AckBeforeFsync = "ack-before-fsync": "writes to the log are acknowledged before they are on disk";
-    VoteNotPersisted = "vote-not-persisted": "a vote is not written down";
+    VoteNotPersisted = "vote-not-persisted": "votes are not saved";
     ApplyTwice = "apply-twice": "after a restart, commands are executed twice";
-    StaleLeaderExpires = "stale-leader-expires": "a leader goes on with the lease clocks of its earlier reign";
-    WatchGap = "watch-gap": "a watch that is resumed begins with the present";
-    SnapshotForgets = "snapshot-forgets": "a snapshot leaves out the answers that clients may ask for again";
-    NoWitnesses = "no-witnesses": "one witness of a leader's death is enough for an election";
-    BypassFromWire = "bypass-from-wire": "a candidate's word is enough to let go of the leader's lease";
-    EpochNotChecked = "epoch-not-checked": "a worker's report counts whatever its epoch is";
-    WindowNotCommitted = "window-not-committed": "time for timestamps is given out without reserving it in the log";
-    VoteNotLookedAt = "vote-not-looked-at": "a leader's word is taken for a read, whomever the follower has voted for since";
-    AnswerForLater = "answer-for-later": "a follower's answer counts for requests that were sent after it was given";
+    StaleLeaderExpires = "stale-leader-expires": "a leader keeps the lease timers of its earlier term";
+    WatchGap = "watch-gap": "a resumed watch starts at the current revision";
+    SnapshotForgets = "snapshot-forgets": "snapshots omit the cached results for retries";
+    NoWitnesses = "no-witnesses": "one crash report is enough to start an election";
+    BypassFromWire = "bypass-from-wire": "a voter drops the leader lease on the candidate's claim alone";
+    EpochNotChecked = "epoch-not-checked": "worker reports are accepted from any epoch";
+    WindowNotCommitted = "window-not-committed": "timestamps are issued without a reservation in the log";
+    VoteNotLookedAt = "vote-not-looked-at": "two-node ReadIndex ignores the follower's vote";
+    AnswerForLater = "answer-for-later": "an append response counts for requests sent after it";
     TornTailAccepted = "torn-tail-accepted": "damage at the end of the log is taken for an unfinished write";
+    CopyAccepted = "copy-accepted": "a replica starts Raft without checking whether its data directory is a copy";
 }
 
 #[cfg(feature = "sabotage")]
@@ -101,32 +103,32 @@ mod chosen {
     use super::{BUG, Bug};
 
     thread_local! {
-        static HERE: Cell<Option<Bug>> = const { Cell::new(None) };
+        static THREAD: Cell<Option<Bug>> = const { Cell::new(None) };
     }
 
-    /// Whether this bug is the chosen one.
+    /// Whether this bug is active.
     #[must_use]
     pub fn is(bug: Bug) -> bool {
         static PROCESS: OnceLock<Option<Bug>> = OnceLock::new();
-        let of_process = || {
+        let process_bug = || {
             *PROCESS.get_or_init(|| {
                 let name = std::env::var(BUG).ok().filter(|name| !name.is_empty())?;
                 let bug = Bug::ALL.iter().find(|bug| bug.name() == name);
-                Some(*bug.unwrap_or_else(|| panic!("{BUG} is {name:?}, which is no bug that is known here")))
+                Some(*bug.unwrap_or_else(|| panic!("{BUG} is {name:?}, which is not a known bug")))
             })
         };
-        HERE.get().or_else(of_process) == Some(bug)
+        THREAD.get().or_else(process_bug) == Some(bug)
     }
 
-    /// Calls `test` with this bug, for this thread alone.
+    /// Calls `test` with this bug active on the current thread only.
     pub fn with<T>(bug: Bug, test: impl FnOnce() -> T) -> T {
         struct Restore(Option<Bug>);
         impl Drop for Restore {
             fn drop(&mut self) {
-                HERE.set(self.0);
+                THREAD.set(self.0);
             }
         }
-        let _restore = Restore(HERE.replace(Some(bug)));
+        let _restore = Restore(THREAD.replace(Some(bug)));
         test()
     }
 }
@@ -135,17 +137,17 @@ mod chosen {
 mod tests {
     use super::*;
 
-    fn wrong() -> bool {
+    fn is_sabotaged() -> bool {
         crate::sabotage!(WatchGap => return true;);
         false
     }
 
     #[test]
-    fn a_bug_is_there_for_as_long_as_it_is_wanted() {
-        assert!(!wrong());
-        assert!(with(Bug::WatchGap, wrong));
-        assert!(!with(Bug::ApplyTwice, wrong));
+    fn a_bug_is_active_only_during_the_call() {
+        assert!(!is_sabotaged());
+        assert!(with(Bug::WatchGap, is_sabotaged));
+        assert!(!with(Bug::ApplyTwice, is_sabotaged));
         assert!(std::panic::catch_unwind(|| with(Bug::WatchGap, || panic!("a test fails"))).is_err());
-        assert!(!wrong(), "it ends with the test, however that ends");
+        assert!(!is_sabotaged(), "the bug is inactive again after a panic");
     }
 }

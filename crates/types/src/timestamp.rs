@@ -1,21 +1,21 @@
-//! Hybrid timestamps: when, and which of those that were given out at that moment.
+//! Hybrid timestamps: physical milliseconds and a logical counter.
 //!
-//! Promises: the layout is that of Milvus, so that its proxies and nodes can use them as they are. Left out on purpose: how
-//! they are given out.
+//! The layout is that of Milvus, so its proxies and nodes can use them unchanged.
 
 use std::fmt;
 
-/// Unix milliseconds in the upper 46 bits, a count in the lower 18. Compared as a whole: the larger one was given out later.
+/// Unix milliseconds in the upper 46 bits, and a counter in the lower 18. A larger timestamp was issued
+/// later.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// How many there are in each millisecond.
+    /// The number of timestamps in each millisecond.
     pub const PER_MS: u64 = 1 << 18;
     /// The last millisecond that fits: in the year 4199.
     pub const PHYSICAL_MS_MAX: u64 = u64::MAX / Self::PER_MS;
 
-    /// The first one of a millisecond; of the last one that fits when it lies beyond.
+    /// The first timestamp of a millisecond. Saturates at [`Self::PHYSICAL_MS_MAX`].
     #[must_use]
     pub const fn first_of(physical_ms: u64) -> Self {
         if physical_ms > Self::PHYSICAL_MS_MAX {
@@ -24,13 +24,13 @@ impl Timestamp {
         Self(physical_ms * Self::PER_MS)
     }
 
-    /// Its moment, Unix milliseconds.
+    /// The physical part, in Unix milliseconds.
     #[must_use]
     pub const fn physical_ms(self) -> u64 {
         self.0 / Self::PER_MS
     }
 
-    /// Its number among those of its millisecond.
+    /// The logical counter within the millisecond.
     #[must_use]
     pub const fn logical(self) -> u64 {
         self.0 % Self::PER_MS
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_are_those_of_milvus() {
+    fn the_layout_matches_milvus() {
         let cases = [
             (0, 0, 0),
             (1, 0, 1),

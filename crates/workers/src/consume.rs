@@ -1,8 +1,8 @@
-//! What a simulated data node does with a channel: of segments that take no more rows, those that proxies were promised room for
-//! count as written, and they are flushed.
+//! Simulates a data node consuming a channel. For each sealed segment, it reports the rows that proxies
+//! reserved as written, and then flushes the segment.
 //!
-//! Promises: nothing goes on once the channel is let go of, or the worker is gone; a channel in which nothing is sealed costs
-//! nothing. Left out on purpose: a message queue, and rows.
+//! A consumer stops when its channel is revoked or the worker is dropped. A channel without sealed segments
+//! costs nothing. There is no message queue, and no actual rows.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,14 +14,14 @@ use tokio::time::sleep;
 
 use crate::start::{Deed, News, Written};
 
-/// Between two looks at a channel.
-const EVERY: Duration = Duration::from_millis(500);
-/// A row of a vector and some fields.
+/// The interval between passes over a channel that still has sealed segments.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The size of a row with a vector and a few other fields.
 const BYTES_PER_ROW: u64 = 3_200;
-/// The field that the file of a binlog is of.
+/// The field id that each binlog file is reported for.
 const FIELD: u64 = 100;
 
-/// The channels that a worker consumes. Dropping it stops all.
+/// The channels that a worker consumes. Dropping this stops all consumers.
 #[derive(Debug, Default)]
 pub(crate) struct Consumers(Mutex<BTreeMap<(u64, u32), Consumer>>);
 
@@ -34,61 +34,67 @@ impl Drop for Consumer {
     }
 }
 
-fn place(work: &v1::Assignment) -> Option<(u64, u32)> {
-    let work = work.work.as_ref()?;
+fn channel_id_of(assignment: &v1::Assignment) -> Option<(u64, u32)> {
+    let work = assignment.work.as_ref()?;
     (work.kind() == v1::WorkKind::DataChannel).then_some((work.collection_id, work.shard))
 }
 
 impl Consumers {
-    /// Begins with a channel, and tells `hear` what is written. Every other work is left alone.
-    pub(crate) fn begin<H>(&self, client: &Client, fence: Fence, work: &v1::Assignment, hear: &Arc<H>)
-    where
+    /// Starts consuming a data channel, and reports written rows to `on_event`. Ignores other kinds of
+    /// assignment.
+    pub(crate) fn start<H>(
+        &self,
+        client: &Client,
+        fence: Fence,
+        assignment: &v1::Assignment,
+        on_event: &Arc<H>,
+    ) where
         H: Fn(News<'_>) + Send + Sync + 'static,
     {
-        if let Some(place) = place(work) {
+        if let Some(channel_id) = channel_id_of(assignment) {
             let channel = Channel {
                 client: client.clone(),
                 fence,
-                work: work.clone(),
-                place,
-                hear: Arc::clone(hear),
+                assignment: assignment.clone(),
+                channel_id,
+                on_event: Arc::clone(on_event),
             };
             let task = tokio::spawn(channel.consume());
             let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            running.insert(place, Consumer(task.abort_handle()));
+            running.insert(channel_id, Consumer(task.abort_handle()));
         }
     }
 
-    pub(crate) fn end(&self, work: &v1::Assignment) {
-        if let Some(place) = place(work) {
+    pub(crate) fn stop(&self, assignment: &v1::Assignment) {
+        if let Some(channel_id) = channel_id_of(assignment) {
             let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            running.remove(&place);
+            running.remove(&channel_id);
         }
     }
 }
 
-/// One channel.
+/// The state of one channel's consumer.
 struct Channel<H> {
     client: Client,
     fence: Fence,
-    work: v1::Assignment,
-    /// Its collection and shard.
-    place: (u64, u32),
-    hear: Arc<H>,
+    assignment: v1::Assignment,
+    /// The collection id and shard.
+    channel_id: (u64, u32),
+    on_event: Arc<H>,
 }
 
 impl<H: Fn(News<'_>)> Channel<H> {
     async fn consume(self) {
-        // Whenever a segment is sealed, the channel has changed and is taken anew: until then there is nothing to look for. What went
-        // wrong is made up for by the next look.
-        while !matches!(self.look().await, Ok(true)) {
-            sleep(EVERY).await;
+        // Stop once no segment is sealed. Sealing another one changes the assignment, which starts a new
+        // consumer. Errors are retried by the next pass.
+        while !matches!(self.flush_sealed().await, Ok(true)) {
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Goes on with what is sealed; whether nothing is.
-    async fn look(&self) -> Result<bool, Error> {
-        let (collection_id, shard) = self.place;
+    /// Writes or flushes each sealed segment. Returns `true` if there was none.
+    async fn flush_sealed(&self) -> Result<bool, Error> {
+        let (collection_id, shard) = self.channel_id;
         let page = Some(v1::Page {
             rows: 1,
             ..Default::default()
@@ -105,7 +111,7 @@ impl<H: Fn(News<'_>)> Channel<H> {
             if rows > 0 {
                 self.write(segment, rows).await?;
             } else {
-                // It is refused for as long as promised rows may come.
+                // The cluster rejects the flush while reserved rows may still arrive.
                 let mut saved = saved(segment);
                 saved.set_state(v1::SegmentState::Flushed);
                 self.save(saved).await?;
@@ -132,14 +138,14 @@ impl<H: Fn(News<'_>)> Channel<H> {
             }],
         });
         if self.save(saved).await? {
-            (self.hear)((Deed::Wrote(written), &self.work));
+            (self.on_event)((Deed::Wrote(written), &self.assignment));
         }
         Ok(())
     }
 
-    /// Reports a segment; whether it was taken.
+    /// Reports a segment's binlogs and state. Returns whether the cluster accepted them.
     async fn save(&self, saved: v1::SavedSegment) -> Result<bool, Error> {
-        let (collection_id, shard) = self.place;
+        let (collection_id, shard) = self.channel_id;
         let segment = saved.segment_id;
         let request = v1::SaveBinlogPathsRequest {
             session_id: self.fence.session_id,
@@ -150,7 +156,7 @@ impl<H: Fn(News<'_>)> Channel<H> {
             request: None,
         };
         match self.client.data().save_binlog_paths(request).await {
-            Ok(answer) => Ok(!answer.gone_segment_ids.contains(&segment)),
+            Ok(response) => Ok(!response.gone_segment_ids.contains(&segment)),
             Err(Error::Refused { .. }) => Ok(false),
             Err(error) => Err(error),
         }

@@ -1,4 +1,4 @@
-//! How long works last, and how often they fail. Pure.
+//! Computes how long a simulated assignment takes, and whether it fails.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use quorate_client::v1;
 const ROWS_LOADED_PER_S: f64 = 2_000_000.0;
 /// Rows that an index node indexes in a second at speed 1.
 const ROWS_INDEXED_PER_S: f64 = 200_000.0;
-/// What any work lasts at least, at speed 1.
-const LEAST: Duration = Duration::from_millis(20);
-/// No work lasts longer.
-const MOST: Duration = Duration::from_secs(3_600);
+/// The minimum duration of an assignment at speed 1.
+const DURATION_MIN: Duration = Duration::from_millis(20);
+/// The maximum duration of an assignment.
+const DURATION_MAX: Duration = Duration::from_secs(3_600);
 
-/// How a simulated worker works.
+/// The speed, reliability and memory of a simulated worker.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Habits {
-    /// 1: like a small server. 0: it never finishes anything.
+    /// Relative speed. 1 resembles a small server. At 0, every assignment takes the maximum of one hour.
     pub speed: f64,
-    /// What part of all that it takes fails, 0 to 1.
+    /// The fraction of assignments that fail, from 0 to 1.
     pub failure_rate: f64,
-    /// A query node holds this much, bytes.
+    /// A query node's memory capacity, in bytes.
     pub memory_bytes: u64,
 }
 
@@ -34,17 +34,17 @@ impl Default for Habits {
     }
 }
 
-/// What taking a work comes to.
+/// The simulated outcome of an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Labour {
-    /// It lasts this long,
+    /// How long the assignment takes.
     pub lasts: Duration,
-    /// and fails then.
+    /// Whether it fails after that time.
     pub fails: bool,
 }
 
 impl Labour {
-    /// Of a work with so many rows; `chance` in `[0, 1)`.
+    /// The outcome of an assignment with this many rows. `chance` is a random number in `[0, 1)`.
     #[must_use]
     pub fn of(kind: v1::WorkKind, rows: u64, habits: &Habits, chance: f64) -> Self {
         let per_s = if kind == v1::WorkKind::IndexTask {
@@ -53,9 +53,11 @@ impl Labour {
             ROWS_LOADED_PER_S
         };
         #[expect(clippy::cast_precision_loss, reason = "it is a simulation")]
-        let seconds = LEAST.as_secs_f64().max(rows as f64 / per_s) / habits.speed;
+        let seconds = DURATION_MIN.as_secs_f64().max(rows as f64 / per_s) / habits.speed;
         Self {
-            lasts: Duration::try_from_secs_f64(seconds).unwrap_or(MOST).min(MOST),
+            lasts: Duration::try_from_secs_f64(seconds)
+                .unwrap_or(DURATION_MAX)
+                .min(DURATION_MAX),
             fails: chance < habits.failure_rate,
         }
     }
@@ -66,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn works_last_as_long_as_they_are_large() {
+    fn duration_grows_with_rows() {
         use v1::WorkKind::{DataChannel, IndexTask, QuerySegment};
         let cases = [
             ("a channel", DataChannel, 0, 1.0, 20),
@@ -91,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_fail() {
+    fn failures_follow_the_failure_rate() {
         let habits = Habits {
             failure_rate: 0.25,
             ..Habits::default()

@@ -1,9 +1,9 @@
-//! Simulated workers: they take what the cluster gives them, are busy with it for about as long as it would last, fail now and
-//! then, and let go of it when they are told to.
+//! Simulated workers. They accept assignments, spend about as long on each as a real worker would,
+//! occasionally fail, and release an assignment when it is revoked.
 //!
-//! Promises: they keep the rules of the protocol, because they are workers of `quorate-client` with nothing added but time. Data nodes
-//! write down rows that proxies were promised room for. Left out on purpose: the rows. Nothing is read, loaded or indexed, and what
-//! workers do for one another is not simulated.
+//! They follow the worker protocol, because they are ordinary `quorate-client` workers with added delays.
+//! Data nodes report the rows that proxies reserved as written. No rows are actually read, loaded or indexed,
+//! and traffic between workers is not simulated.
 
 mod consume;
 mod labour;

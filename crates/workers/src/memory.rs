@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use quorate_client::v1;
 
-/// What it holds.
+/// Tracks the memory that a worker's loaded segments use.
 #[derive(Debug)]
 pub(crate) struct Memory {
     bytes_max: u64,
@@ -16,18 +16,18 @@ pub(crate) struct Memory {
 struct Held {
     /// Bytes by replica and segment.
     segments: BTreeMap<(u64, u64), u64>,
-    /// Their sum.
+    /// The total over all segments.
     bytes: u64,
 }
 
 impl Held {
-    fn leave(&mut self, place: (u64, u64)) {
-        self.bytes -= self.segments.remove(&place).unwrap_or_default();
+    fn release(&mut self, key: (u64, u64)) {
+        self.bytes -= self.segments.remove(&key).unwrap_or_default();
     }
 }
 
-fn place(work: &v1::Assignment) -> Option<(u64, u64)> {
-    let work = work.work.as_ref()?;
+fn segment_key(assignment: &v1::Assignment) -> Option<(u64, u64)> {
+    let work = assignment.work.as_ref()?;
     (work.kind() == v1::WorkKind::QuerySegment).then_some((work.replica_id, work.segment_id))
 }
 
@@ -39,31 +39,31 @@ impl Memory {
         }
     }
 
-    /// Makes room for a work, or says why there is none. Only segments that are served take any.
-    pub(crate) fn take(&self, work: &v1::Assignment) -> Result<(), String> {
-        let Some(place) = place(work) else {
+    /// Reserves memory for an assignment, or returns why it does not fit. Only query segments use memory.
+    pub(crate) fn reserve(&self, assignment: &v1::Assignment) -> Result<(), String> {
+        let Some(key) = segment_key(assignment) else {
             return Ok(());
         };
-        let bytes = work.segment.as_ref().map_or(0, |segment| segment.bytes);
+        let bytes = assignment.segment.as_ref().map_or(0, |segment| segment.bytes);
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        // One that is loaded again takes the place of its former self.
-        held.leave(place);
-        let left = self.bytes_max - held.bytes;
-        if bytes > left {
+        // A reloaded segment replaces its earlier copy.
+        held.release(key);
+        let free = self.bytes_max - held.bytes;
+        if bytes > free {
             return Err(format!(
-                "the segment needs {bytes} bytes, but only {left} of {} are free",
+                "the segment needs {bytes} bytes, but only {free} of {} are free",
                 self.bytes_max
             ));
         }
-        held.segments.insert(place, bytes);
+        held.segments.insert(key, bytes);
         held.bytes += bytes;
         Ok(())
     }
 
-    pub(crate) fn leave(&self, work: &v1::Assignment) {
-        if let Some(place) = place(work) {
+    pub(crate) fn release(&self, assignment: &v1::Assignment) {
+        if let Some(key) = segment_key(assignment) {
             let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-            held.leave(place);
+            held.release(key);
         }
     }
 }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_said() {
+    fn segment_that_does_not_fit_is_rejected() {
         let segment = |segment_id, bytes| v1::Assignment {
             work: Some(v1::Work {
                 kind: v1::WorkKind::QuerySegment.into(),
@@ -87,16 +87,16 @@ mod tests {
             ..Default::default()
         };
         let memory = Memory::new(10);
-        assert_eq!(memory.take(&segment(1, 6)), Ok(()));
-        assert_eq!(memory.take(&segment(1, 7)), Ok(()), "it grew");
-        let full = memory.take(&segment(2, 4)).expect_err("full");
+        assert_eq!(memory.reserve(&segment(1, 6)), Ok(()));
+        assert_eq!(memory.reserve(&segment(1, 7)), Ok(()), "it grew");
+        let full = memory.reserve(&segment(2, 4)).expect_err("full");
         assert_eq!(full, "the segment needs 4 bytes, but only 3 of 10 are free");
-        memory.leave(&segment(1, 7));
-        assert_eq!(memory.take(&segment(2, 4)), Ok(()));
+        memory.release(&segment(1, 7));
+        assert_eq!(memory.reserve(&segment(2, 4)), Ok(()));
         assert_eq!(
-            memory.take(&v1::Assignment::default()),
+            memory.reserve(&v1::Assignment::default()),
             Ok(()),
-            "a channel takes none"
+            "a channel uses no memory"
         );
     }
 }

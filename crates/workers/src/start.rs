@@ -11,25 +11,25 @@ use crate::consume::Consumers;
 use crate::labour::{Habits, Labour};
 use crate::memory::Memory;
 
-/// Letting go lasts this long.
-const LEAVING: Duration = Duration::from_millis(2);
-/// An index is this part of its segment.
-const INDEX_PART: u64 = 8;
+/// How long releasing an assignment takes.
+const RELEASE_TIME: Duration = Duration::from_millis(2);
+/// An index's size is its segment's size divided by this.
+const INDEX_SIZE_DIVISOR: u64 = 8;
 const FAILURE: &str = "a simulated failure";
 
-/// Who a simulated worker is: the `number`th of its kind, from 1.
+/// The identity of a simulated worker, displayed as `prefix-number`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
-    /// What it does.
+    /// The kind of worker.
     pub kind: v1::WorkerKind,
-    /// The beginning of its name.
+    /// The prefix of the name.
     pub prefix: String,
-    /// Its end.
+    /// The worker's number among those of its kind, starting at 1.
     pub number: usize,
 }
 
 impl Name {
-    /// With the usual name of its kind: `proxy-1`, `query-1`, `data-1`, `index-1`.
+    /// The default name for a worker of this kind: `proxy-1`, `query-1`, `data-1` or `index-1`.
     #[must_use]
     pub fn usual(kind: v1::WorkerKind, number: usize) -> Self {
         let prefix = match kind {
@@ -53,37 +53,37 @@ impl std::fmt::Display for Name {
     }
 }
 
-/// What a worker has done with a work.
+/// What a worker did with an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deed {
-    /// It holds it. An index task is held while it is built.
+    /// The worker holds the assignment. An index task is held while the index is built.
     Took,
-    /// It has written down rows that came through a channel, and the cluster counts them.
+    /// The worker wrote rows from a channel, and the cluster accepted them.
     Wrote(Written),
-    /// It has built an index.
+    /// The worker built an index.
     Built,
-    /// It has let go of it.
+    /// The worker released the assignment.
     Left,
-    /// It could not take it.
+    /// The assignment failed.
     Failed,
 }
 
-/// Rows of a segment that are in files now.
+/// Rows of a segment that were written to a binlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
-    /// Their segment.
+    /// The segment's id.
     pub segment_id: u64,
-    /// What they were written as.
+    /// The binlog's id.
     pub binlog_id: u64,
-    /// How many.
+    /// The number of rows.
     pub rows: u64,
 }
 
-/// A deed and its work.
+/// A worker's event, and the assignment that it concerns.
 pub type News<'a> = (Deed, &'a v1::Assignment);
 
-/// Starts a worker that tells `hear` what it does. It spreads over three zones by its number; `describe` may change that, and what else
-/// the cluster is told.
+/// Starts a worker that reports what it does to `on_event`. Its number places it in one of three zones.
+/// `configure` can change the zone and the worker's other settings.
 ///
 /// # Errors
 /// See [`WorkerBuilder::start`].
@@ -91,16 +91,18 @@ pub async fn start(
     client: &Client,
     name: &Name,
     habits: Habits,
-    hear: impl Fn(News<'_>) + Send + Sync + 'static,
-    describe: impl FnOnce(WorkerBuilder) -> WorkerBuilder,
+    on_event: impl Fn(News<'_>) + Send + Sync + 'static,
+    configure: impl FnOnce(WorkerBuilder) -> WorkerBuilder,
 ) -> Result<Worker, Error> {
     let memory = Arc::new(Memory::new(habits.memory_bytes));
-    let hear = Arc::new(hear);
-    let (taking, leaving) = (Arc::clone(&memory), memory);
+    let on_event = Arc::new(on_event);
+    let (assign_memory, revoke_memory) = (Arc::clone(&memory), memory);
     let consumers = Arc::new(Consumers::default());
-    let (consuming, stopping, data) = (Arc::clone(&consumers), consumers, client.clone());
-    let (took, led, left) = (Arc::clone(&hear), Arc::clone(&hear), hear);
-    // Nobody listens there: what workers do for one another is not simulated.
+    let (assign_consumers, revoke_consumers, data_client) =
+        (Arc::clone(&consumers), consumers, client.clone());
+    let (assign_events, lead_events, revoke_events) =
+        (Arc::clone(&on_event), Arc::clone(&on_event), on_event);
+    // Nothing listens at this address, because traffic between workers is not simulated.
     let worker = Worker::builder(
         client,
         name.kind,
@@ -109,52 +111,52 @@ pub async fn start(
     )
     .zone(format!("zone-{}", (name.number + 2) % 3 + 1))
     .capacity("memory_mb", habits.memory_bytes >> 20)
-    .on_assign(move |work, fence| {
-        let (memory, hear) = (Arc::clone(&taking), Arc::clone(&took));
-        let (consumers, data) = (Arc::clone(&consuming), data.clone());
+    .on_assign(move |assignment, fence| {
+        let (memory, on_event) = (Arc::clone(&assign_memory), Arc::clone(&assign_events));
+        let (consumers, data_client) = (Arc::clone(&assign_consumers), data_client.clone());
         async move {
-            if work.work.unwrap_or_default().kind() == v1::WorkKind::IndexTask {
-                hear((Deed::Took, &work));
+            if assignment.work.unwrap_or_default().kind() == v1::WorkKind::IndexTask {
+                on_event((Deed::Took, &assignment));
             }
-            let taken = take(&work, &habits, &memory).await;
+            let taken = run_assignment(&assignment, &habits, &memory).await;
             let deed = match &taken {
                 Ok(Taken::Held) => Deed::Took,
                 Ok(Taken::Built(_)) => Deed::Built,
                 Err(_) => Deed::Failed,
             };
             if deed == Deed::Took {
-                consumers.begin(&data, fence, &work, &hear);
+                consumers.start(&data_client, fence, &assignment, &on_event);
             }
-            hear((deed, &work));
+            on_event((deed, &assignment));
             Ok(taken?)
         }
     })
     .on_lead(move |shard, _| {
-        let hear = Arc::clone(&led);
+        let on_event = Arc::clone(&lead_events);
         async move {
-            let led = lead(&shard, &habits).await;
-            let deed = if led.is_ok() { Deed::Took } else { Deed::Failed };
-            hear((deed, shard.assignment()));
-            led.map_err(Into::into)
+            let result = lead_shard(&shard, &habits).await;
+            let deed = if result.is_ok() { Deed::Took } else { Deed::Failed };
+            on_event((deed, shard.assignment()));
+            result.map_err(Into::into)
         }
     })
-    .on_revoke(move |work| {
-        let (memory, hear) = (Arc::clone(&leaving), Arc::clone(&left));
-        stopping.end(&work);
+    .on_revoke(move |assignment| {
+        let (memory, on_event) = (Arc::clone(&revoke_memory), Arc::clone(&revoke_events));
+        revoke_consumers.stop(&assignment);
         async move {
-            sleep(LEAVING).await;
-            memory.leave(&work);
-            hear((Deed::Left, &work));
+            sleep(RELEASE_TIME).await;
+            memory.release(&assignment);
+            on_event((Deed::Left, &assignment));
         }
     });
-    describe(worker).start().await
+    configure(worker).start().await
 }
 
-/// Loads what nobody else has of a shard.
-async fn lead(shard: &Shard, habits: &Habits) -> Result<(), String> {
+/// Simulates a shard leader loading the segments that no other worker serves.
+async fn lead_shard(shard: &Shard, habits: &Habits) -> Result<(), String> {
     let view = shard.view();
-    let is_here = |segment: &ViewedSegment<'_>| matches!(segment.place, Place::Growing | Place::Leader);
-    let rows = view.segments().filter(is_here).map(|segment| segment.rows).sum();
+    let is_local = |segment: &ViewedSegment<'_>| matches!(segment.place, Place::Growing | Place::Leader);
+    let rows = view.segments().filter(is_local).map(|segment| segment.rows).sum();
     drop(view);
     let labour = Labour::of(
         v1::WorkKind::QueryChannel,
@@ -170,23 +172,27 @@ async fn lead(shard: &Shard, habits: &Habits) -> Result<(), String> {
     }
 }
 
-async fn take(work: &v1::Assignment, habits: &Habits, memory: &Memory) -> Result<Taken, String> {
-    memory.take(work)?;
-    let of = work.work.unwrap_or_default();
-    let rows = work.segment.as_ref().map_or(0, |segment| segment.rows);
-    let labour = Labour::of(of.kind(), rows, habits, entropy::random_fraction());
+async fn run_assignment(
+    assignment: &v1::Assignment,
+    habits: &Habits,
+    memory: &Memory,
+) -> Result<Taken, String> {
+    memory.reserve(assignment)?;
+    let work = assignment.work.unwrap_or_default();
+    let rows = assignment.segment.as_ref().map_or(0, |segment| segment.rows);
+    let labour = Labour::of(work.kind(), rows, habits, entropy::random_fraction());
     sleep(labour.lasts).await;
     if labour.fails {
-        memory.leave(work);
+        memory.release(assignment);
         return Err(FAILURE.to_owned());
     }
-    if of.kind() != v1::WorkKind::IndexTask {
+    if work.kind() != v1::WorkKind::IndexTask {
         return Ok(Taken::Held);
     }
-    let bytes = work.segment.as_ref().map_or(0, |segment| segment.bytes) / INDEX_PART;
+    let bytes = assignment.segment.as_ref().map_or(0, |segment| segment.bytes) / INDEX_SIZE_DIVISOR;
     let file = format!(
         "index/{}/{}/{}/{}",
-        of.collection_id, of.segment_id, of.index_id, work.generation
+        work.collection_id, work.segment_id, work.index_id, assignment.generation
     );
     let files = vec![file];
     Ok(Taken::Built(v1::BuiltIndex { files, bytes }))

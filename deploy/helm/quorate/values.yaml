@@ -24,7 +24,7 @@ resources:
   limits:
     memory: 2Gi
 
-# Kubernetes does not allow these to change after the installation.
+# Kubernetes does not allow these to change in a StatefulSet. The guide says how to grow the volumes.
 storage:
   size: 20Gi
   # Empty for the default class. Choose one with a fast fsync: every write waits for it.
@@ -41,6 +41,9 @@ placement:
   priorityClassName: ""
 
 podAnnotations: {}
+
+# Run as user and group 65532. Turn it off on OpenShift, which assigns its own.
+fixedUser: true
 
 # An update pauses this long between pods. Keep it as long as the DNS cache, or clients that dial the pods by name can
 # be left with only stale addresses.
@@ -88,7 +91,7 @@ backup:
   schedule: "0 * * * *"
   # How many backups to keep.
   keep: 24
-  # Your own claim. Otherwise the chart creates one, which stays after an uninstall.
+  # Your own claim, which releases may share. Otherwise the chart creates one, which stays after an uninstall.
   existingClaim: ""
   size: 20Gi
   className: ""
@@ -102,10 +105,11 @@ restore:
   file: ""
   # Defaults to the claim of the backups.
   existingClaim: ""
-  # Added to the revision, so that watchers read the keys again. 0 keeps the revision and the history.
+  # The revision starts at the time in microseconds plus this, so that watchers read the keys again. 0 keeps the
+  # revision and the history. Do not lower it between restores.
   bumpRevision: 1000000000
 
-# Makes a new cluster from one pod's data after a loss of quorum. It runs once for each id and pod.
+# Makes a new cluster from one pod's data after a loss of quorum, or on copied volumes. It runs once for each id and pod.
 recover:
   id: ""
   from: ""

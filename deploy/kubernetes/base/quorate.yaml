@@ -55,7 +55,7 @@ metadata:
     app.kubernetes.io/name: quorate
 automountServiceAccountToken: false
 ---
-# The reconciler records here which pods a restore or a recovery has reached, so that it never runs twice.
+# The reconciler records here which pods a restore or a recovery has reached, and which members it is removing.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -82,6 +82,11 @@ rules:
     resources: [pods/eviction]
     resourceNames: [quorate-0, quorate-1, quorate-2, quorate-3, quorate-4]
     verbs: [create]
+  # It annotates the claims, so that Argo CD keeps them.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: [data-quorate-0, data-quorate-1, data-quorate-2, data-quorate-3, data-quorate-4]
+    verbs: [get, patch]
   # The claims of members that it has removed.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
@@ -138,6 +143,57 @@ spec:
   ports:
     - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
 ---
+# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate-0
+  labels:
+    app.kubernetes.io/name: quorate
+spec:
+  type: ClusterIP
+  # A client whose connections are refused backs off, and so returns late.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: quorate
+    statefulset.kubernetes.io/pod-name: quorate-0
+  ports:
+    - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
+---
+# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate-1
+  labels:
+    app.kubernetes.io/name: quorate
+spec:
+  type: ClusterIP
+  # A client whose connections are refused backs off, and so returns late.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: quorate
+    statefulset.kubernetes.io/pod-name: quorate-1
+  ports:
+    - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
+---
+# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+apiVersion: v1
+kind: Service
+metadata:
+  name: quorate-2
+  labels:
+    app.kubernetes.io/name: quorate
+spec:
+  type: ClusterIP
+  # A client whose connections are refused backs off, and so returns late.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: quorate
+    statefulset.kubernetes.io/pod-name: quorate-2
+  ports:
+    - {name: clients, port: 2379, targetPort: clients, appProtocol: kubernetes.io/h2c}
+---
 # Makes the members match the StatefulSet's size, and replaces its outdated pods.
 apiVersion: apps/v1
 kind: Deployment
@@ -172,7 +228,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: "quorate:0.2.0"
+          image: "quorate:0.3.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -261,7 +317,7 @@ spec:
               app.kubernetes.io/name: quorate
       containers:
         - name: quorate
-          image: "quorate:0.2.0"
+          image: "quorate:0.3.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

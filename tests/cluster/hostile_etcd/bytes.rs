@@ -1,4 +1,4 @@
-//! What no client library sends: HTTP/2 by hand, and messages that are any bytes.
+//! Raw HTTP/2 frames and arbitrary message bytes, which no client library would send.
 
 use quorate_local::Process;
 use tokio::io::AsyncWriteExt;
@@ -8,9 +8,9 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::neighbour::within;
+use super::neighbour::with_timeout;
 
-/// What every HTTP/2 client says first.
+/// The HTTP/2 connection preface.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 pub(super) fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
@@ -19,10 +19,10 @@ pub(super) fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> 
     [&head, payload].concat()
 }
 
-/// The head of a call, without a table, and its message if there is one.
+/// Encodes a gRPC call on stream 1: its headers, without the HPACK dynamic table, and its message if any.
 pub(super) fn call(path: &str, message: Option<&[u8]>) -> Vec<u8> {
     let text = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
-    // POST, http, then a path, a host, a type and `te`.
+    // `:method POST`, `:scheme http`, `:path`, `:authority`, `content-type` and `te`.
     let head = [
         vec![0x83, 0x86, 0x04],
         text(path),
@@ -42,8 +42,8 @@ pub(super) fn call(path: &str, message: Option<&[u8]>) -> Vec<u8> {
     bytes
 }
 
-/// Settings and a window that let the other side send as much as it likes.
-pub(super) fn wide() -> Vec<u8> {
+/// Returns `SETTINGS` and `WINDOW_UPDATE` frames that effectively disable flow control.
+pub(super) fn max_windows() -> Vec<u8> {
     let settings = frame(4, 0, 0, &[0, 4, 0x7f, 0xff, 0xff, 0xff]);
     let window = frame(8, 0, 0, &[0x7f, 0x00, 0x00, 0x00]);
     [settings, window].concat()
@@ -55,7 +55,7 @@ pub(super) async fn connect(process: &Process, bytes: &[u8]) -> TcpStream {
     connection
 }
 
-/// Messages that are bytes, whatever they mean.
+/// A codec that passes message bytes through unchanged.
 #[derive(Clone, Copy)]
 pub(super) struct Bytes;
 
@@ -96,7 +96,7 @@ impl Decoder for Bytes {
     }
 }
 
-/// A call whose message is these bytes.
+/// Makes a unary call with these bytes as the message.
 pub(super) async fn raw(channel: &Channel, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Status> {
     let mut client = tonic::client::Grpc::new(channel.clone()).max_decoding_message_size(64 << 20);
     client
@@ -104,11 +104,11 @@ pub(super) async fn raw(channel: &Channel, path: &'static str, message: Vec<u8>)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
     let calling = client.unary(Request::new(message), PathAndQuery::from_static(path), Bytes);
-    Ok(within(calling).await?.into_inner())
+    Ok(with_timeout(calling).await?.into_inner())
 }
 
-/// A field with a length, around others.
-pub(super) fn around(tag: u8, inner: &[u8]) -> Vec<u8> {
+/// Encodes `inner` as a length-delimited protobuf field.
+pub(super) fn length_delimited(tag: u8, inner: &[u8]) -> Vec<u8> {
     let mut field = vec![tag];
     let mut length = inner.len();
     while length >= 0x80 {
@@ -120,12 +120,12 @@ pub(super) fn around(tag: u8, inner: &[u8]) -> Vec<u8> {
     field
 }
 
-/// Transactions within one another as bytes, so that no message of ours has to be as deep.
+/// Encodes nested transactions directly, so that the test never builds such a deep message itself.
 pub(super) fn nested(depth: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     for _ in 0..depth {
-        // An operation of a success, and in it a transaction.
-        bytes = around(0x12, &around(0x22, &bytes));
+        // A `success` operation that contains a transaction.
+        bytes = length_delimited(0x12, &length_delimited(0x22, &bytes));
     }
     bytes
 }

@@ -1,5 +1,6 @@
-//! Hostile clients of etcd's API at the leader: they hold on, do not read, flood, and send what is none. Meanwhile another
-//! client is served without a failure, the process's memory stays below a bound, and nobody takes it for a death.
+//! Misbehaving etcd clients at the leader: they hold connections open, stop reading, flood, and send
+//! malformed requests. Meanwhile a well-behaved client sees no failure, memory stays bounded, and the leader
+//! does not change.
 
 mod bytes;
 mod neighbour;
@@ -26,8 +27,8 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use self::bytes::{PREFACE, around, call, connect, frame, nested, raw, wide};
-use self::neighbour::{Memory, Neighbour, channel, get, within};
+use self::bytes::{PREFACE, call, connect, frame, length_delimited, max_windows, nested, raw};
+use self::neighbour::{Memory, Neighbour, channel, get, with_timeout};
 use crate::support::{LONG, PAUSE, Running, calm, until};
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
@@ -38,7 +39,7 @@ fn put(key: &str, value: Vec<u8>) -> PutRequest {
     }
 }
 
-fn watching(key: &str) -> WatchRequest {
+fn watch_request(key: &str) -> WatchRequest {
     WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest {
             key: key.to_owned().into(),
@@ -47,17 +48,20 @@ fn watching(key: &str) -> WatchRequest {
     }
 }
 
-/// A stream with one watch, which is there.
+/// Opens a stream with one watch, and waits until the watch is created.
 async fn watch(channel: &Channel, key: &str) -> Streaming<WatchResponse> {
-    let requests = stream::iter([watching(key)]);
-    let opened = within(WatchClient::new(channel.clone()).watch(requests)).await;
-    let mut answers = opened.unwrap().into_inner();
-    let created = within(answers.message()).await.unwrap().expect("an answer");
+    let requests = stream::iter([watch_request(key)]);
+    let opened = with_timeout(WatchClient::new(channel.clone()).watch(requests)).await;
+    let mut responses = opened.unwrap().into_inner();
+    let created = with_timeout(responses.message())
+        .await
+        .unwrap()
+        .expect("an answer");
     assert!(created.created && !created.canceled, "{created:?}");
-    answers
+    responses
 }
 
-/// The leader, and that it stays the leader.
+/// Runs `attack` against the leader, and checks that no replica crashes and that the leader stays the same.
 async fn at_the_leader<T>(
     cluster: &Running,
     stable: &LeaderCheck,
@@ -82,15 +86,20 @@ async fn at_the_leader<T>(
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
-fn clients_that_hold_on_are_cut_off_or_cost_little() {
+fn idle_connections_are_closed_and_idle_watches_cost_little() {
     calm(PAUSE, async |stable| {
-        let cluster = Running::start(3).await;
+        let cluster = Running::with(3, |plan| {
+            plan.argument("--grpc-keepalive-interval=2s")
+                .argument("--grpc-keepalive-timeout=2s")
+        })
+        .await;
         at_the_leader(&cluster, stable, async |leader| {
             let neighbour = Neighbour::start(leader).await;
-            neighbour.is_served().await;
+            neighbour.assert_served().await;
             let memory = Memory::of(leader);
 
-            // Connections that say nothing, begin, or leave a call half said; none answers a ping.
+            // Connections that send nothing, part of the handshake, or half of a call. None responds to
+            // pings.
             let begun = [PREFACE, &frame(4, 0, 0, &[])].concat();
             let half = |path| [&begun[..], &call(path, None)].concat();
             let heads = [
@@ -106,7 +115,7 @@ fn clients_that_hold_on_are_cut_off_or_cost_little() {
             for number in 0..700 {
                 held.push(connect(leader, &heads[number % heads.len()]).await);
             }
-            neighbour.is_served().await;
+            neighbour.assert_served().await;
             for mut connection in held {
                 let mut rest = Vec::new();
                 // Reset or closed.
@@ -115,7 +124,7 @@ fn clients_that_hold_on_are_cut_off_or_cost_little() {
                     .expect("an end");
             }
 
-            // Ten thousand watches, a stream each, on what does not change; then it does, and all are told.
+            // Ten thousand watches on an idle key, one stream each. When the key changes, all get the event.
             let channels: Vec<Channel> = (0..10).map(|_| channel(leader)).collect();
             let mut watches = Vec::new();
             for _ in 0..100 {
@@ -125,16 +134,16 @@ fn clients_that_hold_on_are_cut_off_or_cost_little() {
                 watches.extend(join_all(opening).await);
             }
             assert_eq!(watches.len(), 10_000);
-            neighbour.is_served().await;
+            neighbour.assert_served().await;
             KvClient::new(channels[0].clone())
                 .put(put("idle", b"no more".to_vec()))
                 .await
                 .unwrap();
             for watch in &mut watches {
-                let told = within(watch.message()).await.unwrap().expect("an event");
-                assert_eq!(told.events.len(), 1, "{told:?}");
+                let response = with_timeout(watch.message()).await.unwrap().expect("an event");
+                assert_eq!(response.events.len(), 1, "{response:?}");
             }
-            neighbour.is_served().await;
+            neighbour.assert_served().await;
             memory.grew_by_less_than(300);
             drop((watches, channels));
             neighbour.end().await;
@@ -150,72 +159,78 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
         const WATCHERS: usize = 100;
         const WRITES: usize = 300;
         const BYTES: usize = 64 << 10;
-        let cluster = Running::start(3).await;
+        // By default, a client that responds to no ping keeps its connection for two hours.
+        let cluster = Running::with(3, |plan| {
+            plan.argument("--grpc-keepalive-interval=2s")
+                .argument("--grpc-keepalive-timeout=2s")
+        })
+        .await;
         at_the_leader(&cluster, stable, async |leader| {
             let neighbour = Neighbour::start(leader).await;
             let memory = Memory::of(leader);
-            // Ones that take nothing from their stream, and ones that take nothing from their socket.
-            let mut deaf = Vec::new();
+            // Some watchers never read their stream, and others never read their socket.
+            let mut unread_streams = Vec::new();
             for _ in 0..WATCHERS {
-                deaf.push((watch(&channel(leader), "loud").await, channel(leader)));
+                unread_streams.push((watch(&channel(leader), "loud").await, channel(leader)));
             }
-            let message = prost_of(&watching("loud"));
+            let message = encode(&watch_request("loud"));
             let opening = [
                 PREFACE,
-                &wide(),
+                &max_windows(),
                 &call("/etcdserverpb.Watch/Watch", Some(&message)),
             ]
             .concat();
-            let mut deafer = Vec::new();
+            let mut unread_sockets = Vec::new();
             for _ in 0..WATCHERS {
-                deafer.push(connect(leader, &opening).await);
+                unread_sockets.push(connect(leader, &opening).await);
             }
             let mut keys = KvClient::new(channel(leader));
             let mut revision = 0;
             for number in 0..WRITES {
                 let value = vec![u8::try_from(number % 251).unwrap(); BYTES];
-                let written = within(keys.put(put("loud", value))).await.unwrap();
+                let written = with_timeout(keys.put(put("loud", value))).await.unwrap();
                 revision = written.into_inner().header.unwrap().revision;
             }
-            neighbour.is_served().await;
-            // If all of it were kept for each of them it would be 3.9 GB; once, in the history, it is 19 MB, and in the log.
+            neighbour.assert_served().await;
+            // Buffering every event for every watcher would take 3.9 GB. One copy takes 19 MB in the history,
+            // plus the log.
             memory.grew_by_less_than(350);
-            for mut connection in deafer {
+            for mut connection in unread_sockets {
                 let mut rest = Vec::new();
                 let _ = timeout(LONG, connection.read_to_end(&mut rest))
                     .await
                     .expect("an end");
             }
-            // One that begins to read at last is told everything.
-            let (mut late, _) = deaf.swap_remove(0);
+            // A watcher that finally starts reading gets every event.
+            let (mut late, _) = unread_streams.swap_remove(0);
             let mut events = 0;
             while events < WRITES {
-                let told = within(late.message()).await.unwrap().expect("an event");
-                events += told.events.len();
+                let response = with_timeout(late.message()).await.unwrap().expect("an event");
+                events += response.events.len();
             }
-            // What the others have not read is forgotten under them.
+            // Compact the events that the other watchers have not read.
             let compaction = CompactionRequest {
                 revision,
                 physical: true,
             };
-            within(keys.compact(compaction)).await.unwrap();
+            with_timeout(keys.compact(compaction)).await.unwrap();
             neighbour.end().await;
-            drop(deaf);
+            drop(unread_streams);
         })
         .await;
     });
 }
 
-/// Some clients send their first request only when they have the head.
+/// Some clients send their first request only after they have received the response headers.
 #[tokio::test]
-async fn a_stream_of_watches_is_open_before_its_client_says_anything() {
+async fn watch_stream_opens_before_the_first_request() {
     let cluster = Running::start(1).await;
     let mut watches = WatchClient::new(channel(cluster.leader().await));
-    within(watches.watch(stream::pending())).await.unwrap();
+    with_timeout(watches.watch(stream::pending())).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_transaction_is_as_long_as_the_operator_allows() {
+async fn max_txn_ops_limits_the_size_of_a_transaction() {
     let cluster = Running::with(1, |plan| plan.argument("--max-txn-ops=1000")).await;
     let mut keys = KvClient::new(channel(cluster.leader().await));
     let of = |ops: usize| TxnRequest {
@@ -226,23 +241,23 @@ async fn a_transaction_is_as_long_as_the_operator_allows() {
             .collect(),
         ..TxnRequest::default()
     };
-    let done = within(keys.txn(of(1_000))).await.unwrap();
+    let done = with_timeout(keys.txn(of(1_000))).await.unwrap();
     assert_eq!(done.into_inner().responses.len(), 1_000);
-    let refused = within(keys.txn(of(1_001))).await.unwrap_err();
+    let refused = with_timeout(keys.txn(of(1_001))).await.unwrap_err();
     assert_eq!(
         refused.message(),
         "etcdserver: too many operations in txn request"
     );
 }
 
-/// The message in protobuf.
-fn prost_of(message: &impl prost_reflect::prost::Message) -> Vec<u8> {
+/// Encodes a message as protobuf.
+fn encode(message: &impl prost_reflect::prost::Message) -> Vec<u8> {
     message.encode_to_vec()
 }
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
-fn floods_of_keepalives_and_locks_starve_nobody() {
+fn keepalive_and_lock_floods_do_not_starve_other_clients() {
     calm(PAUSE, async |stable| {
         const STREAMS: i64 = 20;
         const KEEPALIVES: i64 = 20_000;
@@ -254,12 +269,12 @@ fn floods_of_keepalives_and_locks_starve_nobody() {
                 let mut leases = LeaseClient::new(channel(leader));
                 async move {
                     let ids = (from * KEEPALIVES..(from + 1) * KEEPALIVES).map(|id| id + 1_000_000);
-                    let asked = stream::iter(ids.map(|id| LeaseKeepAliveRequest { id }));
-                    let opened = within(leases.lease_keep_alive(asked)).await.unwrap();
-                    let mut answers = opened.into_inner();
+                    let requests = stream::iter(ids.map(|id| LeaseKeepAliveRequest { id }));
+                    let opened = with_timeout(leases.lease_keep_alive(requests)).await.unwrap();
+                    let mut responses = opened.into_inner();
                     let mut unknown = 0;
-                    while let Some(answer) = within(answers.message()).await.unwrap() {
-                        assert_eq!(answer.ttl, 0, "there is no such lease");
+                    while let Some(response) = with_timeout(responses.message()).await.unwrap() {
+                        assert_eq!(response.ttl, 0, "there is no such lease");
                         unknown += 1;
                     }
                     assert_eq!(unknown, KEEPALIVES);
@@ -268,31 +283,31 @@ fn floods_of_keepalives_and_locks_starve_nobody() {
             let reading = async {
                 join_all((0..STREAMS).map(flood)).await;
             };
-            // And some that never read an answer: they are not read either.
-            let mut mute = Vec::new();
+            // These clients never read a response, so the replica stops reading their requests.
+            let mut unread_streams = Vec::new();
             for _ in 0..STREAMS {
-                let asked = stream::iter((1_i64..).map(|id| LeaseKeepAliveRequest { id: -id }));
-                let opened = within(LeaseClient::new(channel(leader)).lease_keep_alive(asked)).await;
-                mute.push(opened.unwrap().into_inner());
+                let requests = stream::iter((1_i64..).map(|id| LeaseKeepAliveRequest { id: -id }));
+                let opened = with_timeout(LeaseClient::new(channel(leader)).lease_keep_alive(requests)).await;
+                unread_streams.push(opened.unwrap().into_inner());
             }
-            tokio::join!(reading, neighbour.is_served());
-            drop(mute);
+            tokio::join!(reading, neighbour.assert_served());
+            drop(unread_streams);
 
-            // Many who want one lock, and go without a word: no key stays.
+            // Many clients wait for one lock and then cancel their calls. None of their keys may remain.
             let mut leases = LeaseClient::new(channel(leader));
             let grant = LeaseGrantRequest { ttl: 600, id: 1 };
-            within(leases.lease_grant(grant)).await.unwrap();
+            with_timeout(leases.lease_grant(grant)).await.unwrap();
             let lock = |lease| LockRequest {
                 name: "wanted".into(),
                 lease,
             };
-            let crowd = channel(leader);
-            within(LockClient::new(crowd.clone()).lock(lock(1)))
+            let waiter_channel = channel(leader);
+            with_timeout(LockClient::new(waiter_channel.clone()).lock(lock(1)))
                 .await
                 .unwrap();
             let mut waiting = Vec::new();
             for _ in 0..300 {
-                let mut client = LockClient::new(crowd.clone());
+                let mut client = LockClient::new(waiter_channel.clone());
                 waiting.push(tokio::spawn(async move { client.lock(lock(0)).await }));
             }
             let mut keys = KvClient::new(channel(leader));
@@ -301,10 +316,10 @@ fn floods_of_keepalives_and_locks_starve_nobody() {
                 count_only: true,
                 ..get("wanted/")
             };
-            until(async || within(keys.range(all())).await.unwrap().into_inner().count == 301).await;
-            neighbour.is_served().await;
+            until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 301).await;
+            neighbour.assert_served().await;
             waiting.iter().for_each(JoinHandle::abort);
-            until(async || within(keys.range(all())).await.unwrap().into_inner().count == 1).await;
+            until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 1).await;
             memory.grew_by_less_than(300);
             neighbour.end().await;
         })
@@ -313,12 +328,12 @@ fn floods_of_keepalives_and_locks_starve_nobody() {
 }
 
 #[test]
-fn requests_that_are_none_are_told_why() {
+fn malformed_requests_get_specific_errors() {
     calm(PAUSE, async |stable| {
         let cluster = Running::start(3).await;
         at_the_leader(&cluster, stable, async |leader| {
             let neighbour = Neighbour::start(leader).await;
-            neighbour.is_served().await;
+            neighbour.assert_served().await;
             let memory = Memory::of(leader);
             let hostile = channel(leader);
             let txn = "/etcdserverpb.KV/Txn";
@@ -366,7 +381,7 @@ fn requests_that_are_none_are_told_why() {
                 (
                     "a name that is not UTF-8",
                     "/etcdserverpb.Cluster/MemberAdd",
-                    around(0x0a, &[0xc3, 0x28]),
+                    length_delimited(0x0a, &[0xc3, 0x28]),
                     internal,
                 ),
                 (
@@ -383,10 +398,10 @@ fn requests_that_are_none_are_told_why() {
                 ),
             ];
             for (case, path, message, (code, text)) in cases {
-                // More of them at once than there are threads.
+                // Send more at once than the replica has threads.
                 let calls = (0..8).map(|_| raw(&hostile, path, message.clone()));
-                for answer in join_all(calls).await {
-                    let status = answer.expect_err(case);
+                for response in join_all(calls).await {
+                    let status = response.expect_err(case);
                     assert_eq!(status.code(), code, "{case}: {status:?}");
                     assert!(status.message().starts_with(text), "{case}: {status:?}");
                 }
@@ -395,9 +410,9 @@ fn requests_that_are_none_are_told_why() {
                 raw(&hostile, txn, nested(31)).await.is_ok(),
                 "as deep as it may be"
             );
-            neighbour.is_served().await;
-            typed(&hostile).await;
-            neighbour.is_served().await;
+            neighbour.assert_served().await;
+            send_invalid_requests(&hostile).await;
+            neighbour.assert_served().await;
             memory.grew_by_less_than(100);
             neighbour.end().await;
         })
@@ -405,29 +420,29 @@ fn requests_that_are_none_are_told_why() {
     });
 }
 
-/// Messages that can be read and ask for what there is not.
-async fn typed(channel: &Channel) {
+/// Sends requests that decode correctly but have invalid or extreme values.
+async fn send_invalid_requests(channel: &Channel) {
     let mut keys = KvClient::new(channel.clone()).max_decoding_message_size(64 << 20);
-    let told = |status: Status| (status.code(), status.message().to_owned());
-    let said = |code, text: &str| (code, text.to_owned());
-    let invalid = |text| said(Code::InvalidArgument, text);
+    let error_of = |status: Status| (status.code(), status.message().to_owned());
+    let expected = |code, text: &str| (code, text.to_owned());
+    let invalid = |text| expected(Code::InvalidArgument, text);
 
-    // Over the limits, several at once.
+    // Several oversized requests at once.
     let large = join_all((0..16).map(|_| {
         let mut keys = keys.clone();
-        async move { within(keys.put(put("large", vec![7; 1_600_000]))).await }
+        async move { with_timeout(keys.put(put("large", vec![7; 1_600_000]))).await }
     }));
-    for answer in large.await {
-        let status = answer.expect_err("1.6 MB");
-        assert_eq!(told(status), invalid("etcdserver: request is too large"));
+    for response in large.await {
+        let status = response.expect_err("1.6 MB");
+        assert_eq!(error_of(status), invalid("etcdserver: request is too large"));
     }
     let unread = join_all((0..16).map(|_| {
         let mut keys = keys.clone();
-        async move { within(keys.put(put("large", vec![7; 8 << 20]))).await }
+        async move { with_timeout(keys.put(put("large", vec![7; 8 << 20]))).await }
     }));
-    for answer in unread.await {
-        // The connection may be told that its message is unwanted before it has sent all of it.
-        let status = answer.expect_err("8 MB");
+    for response in unread.await {
+        // The replica may reject the message before the client has sent all of it.
+        let status = response.expect_err("8 MB");
         assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     }
     let op = |number: usize| RequestOp {
@@ -437,14 +452,16 @@ async fn typed(channel: &Channel) {
         success: (0..count).map(op).collect(),
         ..TxnRequest::default()
     };
-    let status = within(keys.txn(many(129))).await.expect_err("129 operations");
+    let status = with_timeout(keys.txn(many(129)))
+        .await
+        .expect_err("129 operations");
     assert_eq!(
-        told(status),
+        error_of(status),
         invalid("etcdserver: too many operations in txn request")
     );
-    assert!(within(keys.txn(many(128))).await.is_ok());
+    assert!(with_timeout(keys.txn(many(128))).await.is_ok());
 
-    // Keys of any bytes are keys.
+    // Any bytes are a valid key.
     let odd: &[&[u8]] = &[b"\0", b"\xff", b"\xc3\x28", b"\xed\xa0\x80", &[0xff; 4_096]];
     for key in odd {
         let written = PutRequest {
@@ -452,22 +469,22 @@ async fn typed(channel: &Channel) {
             value: key.to_vec().into(),
             ..PutRequest::default()
         };
-        within(keys.put(written)).await.unwrap();
+        with_timeout(keys.put(written)).await.unwrap();
         let read = RangeRequest {
             key: key.to_vec().into(),
             ..RangeRequest::default()
         };
-        let read = within(keys.range(read)).await.unwrap().into_inner();
+        let read = with_timeout(keys.range(read)).await.unwrap().into_inner();
         assert_eq!(read.kvs[0].value, *key);
         let deleted = DeleteRangeRequest {
             key: key.to_vec().into(),
             ..DeleteRangeRequest::default()
         };
-        within(keys.delete_range(deleted)).await.unwrap();
+        with_timeout(keys.delete_range(deleted)).await.unwrap();
     }
 
-    // Limits and revisions beyond all bounds.
-    let future = said(
+    // Extreme limits and revisions.
+    let future = expected(
         Code::OutOfRange,
         "etcdserver: mvcc: required revision is a future revision",
     );
@@ -477,7 +494,7 @@ async fn typed(channel: &Channel) {
             ..get("o1")
         };
         assert_eq!(
-            told(within(keys.range(read)).await.expect_err("the future")),
+            error_of(with_timeout(keys.range(read)).await.expect_err("the future")),
             future
         );
         let compaction = CompactionRequest {
@@ -485,7 +502,11 @@ async fn typed(channel: &Channel) {
             physical: true,
         };
         assert_eq!(
-            told(within(keys.compact(compaction)).await.expect_err("the future")),
+            error_of(
+                with_timeout(keys.compact(compaction))
+                    .await
+                    .expect_err("the future")
+            ),
             future
         );
     }
@@ -499,7 +520,12 @@ async fn typed(channel: &Channel) {
             ..get("o")
         };
         assert_eq!(
-            within(keys.range(read)).await.unwrap().into_inner().kvs.len(),
+            with_timeout(keys.range(read))
+                .await
+                .unwrap()
+                .into_inner()
+                .kvs
+                .len(),
             128
         );
     }
@@ -508,30 +534,35 @@ async fn typed(channel: &Channel) {
             revision,
             physical: false,
         };
-        let status = within(keys.compact(compaction)).await.expect_err("the past");
+        let status = with_timeout(keys.compact(compaction))
+            .await
+            .expect_err("the past");
         assert_eq!(status.code(), Code::OutOfRange, "{status:?}");
-        let mut request = watching("o1");
+        let mut request = watch_request("o1");
         if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
             create.start_revision = revision;
         }
-        let opened = within(WatchClient::new(channel.clone()).watch(stream::iter([request]))).await;
-        let answer = within(opened.unwrap().into_inner().message())
+        let opened = with_timeout(WatchClient::new(channel.clone()).watch(stream::iter([request]))).await;
+        let response = with_timeout(opened.unwrap().into_inner().message())
             .await
             .unwrap()
             .unwrap();
-        assert!(answer.canceled, "{answer:?}");
+        assert!(response.canceled, "{response:?}");
     }
     for ttl in [i64::MAX, 9_000_000_001] {
         let grant = LeaseGrantRequest { ttl, id: 0 };
-        let status = within(LeaseClient::new(channel.clone()).lease_grant(grant)).await;
+        let status = with_timeout(LeaseClient::new(channel.clone()).lease_grant(grant)).await;
         let text = "etcdserver: too large lease TTL";
-        assert_eq!(told(status.expect_err("for ever")), said(Code::OutOfRange, text));
+        assert_eq!(
+            error_of(status.expect_err("for ever")),
+            expected(Code::OutOfRange, text)
+        );
     }
     let add = MemberAddRequest {
         peer_ur_ls: vec!["x".repeat(100_000)],
         is_learner: false,
     };
-    let status = within(ClusterClient::new(channel.clone()).member_add(add)).await;
+    let status = with_timeout(ClusterClient::new(channel.clone()).member_add(add)).await;
     let status = status.expect_err("no address");
     assert!(status.message().len() < 1_000, "{status:?}");
 }

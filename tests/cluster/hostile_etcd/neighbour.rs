@@ -1,4 +1,4 @@
-//! Who must not suffer: a client that does nothing wrong, and the memory of the process that serves it.
+//! Observers for the hostile tests: a well-behaved client, and the replica's memory use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,9 +19,10 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::support::LONG;
 
-/// Words that a well-behaved client gets answered between two looks, at least.
+/// The number of rounds that the well-behaved client must complete in each check.
 pub(super) const SERVED: u64 = 20;
-/// Its lease has ten seconds, of which etcd's clients let a third pass. On a busy machine ten rounds can take longer than that.
+/// The lease's TTL is ten seconds, and etcd's clients renew after a third of it. On a busy machine, ten
+/// rounds can take longer than that.
 const RENEW_AFTER: Duration = Duration::from_secs(3);
 
 pub(super) fn channel(process: &Process) -> Channel {
@@ -29,7 +30,7 @@ pub(super) fn channel(process: &Process) -> Channel {
     endpoint.connect_lazy()
 }
 
-/// Memory of a process in MiB by the name that the kernel has for it.
+/// Returns a memory field of `/proc/PID/status`, in MiB.
 pub(super) fn mib(process: &Process, what: &str) -> u64 {
     let path = format!("/proc/{}/status", process.pid().unwrap());
     let status = std::fs::read_to_string(path).unwrap();
@@ -38,7 +39,7 @@ pub(super) fn mib(process: &Process, what: &str) -> u64 {
     kib / 1_024
 }
 
-/// The most that it ever had beyond what it had.
+/// Measures how far a process's peak memory exceeds its memory at the start.
 pub(super) struct Memory<'a> {
     process: &'a Process,
     before: u64,
@@ -57,7 +58,7 @@ impl<'a> Memory<'a> {
     }
 }
 
-/// A client that does nothing wrong: it writes, reads what it wrote, and keeps a lease.
+/// A well-behaved client that writes a key, reads it back, and keeps a lease alive.
 pub(super) struct Neighbour {
     served: Arc<AtomicU64>,
     stop: Arc<Notify>,
@@ -93,12 +94,15 @@ impl Neighbour {
         }
     }
 
-    /// It goes on being served.
-    pub(super) async fn is_served(&self) {
+    /// Checks that the client is still making progress.
+    pub(super) async fn assert_served(&self) {
         let before = self.served.load(Ordering::Relaxed);
         let served = async {
             while self.served.load(Ordering::Relaxed) < before + SERVED {
-                assert!(!self.task.is_finished(), "it was refused something");
+                assert!(
+                    !self.task.is_finished(),
+                    "a call of the well-behaved client failed"
+                );
                 tokio::task::yield_now().await;
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -106,23 +110,23 @@ impl Neighbour {
         timeout(LONG, served).await.expect("it is served");
     }
 
-    /// Nothing that it asked for failed.
+    /// Stops the client, and checks that none of its calls failed and that its lease still exists.
     pub(super) async fn end(self) {
-        self.is_served().await;
+        self.assert_served().await;
         self.stop.notify_one();
         self.task.await.unwrap().unwrap();
-        let ask = LeaseTimeToLiveRequest {
+        let request = LeaseTimeToLiveRequest {
             id: self.lease,
             keys: false,
         };
-        let time = LeaseClient::new(self.channel).lease_time_to_live(ask).await;
+        let time = LeaseClient::new(self.channel).lease_time_to_live(request).await;
         assert!(time.unwrap().into_inner().ttl > 0, "its lease lives");
     }
 }
 
 pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> Result<(), Status> {
     let (mut keys, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
-    let mut kept = Instant::now();
+    let mut renewed_at = Instant::now();
     for number in 0_u64.. {
         let value = number.to_string();
         let put = PutRequest {
@@ -131,17 +135,17 @@ pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> R
             lease,
             ..PutRequest::default()
         };
-        within(keys.put(put)).await?;
-        let read = within(keys.range(get("neighbour"))).await?;
+        with_timeout(keys.put(put)).await?;
+        let read = with_timeout(keys.range(get("neighbour"))).await?;
         if read.into_inner().kvs[0].value != value {
             return Err(Status::data_loss("it reads something else than it wrote"));
         }
-        if number % 10 == 0 || kept.elapsed() > RENEW_AFTER {
-            kept = Instant::now();
-            let asked = stream::iter([LeaseKeepAliveRequest { id: lease }]);
-            let answers = within(leases.lease_keep_alive(asked)).await?;
-            let answer = within(answers.into_inner().message()).await?;
-            if answer.is_none_or(|answer| answer.ttl <= 0) {
+        if number % 10 == 0 || renewed_at.elapsed() > RENEW_AFTER {
+            renewed_at = Instant::now();
+            let requests = stream::iter([LeaseKeepAliveRequest { id: lease }]);
+            let responses = with_timeout(leases.lease_keep_alive(requests)).await?;
+            let response = with_timeout(responses.into_inner().message()).await?;
+            if response.is_none_or(|response| response.ttl <= 0) {
                 return Err(Status::data_loss("its lease is gone"));
             }
         }
@@ -150,9 +154,9 @@ pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> R
     Ok(())
 }
 
-pub(super) async fn within<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let answer = timeout(LONG, call).await;
-    answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+pub(super) async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let response = timeout(LONG, call).await;
+    response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
 }
 
 pub(super) fn get(key: &str) -> RangeRequest {

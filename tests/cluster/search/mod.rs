@@ -1,9 +1,11 @@
-//! A proxy that counts rows, again and again, by asking the leaders of shards and the nodes that they name: each row once, at every
-//! moment, while segments are flushed, compacted and moved, and while replicas of Quorate die. When a query node dies, rows
-//! are missed until others have what it had, and none is ever counted twice.
+//! Checks that a search always finds each row exactly once.
 //!
-//! The query nodes are workers of the SDK in this process; what they hold, and what comes through the channels, stands in [`Nodes`], where
-//! real ones would have memory, files and a message queue.
+//! A simulated proxy counts rows continuously, by querying the shard leaders and the nodes that they name.
+//! Meanwhile segments are flushed, compacted and moved, and Quorate replicas are killed. When a query node
+//! dies, rows may be missing until other nodes have loaded its segments, but no row is ever counted twice.
+//!
+//! The query nodes are SDK workers in this process. [`Nodes`] stands in for their memory, their files and the
+//! message queue.
 
 mod nodes;
 mod writer;
@@ -25,10 +27,10 @@ use writer::Writer;
 const BOOKS: &str = "books";
 const SHARDS: u32 = 2;
 const REPLICAS: u32 = 2;
-/// Between two looks at the cluster.
-const LOOK: Duration = Duration::from_millis(20);
+/// The interval between polls of the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A proxy that never stops counting. It ends with the test, or ends it.
+/// Starts a simulated proxy that counts rows until it is aborted or a check fails.
 fn counting(nodes: &Arc<Nodes>, client: &Client) -> JoinHandle<()> {
     let (nodes, client) = (Arc::clone(nodes), client.clone());
     tokio::spawn(async move {
@@ -39,19 +41,19 @@ fn counting(nodes: &Arc<Nodes>, client: &Client) -> JoinHandle<()> {
     })
 }
 
-/// The node that leads the first shard of some replica.
+/// Returns a node that leads shard 0 in one of the collection's replicas.
 fn a_leader(nodes: &Nodes) -> String {
     let world = nodes.world();
     let first = world.led.keys().find(|(_, _, shard)| *shard == 0);
-    first.expect("somebody leads").0.clone()
+    first.expect("shard 0 has a leader").0.clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_row_is_found_once_at_every_moment() {
+async fn search_always_finds_each_row_exactly_once() {
     let cluster = Running::start(3).await;
     let client = cluster.client().unwrap().with_deadline(LONG);
     let nodes = Arc::new(Nodes::default());
-    nodes.is_hurt.store(true, Ordering::SeqCst);
+    nodes.is_degraded.store(true, Ordering::SeqCst);
     let name = Name::usual(v1::WorkerKind::DataNode, 1);
     let habits = Habits {
         speed: 20.0,
@@ -67,10 +69,10 @@ async fn every_row_is_found_once_at_every_moment() {
     let writer = Writer::begin(&client, &nodes).await;
     writer.load().await;
     writer.insert().await;
-    nodes.healed(&client, "loaded").await;
+    nodes.wait_until_recovered(&client, "loaded").await;
     let proxy = counting(&nodes, &client);
 
-    // Flushed, while more comes.
+    // Flush while more rows arrive.
     for segments in 1..=3 {
         writer.flush().await;
         writer.insert().await;
@@ -79,17 +81,17 @@ async fn every_row_is_found_once_at_every_moment() {
     writer.compact().await;
     writer.flush().await;
     writer.flushed(2).await;
-    // Compacted again, before or after what it replaces is held everywhere.
+    // Compact again, whether or not the replaced segments are loaded everywhere yet.
     writer.compact().await;
     writer.insert().await;
 
-    // Moved.
+    // Move segments to new nodes.
     workers.insert("q5".to_owned(), nodes.start(&client, "q5").await);
     workers.insert("q6".to_owned(), nodes.start(&client, "q6").await);
     let leader = a_leader(&nodes);
     writer.drain(&leader, workers.remove(&leader).unwrap()).await;
 
-    // The coordinator dies: nobody misses it.
+    // Killing the Quorate leader must not affect searches.
     writer.flush().await;
     let replica = cluster.leader().await;
     replica.kill().unwrap();
@@ -100,17 +102,21 @@ async fn every_row_is_found_once_at_every_moment() {
     writer.compact().await;
     assert!(!proxy.is_finished(), "{:?}", proxy.await);
 
-    // The leader of a shard dies while a segment is with it alone.
+    // Kill a shard leader while it is the only node that has a segment.
     writer.flush().await;
     writer.flushed(2).await;
     let leader = a_leader(&nodes);
     nodes.kill(&leader, workers.remove(&leader).unwrap());
-    nodes.healed(&client, "the leader of a shard was killed").await;
+    nodes
+        .wait_until_recovered(&client, "the leader of a shard was killed")
+        .await;
     writer.insert().await;
     let name = workers.keys().next().unwrap().clone();
     nodes.kill(&name, workers.remove(&name).unwrap());
     workers.insert("q7".to_owned(), nodes.start(&client, "q7").await);
-    nodes.healed(&client, "another node was killed").await;
+    nodes
+        .wait_until_recovered(&client, "another node was killed")
+        .await;
     writer.flush().await;
     writer.flushed(3).await;
     writer.compact().await;

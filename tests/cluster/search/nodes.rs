@@ -1,4 +1,4 @@
-//! Query nodes, and a proxy that searches at them.
+//! Simulated query nodes, and a proxy that searches them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,59 +8,59 @@ use std::time::{Duration, Instant};
 use quorate_client::{Client, Place, Shard, ShardView, Worker, v1};
 use tokio::time::sleep;
 
-use super::{BOOKS, LOOK, REPLICAS, SHARDS};
+use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
 use crate::support::LONG;
 
-/// Loading a segment lasts this long.
+/// The time it takes to load a segment.
 const LOADING: Duration = Duration::from_millis(10);
 
-/// All query nodes, and what came through the channels.
+/// All query nodes, and the rows that arrived through the channels.
 #[derive(Default)]
 pub(super) struct Nodes {
     world: Mutex<World>,
-    /// A node has died, and others have not got all of it yet.
-    pub(super) is_hurt: AtomicBool,
-    /// Counts that were right.
+    /// Whether a node has died and its assignments are not fully restored yet.
+    pub(super) is_degraded: AtomicBool,
+    /// The number of searches that found every row.
     pub(super) counted: AtomicU64,
 }
 
 #[derive(Default)]
 pub(super) struct World {
-    /// By shard: segments with the rows that came for them.
+    /// The row count of each segment, by shard.
     pub(super) channels: BTreeMap<u32, BTreeMap<u64, u64>>,
-    /// By node.
+    /// The loaded segments, as pairs of node name and segment id.
     held: BTreeSet<(String, u64)>,
-    /// With their views.
-    pub(super) led: BTreeMap<Led, Shard>,
-    /// Nodes whose memory is gone.
+    /// The shard leaders, with their views.
+    pub(super) led: BTreeMap<LeaderKey, Shard>,
+    /// The nodes that have been killed.
     dead: BTreeSet<String>,
 }
 
-/// Who leads a shard: the node's name, the replica and the shard.
-pub(super) type Led = (String, u64, u32);
+/// A shard leader: the node's name, the replica id and the shard.
+pub(super) type LeaderKey = (String, u64, u32);
 
-/// What a search of one shard has found.
+/// The result of searching one shard.
 #[derive(Debug)]
 struct Found {
     rows: u64,
-    /// Segments whose node has not got them, or that have none.
+    /// Segments that have no node, or whose node has not loaded them.
     missing: Vec<u64>,
 }
 
-/// A search that has not found everything.
+/// A search that missed rows.
 #[derive(Debug)]
 struct Missed {
-    /// `None`: the node does not lead the shard.
+    /// `None` if the node does not lead the shard.
     found: Option<Found>,
     view: Option<Arc<ShardView>>,
-    /// All rows that there are.
-    there: u64,
-    /// Somebody had died, and was missed still.
-    was_hurt: bool,
+    /// The number of rows that the search should have found.
+    expected: u64,
+    /// Whether the nodes were degraded when the search began.
+    was_degraded: bool,
 }
 
 impl World {
-    /// A search at the leader, with its view; the channel has no secrets for it.
+    /// Searches a shard through its leader's view. The leader has read the whole channel.
     fn search(&self, shard: u32, leader: &Shard) -> (Found, Arc<ShardView>) {
         let view = leader.view();
         let channel = self.channels.get(&shard).into_iter().flatten();
@@ -95,11 +95,11 @@ impl Nodes {
         let (takes, leads, leaves) = (name.to_owned(), name.to_owned(), name.to_owned());
         let worker = Worker::builder(client, v1::WorkerKind::QueryNode, name, format!("{name}:21123"));
         let worker = worker
-            .on_assign(move |given, _| {
+            .on_assign(move |assignment, _| {
                 let (nodes, name) = (Arc::clone(&taking), takes.clone());
                 async move {
                     sleep(LOADING).await;
-                    let segment = given.work.unwrap_or_default().segment_id;
+                    let segment = assignment.work.unwrap_or_default().segment_id;
                     let mut world = nodes.world();
                     if !world.dead.contains(&name) {
                         world.held.insert((name, segment));
@@ -119,8 +119,8 @@ impl Nodes {
                     Ok(())
                 }
             })
-            .on_revoke(move |given| {
-                let work = given.work.unwrap_or_default();
+            .on_revoke(move |assignment| {
+                let work = assignment.work.unwrap_or_default();
                 let mut world = leaving.world();
                 if work.kind() == v1::WorkKind::QuerySegment {
                     world.held.remove(&(leaves.clone(), work.segment_id));
@@ -132,9 +132,9 @@ impl Nodes {
         worker.start().await.unwrap()
     }
 
-    /// The end of a process: its memory is gone, and its connection.
+    /// Simulates the crash of a node, which loses its memory and its connection.
     pub(super) fn kill(&self, name: &str, worker: Worker) {
-        self.is_hurt.store(true, Ordering::SeqCst);
+        self.is_degraded.store(true, Ordering::SeqCst);
         let mut world = self.world();
         world.dead.insert(name.to_owned());
         world.held.retain(|(node, _)| node != name);
@@ -143,7 +143,7 @@ impl Nodes {
         drop(worker);
     }
 
-    async fn leaders(&self, client: &Client) -> BTreeSet<Led> {
+    async fn leaders(&self, client: &Client) -> BTreeSet<LeaderKey> {
         let request = v1::GetShardLeadersRequest {
             collection: BOOKS.to_owned(),
             ..Default::default()
@@ -159,8 +159,8 @@ impl Nodes {
         leaders.collect()
     }
 
-    /// Searches all shards in all replicas, as a proxy does; gives what is missing, or `None`. Rows that are found twice end the test, and
-    /// while nobody has died so does what is missing.
+    /// Searches every shard in every replica, as a proxy does. Returns a description of what is missing, if
+    /// anything. Panics if a row is found twice, or if one is missing although no node has died.
     pub(super) async fn count(&self, client: &Client) -> Option<String> {
         let leaders = self.leaders(client).await;
         let is_led = leaders.len() == (SHARDS * REPLICAS) as usize;
@@ -170,10 +170,11 @@ impl Nodes {
             while let Err(missed) = self.search(&leader) {
                 let is_known = before == Some(missed.view.clone());
                 assert!(
-                    !is_known || missed.was_hurt,
+                    !is_known || missed.was_degraded,
                     "rows are missed by {leader:?}: {missed:#?}"
                 );
-                // A node that has let go of something says so, and is asked again by the newest view, or the newest leader is.
+                // A node may have just released a segment. Retry with the newest view, or give up if the
+                // leader has changed.
                 if is_known || missed.view.is_none() || !self.leaders(client).await.contains(&leader) {
                     missing = Some(format!("{leader:?}: {missed:?}"));
                     break;
@@ -184,27 +185,27 @@ impl Nodes {
         missing
     }
 
-    fn search(&self, leader: &Led) -> Result<(), Missed> {
-        let was_hurt = self.is_hurt.load(Ordering::SeqCst);
+    fn search(&self, leader: &LeaderKey) -> Result<(), Missed> {
+        let was_degraded = self.is_degraded.load(Ordering::SeqCst);
         let world = self.world();
         let mut missed = Missed {
             found: None,
-            there: world
+            expected: world
                 .channels
                 .get(&leader.2)
                 .into_iter()
                 .flat_map(|rows| rows.values())
                 .sum(),
             view: None,
-            was_hurt,
+            was_degraded,
         };
         if let Some(shard) = world.led.get(leader) {
             let (found, view) = world.search(leader.2, shard);
             assert!(
-                found.rows <= missed.there,
+                found.rows <= missed.expected,
                 "{leader:?} finds rows twice: {found:?} {missed:?} {view:#?}"
             );
-            if found.rows == missed.there && found.missing.is_empty() {
+            if found.rows == missed.expected && found.missing.is_empty() {
                 self.counted.fetch_add(1, Ordering::Relaxed);
                 return Ok(());
             }
@@ -213,14 +214,14 @@ impl Nodes {
         Err(missed)
     }
 
-    /// Waits until all that the dead had is with others.
-    pub(super) async fn healed(&self, client: &Client, when: &str) {
+    /// Waits until other nodes have taken over everything from the killed ones.
+    pub(super) async fn wait_until_recovered(&self, client: &Client, when: &str) {
         let begun = Instant::now();
         while let Some(missing) = self.count(client).await {
             assert!(begun.elapsed() < LONG, "{when}: {missing}");
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
-        self.is_hurt.store(false, Ordering::SeqCst);
+        self.is_degraded.store(false, Ordering::SeqCst);
         println!("{when}: every row is found again after {:?}", begun.elapsed());
     }
 }

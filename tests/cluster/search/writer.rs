@@ -1,4 +1,4 @@
-//! Whoever writes rows, has them flushed, and compacts segments.
+//! Inserts rows, flushes them and compacts segments.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,13 +8,13 @@ use quorate_client::{Client, Worker, v1};
 use tokio::time::sleep;
 
 use super::nodes::Nodes;
-use super::{BOOKS, LOOK, REPLICAS, SHARDS};
+use super::{BOOKS, POLL_INTERVAL, REPLICAS, SHARDS};
 use crate::support::{LONG, create_collection};
 
-/// Rows that come into a shard at once.
+/// The number of rows in each insert into a shard.
 const ROWS: u64 = 1_000;
 
-/// What writes.
+/// The writer of the test's collection.
 pub(super) struct Writer {
     client: Client,
     nodes: Arc<Nodes>,
@@ -33,7 +33,7 @@ impl Writer {
         }
     }
 
-    /// Rows for every shard. They are in the channel long before their data node may say that they are in files.
+    /// Inserts rows into every shard. They are in the channel long before a data node reports their binlogs.
     pub(super) async fn insert(&self) {
         let wanted = (0..SHARDS).map(|shard| v1::WantedRows {
             collection_id: self.collection,
@@ -73,18 +73,18 @@ impl Writer {
         segments.try_collect().await.unwrap()
     }
 
-    /// Waits until each shard has so many flushed segments.
+    /// Waits until each shard has exactly `segments` flushed segments.
     pub(super) async fn flushed(&self, segments: usize) {
         let begun = Instant::now();
         for shard in 0..SHARDS {
             while self.segments(shard, v1::SegmentState::Flushed).await.len() != segments {
                 assert!(begun.elapsed() < LONG, "nothing is flushed");
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
 
-    /// Makes one segment of all in each shard.
+    /// Compacts each shard's flushed segments into one.
     pub(super) async fn compact(&self) {
         for shard in 0..SHARDS {
             let inputs = self.segments(shard, v1::SegmentState::Flushed).await;
@@ -112,7 +112,7 @@ impl Writer {
         }
     }
 
-    /// Empties a node: everything that it has moves to others.
+    /// Drains a node, so that all its assignments move to other nodes.
     pub(super) async fn drain(&self, name: &str, worker: Worker) {
         let left = worker.drain(LONG).await.unwrap();
         assert_eq!(left, 0, "{name} is not empty");

@@ -1,4 +1,4 @@
-//! What a proxy and an operator see of a collection: how its rows are written, indexed and served, and by whom.
+//! Observes a collection as a proxy or an operator would: whether its rows are flushed, indexed and served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,33 +9,33 @@ use quorate_client::{Client, Error, v1};
 use tokio::time::sleep;
 
 use crate::support::{LONG, Running, binlogs, create_collection, insert, segments, until};
-use crate::worker_process::{Life, between, now_ns};
+use crate::worker_process::{WorkerLog, between, now_ns};
 use crate::worker_words::reported;
 
 const BOOKS: &str = "books";
 const INDEX: &str = "by_vector";
 const SHARDS: u32 = 2;
 const REPLICAS: u32 = 2;
-/// A large segment: small ones need no index.
+/// Enough rows for a large segment, because small ones need no index.
 const ROWS: u64 = 50_000;
-/// Between two looks at the cluster.
-const LOOK: Duration = Duration::from_millis(50);
-/// A worker's time to live. A death is noticed by a broken connection, long before the dead one's time is up; so everything is whole
-/// again by then, too. A machine that keeps up needs less than half of it: there is a second of grace to wait for, two seconds in which
-/// promised rows may come, and half a second between a data node's looks.
-const WHOLE_WITHIN: Duration = Duration::from_secs(10);
+/// The interval between polls of the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time allowed for recovery, which equals a worker's TTL. A broken connection reveals a crash long
+/// before the TTL has passed. An unloaded machine needs less than half of this: a one-second grace period,
+/// two seconds in which allocated rows may still arrive, and a data node's polling interval of half a second.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module.
-pub(super) struct Story {
+/// The collection under test.
+pub(super) struct Scenario {
     pub(super) client: Client,
     collection: u64,
     partition: u64,
-    /// Rows that were promised room.
+    /// The number of rows allocated so far.
     rows: u64,
 }
 
-impl Story {
-    /// A collection with an index, two shards, and two replicas that are served.
+impl Scenario {
+    /// Creates and loads a collection with an index, two shards and two replicas.
     pub(super) async fn begin(cluster: &Running) -> Self {
         let client = cluster.client().unwrap().with_deadline(LONG);
         let (collection, partition) = create_collection(&client, BOOKS, SHARDS).await;
@@ -51,29 +51,29 @@ impl Story {
             ..Default::default()
         };
         client.indexes().create_index(index).await.unwrap();
-        let mut story = Self {
+        let mut scenario = Self {
             client,
             collection,
             partition,
             rows: 0,
         };
-        story.insert().await;
+        scenario.insert().await;
         let load = v1::LoadCollectionRequest {
             collection: BOOKS.to_owned(),
             replicas: REPLICAS,
             ..Default::default()
         };
-        story.client.query().load_collection(load).await.unwrap();
-        story
+        scenario.client.query().load_collection(load).await.unwrap();
+        scenario
     }
 
-    /// Rows come into every shard, and are flushed.
+    /// Inserts rows into every shard and flushes them.
     pub(super) async fn insert(&mut self) {
-        let place = (self.collection, self.partition);
-        self.rows += insert(&self.client, place, SHARDS, ROWS).await;
+        let ids = (self.collection, self.partition);
+        self.rows += insert(&self.client, ids, SHARDS, ROWS).await;
     }
 
-    /// What is missing until everything is written down, indexed and served; `None` when nothing is.
+    /// Describes what is not yet flushed, indexed or served, if anything.
     async fn missing(&self) -> Result<Option<String>, Error> {
         let channels = self.client.data().list_channels_all(self.collection);
         let channels: Vec<v1::Channel> = channels.try_collect().await?;
@@ -86,14 +86,17 @@ impl Story {
             collection_id: self.collection,
             ..Default::default()
         };
-        let there = self.client.data().get_collection_statistics(request).await?;
+        let statistics = self.client.data().get_collection_statistics(request).await?;
         assert!(
-            there.rows <= self.rows,
-            "rows were counted twice: {there:?}, and {} came",
+            statistics.rows <= self.rows,
+            "rows were counted twice: {statistics:?}, and {} came",
             self.rows
         );
-        if there.rows < self.rows {
-            return Ok(Some(format!("{} of {} rows are in files", there.rows, self.rows)));
+        if statistics.rows < self.rows {
+            return Ok(Some(format!(
+                "{} of {} rows are in files",
+                statistics.rows, self.rows
+            )));
         }
         let request = v1::GetIndexBuildProgressRequest {
             collection: BOOKS.to_owned(),
@@ -116,7 +119,7 @@ impl Story {
         self.not_served().await
     }
 
-    /// What two replicas do not serve.
+    /// Describes what is not served in both replicas, if anything.
     async fn not_served(&self) -> Result<Option<String>, Error> {
         let (collection, database) = (BOOKS.to_owned(), String::new());
         let state = v1::GetLoadStateRequest {
@@ -155,13 +158,13 @@ impl Story {
         Ok(None)
     }
 
-    /// Waits until nothing is missing after what happened at `since_ns`.
-    pub(super) async fn whole(&self, when: &str, since_ns: u64) {
+    /// Waits until everything is flushed, indexed and served after the event at `since_ns`.
+    pub(super) async fn wait_until_served(&self, when: &str, since_ns: u64) {
         loop {
             let missing = self.missing().await.unwrap();
             let took = between(since_ns, now_ns());
             assert!(
-                took < WHOLE_WITHIN,
+                took < RECOVERY_TIMEOUT,
                 "{when}, and after {took:?} there is still missing: {missing:?}\n{:#?}",
                 self.explain(v1::Work::default()).await
             );
@@ -169,29 +172,29 @@ impl Story {
                 println!("{when}: everything is written, indexed and served after {took:?}");
                 return;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until the cluster knows that a worker is gone: before that everything looks served.
-    pub(super) async fn lost(&self, name: &str) {
+    /// Waits until the cluster has removed a worker. Until then, everything still looks served.
+    pub(super) async fn wait_until_removed(&self, name: &str) {
         let begun = Instant::now();
-        let is_there = |info: &v1::WorkerInfo| {
+        let has_name = |info: &v1::WorkerInfo| {
             let worker = info.session.as_ref().and_then(|session| session.worker.as_ref());
             worker.is_some_and(|worker| worker.name == name)
         };
         loop {
             let workers: Vec<v1::WorkerInfo> = self.client.workers().list_all().try_collect().await.unwrap();
-            if !workers.iter().any(is_there) {
+            if !workers.iter().any(has_name) {
                 break;
             }
-            assert!(begun.elapsed() < LONG, "{name} is not missed");
-            sleep(LOOK).await;
+            assert!(begun.elapsed() < LONG, "{name} is still listed");
+            sleep(POLL_INTERVAL).await;
         }
-        println!("{name} was missed after {:?}", begun.elapsed());
+        println!("{name} was removed after {:?}", begun.elapsed());
     }
 
-    /// Why a segment, or the channel of a shard, is where it is.
+    /// Asks the cluster to explain the placement of a segment or a shard's channel.
     async fn explain(&self, work: v1::Work) -> Result<v1::ExplainResponse, Error> {
         let request = v1::ExplainRequest {
             work: Some(v1::WhichWork {
@@ -204,14 +207,21 @@ impl Story {
         self.client.workers().explain(request).await
     }
 
-    /// Waits until the balancer is at it: something that another query node serves is on its way to this one.
+    /// Waits until the balancer is moving an assignment from another query node to this one.
     pub(super) async fn moves_to(&self, name: &str) {
-        let comes = |work: &v1::Explanation| work.standing() == Standing::Moving && work.next == name;
+        let is_incoming = |work: &v1::Explanation| work.standing() == Standing::Moving && work.next == name;
         until(async || {
-            let given = self.client.workers().assignments_all(&query_node(name));
-            let given: Vec<v1::WorkAssignment> = given.try_collect().await.unwrap();
-            for work in given.into_iter().filter_map(|given| given.work) {
-                if self.explain(work).await.unwrap().explanations.iter().any(comes) {
+            let assignments = self.client.workers().assignments_all(&query_node(name));
+            let assignments: Vec<v1::WorkAssignment> = assignments.try_collect().await.unwrap();
+            for work in assignments.into_iter().filter_map(|assignment| assignment.work) {
+                if self
+                    .explain(work)
+                    .await
+                    .unwrap()
+                    .explanations
+                    .iter()
+                    .any(is_incoming)
+                {
                     return true;
                 }
             }
@@ -220,8 +230,8 @@ impl Story {
         .await;
     }
 
-    /// Whether the balancer has nothing left to do: in no replica a node serves two segments more than another.
-    pub(super) async fn is_even(&self) -> bool {
+    /// Returns whether, within each replica, the nodes' loads differ by less than two segments.
+    pub(super) async fn is_balanced(&self) -> bool {
         let query = self.client.query();
         let request = v1::GetReplicasRequest {
             collection: BOOKS.to_owned(),
@@ -249,20 +259,20 @@ impl Story {
         true
     }
 
-    /// Each report of a data node counts once, and together they make what came.
-    pub(super) async fn rows_count_once(&self, lives: &[Life]) {
-        let shown = binlogs(&segments(&self.client, self.collection).await);
-        let mut reports = reported(lives);
-        assert!(reports.count() > 0, "no data node has said anything");
-        // One that was killed may have reported more than it came to say.
-        for (binlog, rows) in &shown {
+    /// Checks that each data node's report was counted once, and that they add up to the inserted rows.
+    pub(super) async fn rows_count_once(&self, worker_logs: &[WorkerLog]) {
+        let listed = binlogs(&segments(&self.client, self.collection).await);
+        let mut reports = reported(worker_logs);
+        assert!(reports.count() > 0, "no data node has reported a binlog");
+        // A killed node may have reported a binlog without logging it.
+        for (binlog, rows) in &listed {
             reports.reported(*binlog, *rows);
         }
-        assert_eq!(reports.judge(&shown), Vec::<String>::new());
-        assert_eq!(shown.iter().map(|(_, rows)| rows).sum::<u64>(), self.rows);
+        assert_eq!(reports.judge(&listed), Vec::<String>::new());
+        assert_eq!(listed.iter().map(|(_, rows)| rows).sum::<u64>(), self.rows);
     }
 
-    /// Empties a query node; everything is served at every look meanwhile.
+    /// Drains a query node, and checks at every poll that everything is still served.
     pub(super) async fn drain_without_a_gap(&self, name: &str) {
         let which = query_node(name);
         let request = v1::DrainRequest {
@@ -270,14 +280,14 @@ impl Story {
         };
         self.client.workers().drain(request).await.unwrap();
         let begun = Instant::now();
-        let mut looks = 0;
+        let mut polls = 0;
         loop {
             assert_eq!(
                 self.not_served().await.unwrap(),
                 None,
-                "after {looks} looks at {name}, which is drained"
+                "after {polls} polls while {name} is draining"
             );
-            looks += 1;
+            polls += 1;
             let left = self.client.workers().assignments_all(&which);
             if left.count().await == 0 {
                 break;
@@ -287,10 +297,10 @@ impl Story {
                 "{name} is not empty: {:#?}",
                 self.explain(v1::Work::default()).await
             );
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         println!(
-            "{name} was emptied in {:?}, and all was served at {looks} looks",
+            "{name} was emptied in {:?}, and all was served at {polls} polls",
             begun.elapsed()
         );
     }

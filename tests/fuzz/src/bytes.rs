@@ -1,4 +1,4 @@
-//! Decoders of what is written down.
+//! Fuzz targets for the decoders of stored data.
 
 use std::convert::Infallible;
 
@@ -11,7 +11,7 @@ use quorate_types::{Index, Position};
 
 use crate::pieces;
 
-/// Entries of the log, one after the other: each is applied or refused, and the state fits together.
+/// Applies the input as a sequence of log entries, and checks that the state stays consistent.
 ///
 /// # Panics
 /// When it does not.
@@ -29,36 +29,38 @@ pub fn entry(data: &[u8]) {
     }
     let records = image.snapshot_records().map(Ok::<_, Infallible>);
     let again = Machine::restore(records).expect("its own snapshot can be read");
-    assert_eq!(again.digest(), machine.digest(), "a snapshot is another state");
+    assert_eq!(again.digest(), machine.digest(), "the restored state differs");
 }
 
-/// An envelope, read as everything that can be in one. What is read is written and read again.
+/// Decodes the input as each type that an envelope can hold, and checks that decoded values survive a round
+/// trip.
 ///
 /// # Panics
 /// When that is something else.
 pub fn envelope(data: &[u8]) {
-    fn same<T: Small + PartialEq>(data: &[u8]) {
+    fn round_trip<T: Small + PartialEq>(data: &[u8]) {
         if let Ok(value) = T::open(data) {
             assert!(T::open(&value.seal()).is_ok_and(|again| again == value));
         }
     }
-    same::<Vote>(data);
-    same::<Position>(data);
-    same::<Membership>(data);
+    round_trip::<Vote>(data);
+    round_trip::<Position>(data);
+    round_trip::<Membership>(data);
     let _ = envelope::open::<v1::Entry>(data);
     let _ = decode_outcome(data);
 }
 
-/// A snapshot file: the bytes as they are when the first one is even, else records in a file whose checksums are right.
+/// Reads a snapshot file. If the first byte is even, the rest is the raw file. Otherwise the rest is split
+/// into records, which are written with valid checksums.
 ///
 /// # Panics
 /// Never, unless the machine is of another mind.
 pub fn snapshot(data: &[u8]) {
-    let Some((way, data)) = data.split_first() else {
+    let Some((mode, data)) = data.split_first() else {
         return;
     };
     let mut file = Vec::new();
-    if way.is_multiple_of(2) {
+    if mode.is_multiple_of(2) {
         file.extend_from_slice(data);
     } else {
         let mut encoder = SnapshotEncoder::new(SnapshotMeta::default(), &mut file);
@@ -71,15 +73,15 @@ pub fn snapshot(data: &[u8]) {
     }
     let directory = tempfile::tempdir().expect("a directory for a file");
     let path = directory.path().join("snapshot");
-    std::fs::write(&path, file).expect("room for a small file");
+    std::fs::write(&path, file).expect("the snapshot file is written");
     if let Ok(records) = SnapshotFile::open(&path)
         && let Ok(machine) = Machine::restore(records)
     {
-        machine.image().audit().expect("what is restored fits together");
+        machine.image().audit().expect("the restored state is consistent");
     }
 }
 
-/// A configuration file: it is good, or the error is one line.
+/// Parses a configuration file, and checks that any error is a single line.
 ///
 /// # Panics
 /// When the error is none or more.

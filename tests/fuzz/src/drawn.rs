@@ -1,7 +1,7 @@
-//! The machine under logs that are drawn from the bytes.
+//! Fuzz targets that run generated commands on the state machine.
 //!
-//! Every four bytes are the seed of one command, which the strategies of the machine's own laws draw. So libFuzzer, which knows what the
-//! commands reach, changes one and leaves the others.
+//! Every four bytes of input seed one command, which the strategies of the machine's property tests generate.
+//! libFuzzer can therefore mutate one command and keep the others.
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -12,29 +12,29 @@ use crate::generate_kv::{kv_command, kv_lease_command};
 use crate::naive;
 use crate::naive_catalog::catalog_command;
 
-/// Bytes of a seed.
-const SEED: usize = 4;
-/// Further ones are left out.
+/// The size of a seed in bytes.
+const SEED_BYTES: usize = 4;
+/// Seeds beyond this number are ignored.
 const COMMANDS_MAX: usize = 100;
 
-/// What a strategy draws from each seed in `data`.
+/// Generates one value from each seed in `data`.
 fn draw<S: Strategy>(data: &[u8], strategy: &S) -> Vec<S::Value> {
-    let drawn = data.chunks(SEED).take(COMMANDS_MAX).filter_map(|chunk| {
+    let drawn = data.chunks(SEED_BYTES).take(COMMANDS_MAX).filter_map(|chunk| {
         let mut seed = [0; 32];
         seed[..chunk.len()].copy_from_slice(chunk);
-        let chance = TestRng::from_seed(RngAlgorithm::ChaCha, &seed);
-        let mut runner = TestRunner::new_with_rng(Config::default(), chance);
+        let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &seed);
+        let mut runner = TestRunner::new_with_rng(Config::default(), rng);
         strategy.new_tree(&mut runner).ok().map(|tree| tree.current())
     });
     drawn.collect()
 }
 
-/// Any log leads to a state that fits together and outlives a snapshot.
+/// Checks that any log leads to a consistent state that survives a snapshot.
 ///
 /// # Panics
 /// When it does not.
 pub fn laws(data: &[u8]) {
-    let (first, rest) = data.split_at(data.len().min(SEED));
+    let (first, rest) = data.split_at(data.len().min(SEED_BYTES));
     let mut log = draw(first, &log()).concat();
     log.extend(draw(rest, &step()));
     let mut pieces = Vec::new();
@@ -46,7 +46,7 @@ pub fn laws(data: &[u8]) {
     crate::entry(&pieces);
 }
 
-/// etcd's transactions do what a naive model says.
+/// Checks etcd transactions against a naive model.
 ///
 /// # Panics
 /// When they do something else.
@@ -55,7 +55,7 @@ pub fn keys(data: &[u8]) {
     naive::keys(&draw(data, &command)).unwrap_or_else(|why| panic!("{why}"));
 }
 
-/// The catalog does what a naive model says.
+/// Checks the catalog against a naive model.
 ///
 /// # Panics
 /// When it does something else.

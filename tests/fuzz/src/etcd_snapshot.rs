@@ -8,8 +8,8 @@ use quorate_machine::Machine;
 
 const REAL: &[u8] = include_bytes!("../../../crates/import/tests/snapshots/etcd-3.5.db");
 
-/// Reads the bytes as a file, and as edits of a real one: two bytes of offset, then the new byte. Random bytes alone never get past
-/// the meta pages' checksums.
+/// Reads the bytes as a file, and as edits of a real one: two bytes of offset, then the new byte. Random
+/// bytes alone never get past the meta pages' checksums.
 ///
 /// # Panics
 /// When a file is accepted and a replica could not start from its state.

@@ -1,20 +1,20 @@
-//! What happens to bytes that nobody meant.
+//! Fuzz targets.
 //!
-//! Each target takes any bytes and panics when something is wrong; everything else, however strange, is refused or taken. libFuzzer
-//! drives them with `cargo fuzz` (README.md beside this). An input that fails becomes a test in the crate that has the bug.
+//! Each target takes arbitrary bytes, which Quorate may accept or reject, and panics if it finds a bug. Run
+//! them with `cargo fuzz`; see README.md. A failing input becomes a test in the crate that has the bug.
 //!
-//! | target | the bytes are |
+//! | Target | Input |
 //! |---|---|
-//! | [`entry`] | entries of the log |
-//! | [`envelope`] | what is written down: messages and openraft's small values |
-//! | [`snapshot`] | a snapshot file, as it is or with its checksums put right |
-//! | [`etcd_snapshot()`] | a snapshot file of etcd's, or edits of one |
-//! | [`request`] | calls of any method of both APIs at a replica's public port, messages unread |
-//! | [`peer`] | the same at the port for other replicas |
+//! | [`entry`] | log entries |
+//! | [`envelope`] | stored messages and openraft's small values |
+//! | [`snapshot`] | a snapshot file, raw or with valid checksums |
+//! | [`etcd_snapshot()`] | an etcd snapshot file, or edits of a real one |
+//! | [`request`] | raw messages to any method of either API, on a replica's client port |
+//! | [`peer`] | the same on the peer port |
 //! | [`config`] | the configuration file |
-//! | [`laws`] | seeds of entries, whose state must fit together |
-//! | [`keys`] | seeds of etcd's transactions, beside a naive model |
-//! | [`catalog`] | seeds of commands of the catalog, beside a naive model |
+//! | [`laws`] | seeds of log entries, whose state must be consistent |
+//! | [`keys`] | seeds of etcd transactions, checked against a naive model |
+//! | [`catalog`] | seeds of catalog commands, checked against a naive model |
 
 mod bytes;
 mod drawn;
@@ -37,7 +37,7 @@ pub use drawn::{catalog, keys, laws};
 pub use etcd_snapshot::etcd_snapshot;
 pub use node::{peer, request};
 
-/// Takes any bytes; panics when something is wrong.
+/// A fuzz target, which takes arbitrary bytes and panics if it finds a bug.
 pub type Target = fn(&[u8]);
 
 /// Every target by its name.
@@ -54,7 +54,8 @@ pub const TARGETS: [(&str, Target); 10] = [
     ("snapshot", snapshot),
 ];
 
-/// Cuts bytes into pieces: two bytes of length, then so many, or what there is.
+/// Splits the input into pieces, each with a two-byte length prefix. The last piece may be shorter than its
+/// prefix.
 fn pieces(mut data: &[u8]) -> Vec<&[u8]> {
     let mut pieces = Vec::new();
     while let [low, high, rest @ ..] = data {

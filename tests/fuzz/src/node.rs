@@ -1,6 +1,6 @@
-//! A whole replica in memory, which is called with messages that nobody wrote.
+//! Fuzz targets that send arbitrary messages to a complete in-memory replica.
 //!
-//! It is a new one for every input, on a clock that jumps to whatever is waited for, so that the same bytes do the same again.
+//! Each input gets a new replica and a paused clock that skips to the next timer, so runs are reproducible.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -24,12 +24,12 @@ use crate::pipes::Pipes;
 const CLIENTS: &str = "127.0.0.1:1";
 const PEERS: &str = "127.0.0.1:2";
 const LIVENESS: &str = "127.0.0.1:3";
-/// Calls of one input.
+/// The maximum number of calls for one input.
 const CALLS_MAX: usize = 8;
-/// Answers that are read of one call: some streams never end.
-const ANSWERS_MAX: usize = 4;
-/// Whoever waits for longer waits for something that does not come.
-const PATIENCE: Duration = Duration::from_millis(200);
+/// The maximum number of responses read from one call, because some streams never end.
+const RESPONSES_MAX: usize = 4;
+/// A call that takes longer is waiting for something that will not happen.
+const TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Paths of all methods of both public APIs.
 static PUBLIC: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
@@ -40,7 +40,7 @@ static PUBLIC: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
     paths.map(|path| path.parse().expect("a path")).collect()
 });
 
-/// Paths between replicas.
+/// Paths of the peer protocol's methods.
 static PEER: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
     let methods = [
         "Identify",
@@ -62,7 +62,7 @@ static PEER: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
     paths.map(|path| path.parse().expect("a path")).into()
 });
 
-/// Calls at the public port; the replica serves on, and its state fits together.
+/// Calls the client port, and checks that the replica keeps serving and its state stays consistent.
 ///
 /// # Panics
 /// When it does not.
@@ -70,8 +70,8 @@ pub fn request(data: &[u8]) {
     run(data, CLIENTS, &PUBLIC);
 }
 
-/// Calls at the port for other replicas, by one that says that it belongs to the cluster. What it says of the log is believed, so only
-/// that nothing panics is asked for.
+/// Calls the peer port, posing as a member of the cluster. A replica trusts what its peers report about the
+/// log, so the only check is that nothing panics.
 ///
 /// # Panics
 /// When something did.
@@ -90,7 +90,7 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
         let network: Arc<dyn Network> = Arc::new(Pipes::default());
         let coordinator = start(&network).await;
         coordinator.ready().await.expect("nothing is wrong yet");
-        let endpoint = channel_endpoint(address, PATIENCE).expect("an address");
+        let endpoint = channel_endpoint(address, TIMEOUT).expect("an address");
         let channel = connect_lazy(&endpoint, Arc::clone(&network));
         let metadata = metadata(&coordinator);
         for call in pieces(data).into_iter().take(CALLS_MAX) {
@@ -98,7 +98,7 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
                 continue;
             };
             let path = methods[usize::from(*method) % methods.len()].clone();
-            talk(channel.clone(), path, metadata.clone(), pieces(messages)).await;
+            send_call(channel.clone(), path, metadata.clone(), pieces(messages)).await;
         }
         if address == CLIENTS {
             if let Some(fault) = coordinator.replica().fault().borrow().as_ref() {
@@ -126,30 +126,30 @@ async fn start(network: &Arc<dyn Network>) -> Coordinator {
         .store(Arc::new(store))
         .network(Arc::clone(network))
         .clock(Arc::new(Paused(Instant::now())))
-        .drain_timeout(PATIENCE)
+        .drain_timeout(TIMEOUT)
         .start();
     started.await.expect("it starts")
 }
 
-/// What a replica says of itself: see the replica's `peer::caller`.
+/// Returns the headers with which a peer identifies itself; see the replica's `peer::caller`.
 fn metadata(coordinator: &Coordinator) -> MetadataMap {
     let mut metadata = MetadataMap::new();
     if let Some((cluster, node)) = coordinator.replica().identity() {
-        let said = [
+        let headers = [
             ("quorate-cluster", cluster.to_string()),
             ("quorate-from", "2".to_owned()),
             ("quorate-to", node.to_string()),
             ("quorate-boot", "1".repeat(32)),
             ("quorate-incarnation", "2".repeat(32)),
         ];
-        for (name, value) in said {
+        for (name, value) in headers {
             metadata.insert(name, MetadataValue::try_from(value).expect("digits"));
         }
     }
     metadata
 }
 
-async fn talk(channel: Channel, path: PathAndQuery, metadata: MetadataMap, messages: Vec<&[u8]>) {
+async fn send_call(channel: Channel, path: PathAndQuery, metadata: MetadataMap, messages: Vec<&[u8]>) {
     let mut client = tonic::client::Grpc::new(channel);
     if client.ready().await.is_err() {
         return;
@@ -157,18 +157,18 @@ async fn talk(channel: Channel, path: PathAndQuery, metadata: MetadataMap, messa
     let messages: Vec<Bytes> = messages.into_iter().map(Bytes::copy_from_slice).collect();
     let mut request = Request::new(tokio_stream::iter(messages));
     *request.metadata_mut() = metadata;
-    let Ok(Ok(answers)) = timeout(PATIENCE, client.streaming(request, path, Raw)).await else {
+    let Ok(Ok(responses)) = timeout(TIMEOUT, client.streaming(request, path, Raw)).await else {
         return;
     };
-    let mut answers = answers.into_inner();
-    for _ in 0..ANSWERS_MAX {
-        if !matches!(timeout(PATIENCE, answers.message()).await, Ok(Ok(Some(_)))) {
+    let mut responses = responses.into_inner();
+    for _ in 0..RESPONSES_MAX {
+        if !matches!(timeout(TIMEOUT, responses.message()).await, Ok(Ok(Some(_)))) {
             return;
         }
     }
 }
 
-/// The time of a runtime whose clock is paused.
+/// A clock that follows the runtime's paused time.
 struct Paused(Instant);
 
 impl Clock for Paused {
@@ -181,7 +181,7 @@ impl Clock for Paused {
     }
 }
 
-/// Messages as they are.
+/// A codec that passes message bytes through unchanged.
 #[derive(Debug, Clone, Copy)]
 struct Raw;
 

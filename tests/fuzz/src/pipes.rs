@@ -1,4 +1,4 @@
-//! A network within the process: whoever listens on an address is reached there.
+//! An in-process network of duplex pipes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,17 +10,17 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 
 const BUFFER_BYTES: usize = 64 * 1024;
-/// Connections that wait to be accepted; more are refused.
+/// The maximum number of connections waiting to be accepted. Further ones are refused.
 const BACKLOG: usize = 16;
 
-/// See the module.
+/// The listeners, by address.
 #[derive(Debug, Default)]
 pub(crate) struct Pipes(Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>);
 
 impl Network for Pipes {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        let place = address.parse().map_err(io::Error::other);
-        Box::pin(async { Ok(vec![place?]) })
+        let resolved = address.parse().map_err(io::Error::other);
+        Box::pin(async { Ok(vec![resolved?]) })
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
@@ -42,8 +42,8 @@ impl Network for Pipes {
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         let (dialled, accepts) = mpsc::channel(BACKLOG);
-        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        places.insert(address.to_owned(), dialled);
+        let mut listeners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        listeners.insert(address.to_owned(), dialled);
         let address = address.to_owned();
         Box::pin(async { Ok(Listener::new(Accepting { accepts, address })) })
     }

@@ -1,4 +1,4 @@
-//! What libFuzzer drives; see the target of this name in the library.
+//! The libFuzzer entry point for `quorate_fuzz::config`.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! What happens to messages: lost, late, or lost in one direction; and liveness links that are cut or lied to.
+//! Network faults: partitions in one or both directions, and liveness links that fall silent or give false
+//! evidence.
 
 use rand::RngExt;
 
@@ -8,12 +9,30 @@ use crate::network::Rule;
 impl Faults {
     pub(super) fn cut(&self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
         self.victims.rules.cut(sim.lookup(one), sim.lookup(other));
-        sim.partition(one, other);
+        if self.is_client_link(one, other) {
+            sim.hold(one, other);
+        } else {
+            sim.partition(one, other);
+        }
+    }
+
+    /// A partition only delays the bytes of such a link, as retransmission does. The simulator never resends a
+    /// lost segment, so one direction would stay dead while the other works, which TCP does not allow.
+    /// Replicas ping in both directions and reconnect, but a client may pause for hours.
+    fn is_client_link(&self, one: &str, other: &str) -> bool {
+        self.victims
+            .clients
+            .iter()
+            .any(|name| name == one || name == other)
     }
 
     pub(super) fn repair(&self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
-        self.victims.rules.mend(sim.lookup(one), sim.lookup(other));
-        sim.repair(one, other);
+        self.victims.rules.heal(sim.lookup(one), sim.lookup(other));
+        if self.is_client_link(one, other) {
+            sim.release(one, other);
+        } else {
+            sim.repair(one, other);
+        }
     }
 
     pub(super) fn cut_something(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
@@ -37,12 +56,12 @@ impl Faults {
                 self.cut(sim, name, other);
                 format!("{name} and {other} are cut off from each other")
             }
-            // An old leader that somebody still asks, while the others elect a new one: who reads there must not be told
-            // what is no longer true.
+            // Leave one reader with the old leader while the others elect a new one. That reader must not see
+            // stale data.
             3..=5 => {
-                let mut there = self.others(host, true);
-                let reader = there.pop().unwrap_or_default();
-                for other in &there {
+                let mut others_and_clients = self.others(host, true);
+                let reader = others_and_clients.pop().unwrap_or_default();
+                for other in &others_and_clients {
                     self.cut(sim, name, other);
                 }
                 for other in self.others(host, false) {
@@ -50,7 +69,7 @@ impl Faults {
                 }
                 format!("{name} and {reader} are cut off from everybody else")
             }
-            // A dial needs both ways, so that both kinds count as a cut.
+            // A dial needs both directions, so a one-way partition also blocks dials.
             6 => {
                 for other in others {
                     self.victims

@@ -1,4 +1,4 @@
-//! The next fault.
+//! Picks and injects the next random fault.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,19 +7,23 @@ use rand::RngExt;
 
 use super::{Broken, CONGESTED_BYTES_PER_SECOND, Faults, SLOW, WIPED};
 
-/// How far a clock goes wrong at most, milliseconds. Log time follows one that is ahead, and then stands still until the others have
-/// caught up.
+/// The largest forward jump of a clock. Log time follows a clock that is ahead, and then stalls until the
+/// other clocks catch up.
 const CLOCK_AHEAD_MS: i64 = 1_500;
 const CLOCK_BEHIND_MS: i64 = 10_000;
 
-/// The first of the numbers that stand for a liveness link.
+/// The lowest roll that selects a liveness link fault.
 const LINKS: u32 = 67;
-/// The first of those that stand for a congested link.
+/// The lowest roll that selects a congested link.
 const CONGESTION: u32 = 58;
 
 impl Faults {
     pub(super) fn break_something(&mut self, sim: &mut turmoil::Sim<'_>, now: Duration) {
-        if self.broken.iter().any(|(_, broken)| *broken == Broken::Doomed) {
+        if self
+            .broken
+            .iter()
+            .any(|(_, broken)| *broken == Broken::StallBeforeBlackout)
+        {
             return;
         }
         let host = self.pick();
@@ -32,16 +36,18 @@ impl Faults {
         let links_are_broken = has(|broken| matches!(broken, Broken::Links));
         let disk_is_broken = has(Broken::is_of_disk);
         let clock_is_wrong = has(|broken| matches!(broken, Broken::Clock(_)));
-        // More than one down at a time now and then: the group cannot serve then, and must forget nothing.
+        // Occasionally take several replicas down at once. The cluster may then be unavailable, but must lose
+        // nothing.
         let may_go_down = !is_down && (down == 0 || self.rng.random_range(0..5) == 0);
         let roll = match self.victims.spares_leaders {
             true => LINKS,
-            // Every such run has one.
+            // Every run with large values starts with a congested link.
             false if self.victims.is_bulky && self.injected.is_empty() => CONGESTION,
             false => self.rng.random_range(0..100),
         };
         let (what, broken) = match roll {
-            // About as long as the failure detector's threshold, so that a leader returns before, during or after its replacement.
+            // About as long as the failure detector's threshold, so that a leader returns before, during or
+            // after its replacement.
             0..=7 if !spares_network => {
                 for other in self.others(host, false) {
                     sim.hold(name, other);
@@ -66,7 +72,7 @@ impl Faults {
                     victim.disk.stall(true);
                 }
                 until = now + Duration::from_millis(self.rng.random_range(50..500));
-                ("all disks stall".to_owned(), Broken::Doomed)
+                ("all disks stall".to_owned(), Broken::StallBeforeBlackout)
             }
             38..=43 if may_go_down => {
                 self.victims.hosts[host].stop.send_replace(true);
@@ -101,7 +107,11 @@ impl Faults {
                 ("the network is slow".to_owned(), Broken::Slow)
             }
             LINKS..=78 if !links_are_broken => (self.break_links(sim, host), Broken::Links),
-            79..=85 if !disk_is_broken => {
+            79..=80 if !disk_is_broken => {
+                let sync = Duration::from_millis(self.rng.random_range(50..800));
+                (self.slow_down_disks(sync), Broken::SlowDisks)
+            }
+            81..=85 if !disk_is_broken => {
                 self.victims.hosts[host].disk.stall(true);
                 (format!("the disk of {name} stalls"), Broken::Stalled(host))
             }
@@ -138,7 +148,7 @@ impl Faults {
             }
             _ => return,
         };
-        self.count(broken.words());
+        self.count(broken.description());
         self.note(sim, &what);
         self.broken.push((until, broken));
     }

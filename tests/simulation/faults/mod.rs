@@ -1,8 +1,10 @@
-//! What goes wrong, and when: drawn from the seed, one thing at a time or a few.
+//! The fault injector. The seed determines which faults happen and when, and a few may overlap.
 
+mod copies;
 mod cuts;
 mod draw;
 mod power;
+mod slow_disks;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,92 +19,99 @@ use tokio::sync::watch;
 use super::network::Rules;
 use super::oracle::Oracle;
 use super::phases;
+use copies::Copies;
+use slow_disks::SlowPeriod;
 
-/// The first fault: by then the group has formed.
+/// The time of the first fault, by which the cluster has formed.
 const FIRST_AT: Duration = Duration::from_secs(2);
-/// How long a message takes at most while the network is slow.
+/// The maximum message latency while the network is slow.
 const SLOW: Duration = Duration::from_millis(90);
 /// The bandwidth of a congested link.
 const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
-/// Clocks that are right are this far apart at most, either way, milliseconds.
+/// The maximum skew of a healthy clock, in either direction.
 const SKEW_MS: i64 = 300;
 
-/// Everybody without power at once, which is [`Broken::PowerLost`] for each.
+/// The name under which a power loss of all replicas is counted. Each replica gets a [`Broken::PowerLost`].
 const BLACKOUT: &str = "power cut of all replicas at once";
-/// Comes with [`Broken::Killed`].
+/// The name under which a wiped volume is counted. It comes with a [`Broken::Killed`].
 const WIPED: &str = "volume lost";
 
-/// What the faults are done to.
+/// The targets of the faults, and the run's restrictions on them.
 pub(crate) struct Victims {
     pub(crate) hosts: Vec<Victim>,
-    /// The last one only reads.
+    /// The client hosts. The last one only reads.
     pub(crate) clients: Vec<String>,
     pub(crate) rules: Rules,
     pub(crate) oracle: Oracle,
-    /// How long a message takes at most when nothing is wrong.
+    /// The maximum message latency of a healthy network.
     pub(crate) latency_max: Duration,
-    /// Nothing happens to the network in this run.
+    /// This run has no network faults.
     pub(crate) network_is_safe: bool,
-    /// Nothing happens in this run but to liveness links.
+    /// This run has only liveness link faults.
     pub(crate) spares_leaders: bool,
     /// Large values are written in this run, so links can get congested.
     pub(crate) is_bulky: bool,
+    /// The faults begin with a [`SlowPeriod`].
+    pub(crate) has_slow_period: bool,
 }
 
 /// One replica.
 pub(crate) struct Victim {
     pub(crate) name: &'static str,
     pub(crate) disk: MemoryDisk,
-    /// Set to true, it asks the replica to stop in order.
+    /// Setting this to true asks the replica to shut down gracefully.
     pub(crate) stop: watch::Sender<bool>,
-    /// How far the machine's time of day is ahead, milliseconds.
+    /// How far the host's wall clock is ahead.
     pub(crate) clock_ahead_ms: Arc<AtomicI64>,
-    /// Why the replica ended by itself, once it has.
+    /// Why the replica exited by itself, if it has.
     pub(crate) ended: Arc<Mutex<Option<Ended>>>,
 }
 
-/// Why a replica's process ends by itself.
+/// Why a replica exited by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ended {
-    /// Its disk failed it.
+    /// Its disk failed.
     DiskFailed,
-    /// The group goes on without it.
+    /// It was removed from the cluster.
     Removed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Broken {
-    /// The process is gone, its machine answers for it.
+    /// The process is dead, and its host refuses connections.
     Killed(usize),
-    /// The machine is gone.
+    /// The host is down and does not respond at all.
     PowerLost(usize),
-    /// Asked to stop in order.
+    /// The process was asked to shut down gracefully.
     Stopping(usize),
     /// Messages between replicas, and perhaps clients, are lost.
     Cut,
-    /// Messages between replicas arrive when this is over.
+    /// Messages between replicas are delayed until the fault ends.
     Held(usize),
-    /// Messages take long.
+    /// All messages have high latency.
     Slow,
     /// One replica's calls to its peers share a link with little bandwidth.
     Congested,
-    /// Liveness links are cut or lied to.
+    /// Liveness links are silent or are refused.
     Links,
-    /// The disk answers when this is over.
+    /// The disk does not respond until the fault ends.
     Stalled(usize),
-    /// The process stands still, as far as others can tell: nothing comes or goes, and nothing reaches its disk.
+    /// Every sync on every replica is slow.
+    SlowDisks,
+    /// The process appears frozen to the others: its messages are held and its disk is stalled.
     Paused(usize),
     /// Writes to the disk fail.
     DiskFails(usize),
-    /// The time of day is wrong.
+    /// The wall clock is wrong.
     Clock(usize),
-    /// All disks stall, and when this is over everybody loses power: what was not on disk must not have been promised.
-    Doomed,
+    /// All disks stall, and then all hosts lose power. Nothing that was not synced may have been
+    /// acknowledged.
+    StallBeforeBlackout,
 }
 
 impl Broken {
-    /// What it is, for people.
-    fn words(self) -> &'static str {
+    /// Returns the fault's name in reports.
+    fn description(self) -> &'static str {
         match self {
             Self::Killed(_) => "process killed",
             Self::PowerLost(_) => "power cut: a write is torn, what was not on disk is lost",
@@ -113,10 +122,11 @@ impl Broken {
             Self::Congested => "link congested",
             Self::Links => "liveness links cut, or lied to about a process that lives",
             Self::Stalled(_) => "disk stalls",
+            Self::SlowDisks => "all disks slow",
             Self::Paused(_) => "process stands still",
             Self::DiskFails(_) => "disk fails writes",
             Self::Clock(_) => "clock jumps",
-            Self::Doomed => "all disks stall, then all lose power",
+            Self::StallBeforeBlackout => "all disks stall, then all lose power",
         }
     }
 
@@ -128,7 +138,10 @@ impl Broken {
     }
 
     fn is_of_disk(self) -> bool {
-        matches!(self, Self::Stalled(_) | Self::Paused(_) | Self::DiskFails(_))
+        matches!(
+            self,
+            Self::Stalled(_) | Self::SlowDisks | Self::Paused(_) | Self::DiskFails(_)
+        )
     }
 
     fn is_of_network(self) -> bool {
@@ -139,22 +152,27 @@ impl Broken {
     }
 }
 
-/// Draws and carries out.
+/// Picks, injects and heals faults.
 pub(crate) struct Faults {
     victims: Victims,
     rng: StdRng,
     next: Duration,
-    /// What is broken now, and when it is mended.
+    /// The active faults, each with the time at which it heals.
     broken: Vec<(Duration, Broken)>,
-    /// How often each kind of fault came.
+    /// The number of injected faults of each kind.
     pub(crate) injected: BTreeMap<&'static str, u64>,
-    /// A volume is lost once in a run at most: with the next one the group may have lost what it acknowledged.
+    /// At most one volume is wiped in a run, because a second could lose acknowledged writes.
     may_wipe: bool,
+    copies: Copies,
+    slow_period: Option<SlowPeriod>,
 }
 
 impl Faults {
-    /// `may_wipe`: nothing else in the run takes a member away for good.
+    /// `may_wipe` must be false if anything else in the run removes members permanently.
     pub(crate) fn new(seed: u64, victims: Victims, may_wipe: bool) -> Self {
+        victims
+            .oracle
+            .invariants(|invariants| invariants.counts_elections = victims.has_slow_period);
         let mut faults = Self {
             victims,
             rng: StdRng::seed_from_u64(seed),
@@ -162,6 +180,8 @@ impl Faults {
             broken: Vec::new(),
             injected: BTreeMap::new(),
             may_wipe,
+            copies: Copies::new(seed),
+            slow_period: None,
         };
         (0..faults.victims.hosts.len()).for_each(|host| faults.set_clock(host));
         faults
@@ -171,26 +191,35 @@ impl Faults {
     pub(crate) fn step(&mut self, sim: &mut turmoil::Sim<'_>) {
         let now = sim.elapsed();
         let is_calm = now >= phases::calm_from();
-        let (mend, keep) = std::mem::take(&mut self.broken)
+        let (expired, keep) = std::mem::take(&mut self.broken)
             .into_iter()
             .partition(|(until, _)| is_calm || *until <= now);
         self.broken = keep;
-        for (_, broken) in mend {
-            self.mend(sim, broken);
+        for (_, broken) in expired {
+            self.heal(sim, broken);
         }
         for host in 0..self.victims.hosts.len() {
-            self.bury(sim, host);
+            self.handle_exit(sim, host);
         }
         if self.broken.iter().any(|(_, broken)| broken.is_of_network()) {
-            self.victims.oracle.books(|books| books.sessions.deaf(now));
+            self.victims
+                .oracle
+                .invariants(|invariants| invariants.sessions.network_is_broken(now));
         }
-        if now >= self.next && !is_calm {
-            self.break_something(sim, now);
-            self.next = now + Duration::from_millis(self.rng.random_range(200..1_800));
+        self.step_copies(sim);
+        if self.step_slow_period(sim) || now < self.next || is_calm {
+            return;
         }
+        match self.victims.has_slow_period && self.injected.is_empty() {
+            true => self.begin_slow_period(sim),
+            false => self.break_something(sim, now),
+        }
+        // A slow period leaves less time for the other faults.
+        let pause_max_ms = if self.victims.has_slow_period { 900 } else { 1_800 };
+        self.next = now + Duration::from_millis(self.rng.random_range(200..pause_max_ms));
     }
 
-    /// Everybody's.
+    /// Returns all replicas' disks.
     pub(crate) fn disks(&self) -> impl Iterator<Item = &MemoryDisk> {
         self.victims.hosts.iter().map(|victim| &victim.disk)
     }
@@ -207,7 +236,7 @@ impl Faults {
         self.victims.hosts[host].name
     }
 
-    /// Everybody but `host`; without the clients if only replicas are meant.
+    /// Returns the names of all replicas except `host`, and optionally those of the clients.
     fn others(&self, host: usize, with_clients: bool) -> Vec<String> {
         let hosts = self.victims.hosts.iter().map(|victim| victim.name.to_owned());
         let others = hosts.filter(|other| other != self.name(host));
@@ -216,13 +245,14 @@ impl Faults {
             .collect()
     }
 
+    /// Returns the host that most recently served as the leader.
+    fn leader(&self) -> Option<usize> {
+        let leader = self.victims.oracle.leader()?;
+        self.victims.hosts.iter().position(|victim| victim.name == leader)
+    }
+
     fn pick(&mut self) -> usize {
-        let leader = self.victims.oracle.leader();
-        let leader = self
-            .victims
-            .hosts
-            .iter()
-            .position(|victim| Some(victim.name) == leader.as_deref());
+        let leader = self.leader();
         let any = self.rng.random_range(0..self.victims.hosts.len());
         match leader {
             Some(leader) if self.rng.random_range(0..2) == 0 => leader,
@@ -230,7 +260,7 @@ impl Faults {
         }
     }
 
-    /// Sets a machine's clock right, or what passes for it.
+    /// Resets a host's clock to a small random skew.
     fn set_clock(&mut self, host: usize) {
         let ahead_ms = self.rng.random_range(-SKEW_MS..SKEW_MS);
         self.victims.hosts[host]
@@ -238,12 +268,13 @@ impl Faults {
             .store(ahead_ms, Ordering::Relaxed);
     }
 
-    fn mend(&mut self, sim: &mut turmoil::Sim<'_>, broken: Broken) {
+    fn heal(&mut self, sim: &mut turmoil::Sim<'_>, broken: Broken) {
         match broken {
             Broken::Killed(host) => self.restart(sim, host),
             Broken::PowerLost(host) => {
                 for other in self.others(host, true) {
-                    // Two machines without power: the second one mends the cut between them.
+                    // If both hosts are without power, the link between them is repaired when the second one
+                    // returns.
                     let is_down = |name: &str| {
                         let mut down = self.broken.iter().filter_map(|(_, broken)| match broken {
                             Broken::PowerLost(host) => Some(self.name(*host)),
@@ -294,6 +325,10 @@ impl Faults {
                 self.note(sim, &format!("the disk of {} goes on", self.name(host)));
                 self.victims.hosts[host].disk.stall(false);
             }
+            Broken::SlowDisks => {
+                self.note(sim, "the disks are fast again");
+                self.disks().for_each(|disk| disk.slow_down(Duration::ZERO));
+            }
             Broken::Paused(host) => {
                 self.note(sim, &format!("{} goes on", self.name(host)));
                 self.victims.hosts[host].disk.stall(false);
@@ -309,7 +344,7 @@ impl Faults {
                 self.note(sim, &format!("the clock of {} is right again", self.name(host)));
                 self.set_clock(host);
             }
-            Broken::Doomed => {
+            Broken::StallBeforeBlackout => {
                 if sim.elapsed() < phases::calm_from() {
                     self.all_lose_power(sim);
                 }

@@ -1,4 +1,4 @@
-//! Processes that are killed, machines without power, disks that fail or are gone.
+//! Process crashes, power loss and restarts.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Faults {
     }
 
     pub(super) fn lose_power(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
-        // Cut first, so that not even the end of its connections is heard of.
+        // Cut the network first, so that peers do not see the connections close.
         for other in self.others(host, true) {
             self.cut(sim, self.name(host), &other);
         }
@@ -43,8 +43,9 @@ impl Faults {
         self.note(sim, "everybody loses power");
     }
 
-    /// Does what whoever runs a replica does when its process has ended by itself: starts it again, on an empty volume if it was removed.
-    pub(super) fn bury(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
+    /// Acts as the service manager: restarts a replica that exited by itself, with an empty volume if it was
+    /// removed.
+    pub(super) fn handle_exit(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
         let ended = self.victims.hosts[host]
             .ended
             .lock()

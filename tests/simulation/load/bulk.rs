@@ -1,6 +1,8 @@
-//! A client of etcd's API that compacts all the time, and reads responses large enough to be budgeted and sent in chunks.
+//! An etcd client that compacts constantly, and reads responses large enough to be budgeted and sent in
+//! chunks.
 //!
-//! It reads at the revision of its own write, so a write of unknown outcome that is applied late cannot change what it must see.
+//! It reads at the revision of its own write, so a late write with an unknown outcome cannot change what it
+//! must see.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,46 +19,47 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::super::phases;
-use super::{Desk, between_ms, now, serves_from};
+use super::{ClientContext, between_ms, now, serves_from};
 
 const KEYS: usize = 100;
 const VALUE_BYTES: usize = 1_500;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn run(desk: &Desk) {
+pub(super) async fn run(context: &ClientContext) {
     let (mut number, mut finished) = (0_u8, 0);
     while now() < phases::load_until() {
         number = number.wrapping_add(1);
         let must_succeed = now() >= serves_from();
-        let outcome = timeout(ROUND_TIMEOUT, round(desk, number)).await;
+        let outcome = timeout(ROUND_TIMEOUT, round(context, number)).await;
         match outcome.unwrap_or_else(|_| Err(Status::deadline_exceeded("the round timed out"))) {
             Ok(()) => finished += 1,
-            Err(status) if must_succeed => desk
+            Err(status) if must_succeed => context
                 .oracle
                 .violation(format!("bulk work fails: {}", status.message())),
-            Err(_) => desk.oracle.unknown(),
+            Err(_) => context.oracle.unknown(),
         }
         sleep(between_ms(200, 1_500)).await;
     }
-    desk.note(&format!("{finished} rounds of bulk work were checked"));
+    context.note(&format!("{finished} rounds of bulk work were checked"));
     if finished == 0 {
-        desk.oracle
+        context
+            .oracle
             .violation("no round of bulk work finished: the run tested too little");
     }
 }
 
-async fn any_replica(desk: &Desk) -> Result<KvClient<Channel>, Status> {
-    let address = &desk.seeds[entropy::random_u64() as usize % desk.seeds.len()];
+async fn any_replica(context: &ClientContext) -> Result<KvClient<Channel>, Status> {
+    let address = &context.seeds[entropy::random_u64() as usize % context.seeds.len()];
     let endpoint = channel_endpoint(address, CONNECT_TIMEOUT).expect("a valid address");
-    let channel = connect(&endpoint, Arc::clone(&desk.network)).await;
+    let channel = connect(&endpoint, Arc::clone(&context.network)).await;
     channel
         .map(KvClient::new)
         .map_err(|_| Status::unavailable("cannot connect"))
 }
 
-/// Writes all keys, compacts, reads them back in both ways, and deletes them.
-async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
+/// Writes all keys, compacts, reads them back with both a unary and a streaming range, and deletes them.
+async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
     let key = |index: usize| format!("bulk/{index:03}");
     let value = vec![number; VALUE_BYTES];
     let put = |index| RequestOp {
@@ -70,7 +73,7 @@ async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
         success: (0..KEYS).map(put).collect(),
         ..TxnRequest::default()
     };
-    let mut writer = any_replica(desk).await?;
+    let mut writer = any_replica(context).await?;
     let revision = writer
         .txn(write)
         .await?
@@ -82,9 +85,10 @@ async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
     writer.compact(CompactionRequest { revision, physical }).await?;
 
     let check = |what: &str, is_right: bool| {
-        desk.oracle.judged(1);
+        context.oracle.add_checked_calls(1);
         if !is_right {
-            desk.oracle
+            context
+                .oracle
                 .violation(format!("{what} at revision {revision} is wrong"));
         }
     };
@@ -100,7 +104,7 @@ async fn round(desk: &Desk, number: u8) -> Result<(), Status> {
         revision,
         ..RangeRequest::default()
     };
-    let mut reader = any_replica(desk).await?;
+    let mut reader = any_replica(context).await?;
     check(
         "a list",
         is_written(&reader.range(all(revision)).await?.get_ref().kvs),

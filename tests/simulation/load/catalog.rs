@@ -1,5 +1,5 @@
-//! Clients of the catalog: create and drop names, raise counters, rename, take ids and timestamps, read what must be there,
-//! and now and then ask for another leader.
+//! Catalog clients. They create and drop names, increment counters, rename collections, allocate ids and
+//! timestamps, check their reads, and occasionally request a leadership transfer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use tokio::time::sleep;
 
 use super::super::oracle::Oracle;
 use super::super::phases;
-use super::{CALL_TIMEOUT, Desk, between_ms, line, now, serves_from};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now, serves_from};
 
 pub(crate) const CLIENTS: usize = 3;
-/// Clients that only read: one that waits for the answer to a write reads nothing meanwhile.
+/// The number of read-only clients. They are needed because a client cannot read while it waits for a write.
 pub(crate) const READERS: usize = 2;
-/// Answers that each client must get once the faults are long over.
-const CALM_ANSWERS_MIN: u64 = 10;
+/// The number of responses that each client must get long after the faults have ended.
+const CALM_RESPONSES_MIN: u64 = 10;
 const COLLECTION: &str = "things";
-/// A read that gets no answer for this long is given up by a reader, which then asks anew.
+/// A reader abandons a read after this long, and sends a new one.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn collection(name: String) -> v1::CreateCollectionRequest {
@@ -46,85 +46,87 @@ pub(super) fn collection(name: String) -> v1::CreateCollectionRequest {
     }
 }
 
-/// One client's life. Those from number [`CLIENTS`] on only read.
-pub(super) async fn run(number: usize, desk: Desk) -> turmoil::Result {
+/// Runs one client. Those numbered [`CLIENTS`] or higher only read.
+pub(super) async fn run(number: usize, context: ClientContext) -> turmoil::Result {
     let is_reader = number >= CLIENTS;
-    let client = desk.client(if is_reader { READ_TIMEOUT } else { CALL_TIMEOUT })?;
-    let mut life = Life {
+    let client = context.client(if is_reader { READ_TIMEOUT } else { CALL_TIMEOUT })?;
+    let mut actor = CatalogClient {
         client,
         number,
-        oracle: desk.oracle,
+        oracle: context.oracle,
         serial: 0,
         counter: 0,
         own: Vec::new(),
         walk: None,
     };
-    while let Err(error) = life
+    while let Err(error) = actor
         .client
         .root()
         .create_collection(collection(COLLECTION.to_owned()))
         .await
     {
-        life.note(&format!("not yet: {}", line(&error)));
+        actor.note(&format!("not yet: {}", line(&error)));
     }
-    let mut calm_answers = 0;
+    let mut calm_responses = 0;
     while now() < phases::load_until() {
         let began = now();
-        let answered = if is_reader {
-            life.read().await
+        let succeeded = if is_reader {
+            actor.read().await
         } else {
-            life.act().await
+            actor.act().await
         };
         if began >= serves_from() {
-            if answered {
-                calm_answers += 1;
+            if succeeded {
+                calm_responses += 1;
             } else {
-                life.oracle.violation(format!(
+                actor.oracle.violation(format!(
                     "client {number}: a call failed long after the faults had ended"
                 ));
             }
         }
         sleep(between_ms(5, 45)).await;
     }
-    if calm_answers < CALM_ANSWERS_MIN {
-        let why = format!("client {number} got only {calm_answers} answers long after the faults had ended");
-        life.oracle.violation(why);
+    if calm_responses < CALM_RESPONSES_MIN {
+        let why =
+            format!("client {number} got only {calm_responses} answers long after the faults had ended");
+        actor.oracle.violation(why);
     }
     if number == 0 {
-        life.read_all().await;
+        actor.read_all().await;
     }
-    life.client.close().await;
+    actor.client.close().await;
     Ok(())
 }
 
-struct Life {
+struct CatalogClient {
     client: Client,
     number: usize,
     oracle: Oracle,
-    /// Numbers what this client creates.
+    /// The sequence number for names that this client creates.
     serial: u64,
-    /// Numbers its counters: after an unknown outcome the next one begins, because the old value may arrive at any time.
+    /// The number of the current counter. After an unknown outcome the client starts a new counter, because
+    /// the old write may still be applied at any time.
     counter: u64,
-    /// Names of which this client knows that they are there.
+    /// The names that this client knows to exist.
     own: Vec<String>,
-    /// A collection that this client renames again and again: (which, how often).
+    /// The collection that this client renames repeatedly: its number, and how often it has been renamed.
     walk: Option<(u64, u64)>,
 }
 
-impl Life {
+impl CatalogClient {
     fn note(&self, what: &str) {
         self.oracle
             .note(now(), &format!("client {}: {what}", self.number));
     }
 
-    /// Notes the outcome of a call; true when it was answered.
-    fn settle<T>(&self, what: &str, outcome: &Result<T, Error>) -> bool {
+    /// Records the outcome of a call, and returns whether it succeeded.
+    fn record_outcome<T>(&self, what: &str, outcome: &Result<T, Error>) -> bool {
         match outcome {
             Ok(_) => self.note(what),
             Err(error) => {
                 self.oracle.unknown();
                 self.note(&format!("{what} failed: {}", line(error)));
-                // Everything that is asked for here is possible, unless something was executed twice or lost.
+                // Every request here is valid, so a rejection means that a write was duplicated or lost.
                 if !matches!(error, Error::Unavailable { .. }) {
                     self.oracle.violation(format!(
                         "client {}: {what} was refused: {}",
@@ -147,6 +149,7 @@ impl Life {
             68..=75 => self.take_timestamps().await,
             76..=85 => self.read_counters().await,
             86..=98 => self.read_name().await,
+            _ if self.oracle.invariants(|invariants| invariants.counts_elections) => self.read_name().await,
             _ => self.transfer().await,
         }
     }
@@ -162,7 +165,7 @@ impl Life {
     async fn create(&mut self) -> bool {
         self.serial += 1;
         let name = format!("p{}_{}", self.number, self.serial);
-        self.oracle.ask_create(&name);
+        self.oracle.begin_create(&name);
         let request = v1::CreatePartitionRequest {
             collection: COLLECTION.to_owned(),
             name: name.clone(),
@@ -173,7 +176,7 @@ impl Life {
             self.oracle.created(&name);
             self.own.push(name.clone());
         }
-        self.settle(&format!("create {name}"), &outcome)
+        self.record_outcome(&format!("create {name}"), &outcome)
     }
 
     async fn drop_one(&mut self) -> bool {
@@ -182,22 +185,22 @@ impl Life {
         }
         let choice = entropy::random_u64() % self.own.len() as u64;
         let name = self.own.swap_remove(usize::try_from(choice).unwrap_or(0));
-        self.oracle.ask_drop(&name);
+        self.oracle.begin_drop(&name);
         let request = v1::DropPartitionRequest {
             collection: COLLECTION.to_owned(),
             name: name.clone(),
             ..v1::DropPartitionRequest::default()
         };
         let outcome = self.client.root().drop_partition(request).await;
-        if let Ok(answer) = &outcome {
-            self.oracle.dropped(&name, answer.existed);
+        if let Ok(response) = &outcome {
+            self.oracle.dropped(&name, response.existed);
         }
-        self.settle(&format!("drop {name}"), &outcome)
+        self.record_outcome(&format!("drop {name}"), &outcome)
     }
 
     async fn count(&mut self) -> bool {
         let key = format!("c{}_{}", self.number, self.counter);
-        let value = self.oracle.ask_count(&key);
+        let value = self.oracle.begin_increment(&key);
         let request = v1::AlterCollectionRequest {
             name: COLLECTION.to_owned(),
             set: BTreeMap::from([(key.clone(), value.to_string())]),
@@ -208,10 +211,10 @@ impl Life {
             Ok(_) => self.oracle.counted(&key, value),
             Err(_) => self.counter += 1,
         }
-        self.settle(&format!("count {key} {value}"), &outcome)
+        self.record_outcome(&format!("count {key} {value}"), &outcome)
     }
 
-    /// Renames the walking collection. A rename that is executed twice finds nothing under the old name.
+    /// Renames this client's collection once more. A duplicated rename would fail to find the old name.
     async fn step(&mut self) -> bool {
         let name = |walk: u64, step: u64| format!("w{}_{walk}_{step}", self.number);
         let Some((walk, step)) = self.walk else {
@@ -225,7 +228,7 @@ impl Life {
             if outcome.is_ok() {
                 self.walk = Some((walk, 0));
             }
-            return self.settle(&format!("begin walk {walk}"), &outcome);
+            return self.record_outcome(&format!("begin walk {walk}"), &outcome);
         };
         let request = v1::RenameCollectionRequest {
             name: name(walk, step),
@@ -234,12 +237,12 @@ impl Life {
         };
         let outcome = self.client.root().rename_collection(request).await;
         self.walk = outcome.is_ok().then_some((walk, step + 1));
-        self.settle(&format!("step {walk} {}", step + 1), &outcome)
+        self.record_outcome(&format!("step {walk} {}", step + 1), &outcome)
     }
 
     async fn allocate(&self) -> bool {
         let count = 1 + entropy::random_u64() % 5;
-        // By a write of its own, or one that all callers of this client share.
+        // Allocate either with a dedicated write, or with one that all callers of this client share.
         let outcome = match count % 2 {
             0 => self.client.ids().allocate(count).await,
             _ => self.client.ids().take(count).await,
@@ -248,21 +251,21 @@ impl Life {
             self.oracle.allocated(ids.clone());
         }
         let first = outcome.as_ref().ok().map(|ids| ids.start);
-        self.settle(&format!("allocate {count} from {first:?}"), &outcome)
+        self.record_outcome(&format!("allocate {count} from {first:?}"), &outcome)
     }
 
     async fn take_timestamps(&self) -> bool {
         let count = 1 + u32::try_from(entropy::random_u64() % 1_000).unwrap_or(0);
-        let floor = self.oracle.books(|books| books.timestamps.floor());
+        let floor = self.oracle.invariants(|invariants| invariants.timestamps.floor());
         let outcome = self.client.timestamps().take(count).await;
         if let Ok(taken) = &outcome {
-            let verdict = self
+            let result = self
                 .oracle
-                .books(|books| books.timestamps.take(floor, taken.clone()));
-            self.oracle.check(verdict);
+                .invariants(|invariants| invariants.timestamps.take(floor, taken.clone()));
+            self.oracle.check(result);
         }
         let first = outcome.as_ref().ok().map(|taken| taken.start);
-        self.settle(&format!("take {count} timestamps from {first:?}"), &outcome)
+        self.record_outcome(&format!("take {count} timestamps from {first:?}"), &outcome)
     }
 
     async fn read_counters(&self) -> bool {
@@ -272,12 +275,12 @@ impl Life {
             ..Default::default()
         };
         let outcome = self.client.root().describe_collection(request).await;
-        if let Ok(answer) = &outcome {
-            let shown = answer.collection.clone().unwrap_or_default().properties;
-            self.oracle.saw_counters(&floor, &shown);
+        if let Ok(response) = &outcome {
+            let properties = response.collection.clone().unwrap_or_default().properties;
+            self.oracle.saw_counters(&floor, &properties);
         }
-        let position = outcome.as_ref().ok().and_then(|answer| answer.position);
-        self.settle(
+        let position = outcome.as_ref().ok().and_then(|response| response.position);
+        self.record_outcome(
             &format!(
                 "read counters at {:?}",
                 position.map(|position| position.applied_index)
@@ -298,13 +301,13 @@ impl Life {
             ..v1::HasPartitionRequest::default()
         };
         let outcome = self.client.root().has_partition(request).await;
-        if let Ok(answer) = &outcome {
-            self.oracle.saw_name(&floor, &name, answer.exists);
+        if let Ok(response) = &outcome {
+            self.oracle.saw_name(&floor, &name, response.exists);
         }
-        self.settle(&format!("read {name}"), &outcome)
+        self.record_outcome(&format!("read {name}"), &outcome)
     }
 
-    /// Asks for another leader. That this fails is no harm: there may be nobody to lead.
+    /// Requests a leadership transfer. A failure is harmless, because there may be no eligible target.
     async fn transfer(&self) -> bool {
         match self.client.cluster().transfer_leadership(None).await {
             Ok(leader) => self.note(&format!("transferred to {}", leader.node)),

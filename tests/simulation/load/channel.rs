@@ -1,5 +1,5 @@
-//! What a data node does with the channels that it holds: writes down rows that were promised room, reports them, sometimes twice,
-//! and flushes what is sealed. Now and then it tries whether a report counts under an epoch that is not its own.
+//! Simulates a data node's work on its channels: it writes the allocated rows, reports them (sometimes
+//! twice), and flushes sealed segments. Occasionally it checks that a report under a stale epoch is rejected.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,11 +13,11 @@ use tokio::time::sleep;
 use super::super::oracle::Oracle;
 use super::{between_ms, line, now};
 
-/// The field that the file of a binlog is of.
+/// The field id of every binlog file.
 const FIELD: u64 = 100;
 const BYTES_PER_ROW: u64 = 64;
 
-/// The channels that a data node consumes. Dropping it stops all.
+/// The channels that a data node consumes. Dropping this stops all consumers.
 #[derive(Debug, Default)]
 pub(super) struct Consumers(Mutex<BTreeMap<(u64, u32), Consumer>>);
 
@@ -32,12 +32,12 @@ impl Drop for Consumer {
 
 impl Consumers {
     pub(super) fn begin(&self, channel: Channel) {
-        let place = (channel.collection, channel.shard);
+        let key = (channel.collection, channel.shard);
         let task = Consumer(tokio::spawn(channel.consume()));
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .insert(place, task);
+            .insert(key, task);
     }
 
     pub(super) fn end(&self, collection: u64, shard: u32) {
@@ -52,12 +52,12 @@ impl Consumers {
     }
 }
 
-/// One channel.
+/// The consumer of one channel.
 pub(super) struct Channel {
     pub(super) client: Client,
     pub(super) oracle: Oracle,
     pub(super) fence: Fence,
-    /// The node's session before this one.
+    /// The node's previous session.
     pub(super) former: Option<Fence>,
     pub(super) collection: u64,
     pub(super) shard: u32,
@@ -67,8 +67,8 @@ impl Channel {
     async fn consume(self) {
         loop {
             sleep(between_ms(100, 600)).await;
-            if let Err(error) = self.look().await {
-                // Whatever went wrong is made up for by the next look.
+            if let Err(error) = self.process_segments().await {
+                // The next iteration retries whatever failed.
                 let (collection, shard) = (self.collection, self.shard);
                 let what = format!("channel {collection}/{shard}: {}", line(&error));
                 self.oracle.note(now(), &what);
@@ -76,7 +76,7 @@ impl Channel {
         }
     }
 
-    async fn look(&self) -> Result<(), Error> {
+    async fn process_segments(&self) -> Result<(), Error> {
         let request = v1::GetRecoveryInfoRequest {
             collection_id: self.collection,
             shard: self.shard,
@@ -91,7 +91,7 @@ impl Channel {
             if rows > 0 {
                 self.write(segment, rows).await?;
             } else if segment.state() != v1::SegmentState::Growing {
-                // It is refused for as long as promised rows may come.
+                // The flush is rejected while allocated rows may still arrive.
                 let mut saved = saved(segment, None);
                 saved.set_state(v1::SegmentState::Flushed);
                 self.save(self.fence, saved).await?;
@@ -105,18 +105,18 @@ impl Channel {
 
     async fn write(&self, segment: &v1::Segment, rows: u64) -> Result<(), Error> {
         let id = self.client.ids().take(1).await?.start;
-        self.rows(|book| book.reported(id, rows));
+        self.rows(|tracker| tracker.reported(id, rows));
         let saved = saved(segment, Some((id, rows)));
         let times = 1 + entropy::random_u64() % 2;
         for _ in 0..times {
             if self.save(self.fence, saved.clone()).await? {
-                self.rows(|book| book.counted(id));
+                self.rows(|tracker| tracker.counted(id));
             }
         }
         Ok(())
     }
 
-    /// Reports a row under an epoch that is over, or that never was this session's.
+    /// Reports a row under an epoch that has ended, or that never belonged to this session.
     async fn forge(&self, segment: &v1::Segment) -> Result<(), Error> {
         let mut fence = self.fence;
         fence.epoch.0 -= 1;
@@ -125,7 +125,7 @@ impl Channel {
             _ => fence,
         };
         let id = self.client.ids().take(1).await?.start;
-        self.rows(|book| book.forged(id));
+        self.rows(|tracker| tracker.forged(id));
         if self.save(fence, saved(segment, Some((id, 1)))).await? {
             let what = format!("a report under {fence:?} was taken; {:?} lives", self.fence);
             self.oracle.violation(what);
@@ -133,12 +133,12 @@ impl Channel {
         Ok(())
     }
 
-    fn rows(&self, note: impl FnOnce(&mut ReportedRows)) {
+    fn rows(&self, update: impl FnOnce(&mut ReportedRows)) {
         self.oracle
-            .books(|books| note(books.rows.entry(self.collection).or_default()));
+            .invariants(|invariants| update(invariants.rows.entry(self.collection).or_default()));
     }
 
-    /// Reports; whether it was taken.
+    /// Sends a report, and returns whether the cluster accepted it.
     async fn save(&self, fence: Fence, saved: v1::SavedSegment) -> Result<bool, Error> {
         let segment = saved.segment_id;
         let request = v1::SaveBinlogPathsRequest {
@@ -150,14 +150,14 @@ impl Channel {
             request: None,
         };
         match self.client.data().save_binlog_paths(request).await {
-            Ok(answer) => Ok(!answer.gone_segment_ids.contains(&segment)),
+            Ok(response) => Ok(!response.gone_segment_ids.contains(&segment)),
             Err(Error::Refused { .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
 }
 
-/// What is said of a segment, with one binlog or none.
+/// Builds the report for a segment, with at most one binlog.
 fn saved(segment: &v1::Segment, binlog: Option<(u64, u64)>) -> v1::SavedSegment {
     let binlogs = binlog.map(|(id, rows)| self::binlog(id, rows));
     v1::SavedSegment {

@@ -1,4 +1,5 @@
-//! Clients of etcd's API: keys, transactions, watches and leases, recorded and judged as those of real processes are.
+//! etcd clients that use keys, transactions, watches and leases, with the same checks as in tests of real
+//! processes.
 
 use std::time::Duration;
 
@@ -9,25 +10,27 @@ use quorate_testkit::record::keys::Told;
 use tokio::time::sleep;
 
 use super::super::phases;
-use super::{Desk, now};
+use super::{ClientContext, now};
 
-/// Whatever is waited for comes within the faults' time, or after them.
-const PATIENCE: Duration = Duration::from_secs(3_600);
-/// Long after the faults everything is answered at once.
-const PATIENCE_AT_LAST: Duration = Duration::from_secs(5);
-/// Fewer answers than this mean that nothing was tested.
+/// Effectively no timeout: the workload can start, at the latest, once the faults have ended.
+const START_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Long after the faults, every call must succeed promptly.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Fewer successful calls than this mean that the run tested too little.
 const ANSWERED_MIN: u64 = 100;
-/// What the search for an order may take for one key.
+/// The step limit of the linearizability search for one key.
 const STEPS_MAX: usize = 200_000;
 
-pub(super) async fn run(desk: &Desk) {
-    match judged(desk).await {
-        Ok(wrong) => wrong.into_iter().for_each(|wrong| desk.oracle.violation(wrong)),
-        Err(error) => desk.oracle.violation(format!("etcd's API: {error}")),
+pub(super) async fn run(context: &ClientContext) {
+    match run_and_check(context).await {
+        Ok(violations) => violations
+            .into_iter()
+            .for_each(|violation| context.oracle.violation(violation)),
+        Err(error) => context.oracle.violation(format!("etcd's API: {error}")),
     }
 }
 
-async fn judged(desk: &Desk) -> Result<Vec<String>, KitError> {
+async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError> {
     let shape = EtcdShape {
         prefix: "simulated".to_owned(),
         clients: 2,
@@ -36,28 +39,28 @@ async fn judged(desk: &Desk) -> Result<Vec<String>, KitError> {
         pause: Duration::from_millis(100),
         seed: entropy::random_u64(),
     };
-    let load = EtcdLoad::start_over(desk.network.clone(), &desk.seeds, shape, PATIENCE).await?;
+    let load = EtcdLoad::start_over(context.network.clone(), &context.seeds, shape, START_TIMEOUT).await?;
     sleep(phases::load_until().saturating_sub(now())).await;
-    let recorded = load.finish(PATIENCE_AT_LAST).await?;
-    let mut wrong: Vec<String> = recorded.violations().iter().map(ToString::to_string).collect();
-    wrong.extend(recorded.leases.lost.clone());
+    let recorded = load.finish(FINISH_TIMEOUT).await?;
+    let mut violations: Vec<String> = recorded.violations().iter().map(ToString::to_string).collect();
+    violations.extend(recorded.leases.lost.clone());
     let verdicts = recorded.verdicts(STEPS_MAX).into_iter();
-    wrong.extend(verdicts.filter_map(|(key, verdict)| verdict.finding(&key)));
+    violations.extend(verdicts.filter_map(|(key, verdict)| verdict.finding(&key)));
 
     let calls = recorded.record.calls.iter();
     let answered = calls
         .filter(|call| matches!(call.told, Told::Answered(_)))
         .count() as u64;
-    desk.oracle.judged(answered);
+    context.oracle.add_checked_calls(answered);
     let events = recorded.record.history.len();
-    desk.note(&format!(
+    context.note(&format!(
         "{answered} calls of etcd's and {events} events are judged, {:?}",
         recorded.leases
     ));
     if answered < ANSWERED_MIN {
-        wrong.push(format!(
+        violations.push(format!(
             "only {answered} calls of etcd's were answered: the run tested too little"
         ));
     }
-    Ok(wrong)
+    Ok(violations)
 }

@@ -1,4 +1,4 @@
-//! Whoever uses the cluster, and when.
+//! The simulation's workloads.
 
 mod bulk;
 mod catalog;
@@ -7,6 +7,7 @@ mod keys;
 mod large;
 mod operator;
 mod owner;
+mod roles;
 mod watcher;
 mod workers;
 
@@ -22,21 +23,21 @@ use super::phases;
 pub(crate) use catalog::{CLIENTS, READERS};
 pub(crate) use large::large_values;
 
-/// Machines with workers on them.
+/// The number of hosts that run workers.
 pub(crate) const MACHINES: usize = 2;
-/// A call that gets no answer for this long is given up.
+/// A client abandons a call after this long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Where a client stands.
+/// What a client host needs: the cluster's addresses, its view of the network, and the oracle.
 #[derive(Clone)]
-pub(crate) struct Desk {
+pub(crate) struct ClientContext {
     /// The replicas' addresses.
     pub(crate) seeds: Vec<String>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) oracle: Oracle,
 }
 
-impl Desk {
+impl ClientContext {
     fn client(&self, deadline: Duration) -> Result<Client, Error> {
         let builder = Client::builder(self.seeds.clone());
         builder
@@ -50,38 +51,39 @@ impl Desk {
     }
 }
 
-/// One of the clients that create, count, read.
-pub(crate) async fn client(number: usize, desk: Desk) -> turmoil::Result {
-    catalog::run(number, desk).await
+/// Runs one catalog client.
+pub(crate) async fn client(number: usize, context: ClientContext) -> turmoil::Result {
+    catalog::run(number, context).await
 }
 
-/// The owner of a collection, two who watch the cluster's changes, and the one who sees to its members.
-pub(crate) async fn owner(desk: Desk, changes_members: bool) -> turmoil::Result {
+/// Runs a collection's owner, two watchers, and the operator that manages the membership.
+pub(crate) async fn owner(context: ClientContext, changes_members: bool) -> turmoil::Result {
     let (owned, ..) = tokio::join!(
-        owner::run(&desk),
-        watcher::run("watcher 0", &desk),
-        watcher::run("watcher 1", &desk),
-        operator::run(&desk, changes_members)
+        owner::run(&context),
+        watcher::run("watcher 0", &context),
+        watcher::run("watcher 1", &context),
+        operator::run(&context, changes_members)
     );
     Ok(owned?)
 }
 
-/// Programs that take the cluster for an etcd.
-pub(crate) async fn keys(desk: Desk, compacts: bool) -> turmoil::Result {
+/// Runs the etcd clients.
+pub(crate) async fn keys(context: ClientContext, compacts: bool) -> turmoil::Result {
     match compacts {
-        true => bulk::run(&desk).await,
-        false => keys::run(&desk).await,
+        true => bulk::run(&context).await,
+        false => keys::run(&context).await,
     }
     Ok(())
 }
 
-/// A machine with workers on it.
-pub(crate) async fn machine(number: usize, desk: Desk) -> turmoil::Result {
-    workers::run(number, &desk).await;
+/// Runs a host with workers and a candidate for a role.
+pub(crate) async fn machine(number: usize, context: ClientContext) -> turmoil::Result {
+    tokio::join!(workers::run(number, &context), roles::run(number, &context));
     Ok(())
 }
 
-/// From here on every call must be answered: the longest fault is over, and so is what TCP makes of it.
+/// Returns the time from which every call must succeed: the faults have ended, and TCP has recovered from
+/// them.
 fn serves_from() -> Duration {
     phases::calm_from() + Duration::from_secs(5)
 }
@@ -90,7 +92,7 @@ fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }
 
-/// A time between the two, drawn.
+/// Returns a random duration in this range.
 fn between_ms(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + entropy::random_u64() % (most - least))
 }

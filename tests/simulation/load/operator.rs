@@ -1,4 +1,5 @@
-//! Whoever sees to the cluster's members: removes a voter now and then, and has those vote that came back on an empty volume.
+//! The operator, which occasionally removes a voter, and promotes replicas that have rejoined with an empty
+//! volume.
 
 use std::time::Duration;
 
@@ -7,15 +8,16 @@ use quorate_host::entropy;
 use tokio::time::sleep;
 
 use super::super::phases;
-use super::{CALL_TIMEOUT, Desk, between_ms, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
 
-/// Nobody is removed so soon before the faults end, so that everybody can be back in time.
+/// No member is removed within this time of the end of the faults, so that all can rejoin before the run
+/// ends.
 const REMOVES_NOT_BEFORE_CALM: Duration = Duration::from_secs(6);
 
-pub(super) async fn run(desk: &Desk, changes_members: bool) {
-    let client = match desk.client(CALL_TIMEOUT) {
+pub(super) async fn run(context: &ClientContext, changes_members: bool) {
+    let client = match context.client(CALL_TIMEOUT) {
         Ok(client) => client,
-        Err(error) => return desk.oracle.violation(format!("operator: {}", line(&error))),
+        Err(error) => return context.oracle.violation(format!("operator: {}", line(&error))),
     };
     let removes_until = phases::calm_from() - REMOVES_NOT_BEFORE_CALM;
     while now() < phases::load_until() {
@@ -28,7 +30,7 @@ pub(super) async fn run(desk: &Desk, changes_members: bool) {
                 promote: learners,
                 ..Default::default()
             }
-        } else if changes_members && members.len() == desk.seeds.len() && now() < removes_until {
+        } else if changes_members && members.len() == context.seeds.len() && now() < removes_until {
             let any = entropy::random_u64() % members.len() as u64;
             let remove = members[usize::try_from(any).unwrap_or(0)].node_id;
             v1::ChangeMembersRequest {
@@ -42,14 +44,14 @@ pub(super) async fn run(desk: &Desk, changes_members: bool) {
         let what = format!("promote {:?}, remove {:?}", change.promote, change.remove);
         let outcome = client.cluster().change_members(change).await;
         let outcome = outcome.map_or_else(|error| line(&error), |_| "done".to_owned());
-        desk.note(&format!("operator: {what}: {outcome}"));
+        context.note(&format!("operator: {what}: {outcome}"));
     }
     let members = client.members();
     let voters = members.iter().filter(|member| member.voter).count();
-    let all = desk.seeds.len();
+    let all = context.seeds.len();
     if (voters, members.len()) != (all, all) {
         let of = members.len();
-        desk.oracle.violation(format!(
+        context.oracle.violation(format!(
             "long after the faults {voters} of {of} members vote; there are {all} replicas"
         ));
     }

@@ -1,5 +1,6 @@
-//! Whoever owns a collection: writes rows into it, flushes, compacts, indexes and loads it, and makes and drops others beside it. Long
-//! after the faults all of that has to be as it was asked for: flushed, indexed, loaded, every row counted once.
+//! The owner of a collection, which inserts, flushes, compacts, indexes and loads it, and creates and drops
+//! other collections. Long after the faults, the collection must be flushed, indexed and loaded, with every
+//! row counted once.
 
 use std::time::Duration;
 
@@ -11,17 +12,17 @@ use tokio::time::sleep;
 
 use super::super::oracle::Oracle;
 use super::channel::binlog;
-use super::{CALL_TIMEOUT, Desk, between_ms, catalog, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, catalog, line, now};
 use crate::phases;
 
 const COLLECTION: &str = "rows";
 const SHARDS: u32 = 2;
 const PARTITIONS_MAX: usize = 3;
-/// How long after the faults something new is still asked for.
+/// How long the owner keeps making changes after the faults have ended.
 const ACTS_IN_CALM: Duration = Duration::from_secs(1);
-/// Between two looks whether all is done.
-const LOOK: Duration = Duration::from_millis(200);
-/// Fewer reports of rows than this mean that the run tested nothing.
+/// The interval between checks for completion.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Fewer row reports than this mean that the run tested too little.
 const REPORTS_MIN: usize = 10;
 
 struct Owner {
@@ -29,23 +30,23 @@ struct Owner {
     oracle: Oracle,
     collection: u64,
     partitions: Vec<u64>,
-    /// Another collection, which comes and goes.
-    passing: Option<String>,
+    /// A temporary collection, which is repeatedly created and dropped.
+    temporary: Option<String>,
     serial: u64,
 }
 
-pub(super) async fn run(desk: &Desk) -> Result<(), Error> {
+pub(super) async fn run(context: &ClientContext) -> Result<(), Error> {
     let mut owner = Owner {
-        client: desk.client(CALL_TIMEOUT)?,
-        oracle: desk.oracle.clone(),
+        client: context.client(CALL_TIMEOUT)?,
+        oracle: context.oracle.clone(),
         collection: 0,
         partitions: Vec::new(),
-        passing: None,
+        temporary: None,
         serial: 0,
     };
     while let Err(error) = owner.begin().await {
         owner.note(&format!("not yet: {}", line(&error)));
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     while now() < phases::calm_from() + ACTS_IN_CALM {
         let (what, outcome) = owner.act().await;
@@ -53,21 +54,21 @@ pub(super) async fn run(desk: &Desk) -> Result<(), Error> {
         owner.note(&format!("{what}{outcome}"));
         sleep(between_ms(20, 120)).await;
     }
-    let mut left = "nobody answers".to_owned();
+    let mut unfinished = "nobody answers".to_owned();
     while now() < phases::load_until() {
-        match owner.left().await {
+        match owner.unfinished().await {
             Ok(None) => {
                 owner.note("everything is as it was asked for");
                 owner.client.close().await;
                 return Ok(());
             }
-            Ok(Some(what)) => left = what,
-            Err(error) => left = line(&error),
+            Ok(Some(what)) => unfinished = what,
+            Err(error) => unfinished = line(&error),
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     owner.oracle.violation(format!(
-        "long after the faults the collection is not as it should be: {left}"
+        "long after the faults the collection is not as it should be: {unfinished}"
     ));
     owner.client.close().await;
     Ok(())
@@ -110,16 +111,19 @@ impl Owner {
                 ("loads", self.load(replicas).await)
             }
             88..=91 => ("makes a partition", self.partition().await),
-            _ => ("makes or drops a passing collection", self.pass().await),
+            _ => (
+                "makes or drops a passing collection",
+                self.toggle_temporary().await,
+            ),
         }
     }
 
     async fn assign(&self) -> Result<(), Error> {
         let draw = entropy::random_u64();
-        let place = usize::try_from(draw % self.partitions.len() as u64).unwrap_or(0);
+        let index = usize::try_from(draw % self.partitions.len() as u64).unwrap_or(0);
         let wanted = v1::WantedRows {
             collection_id: self.collection,
-            partition_id: self.partitions[place],
+            partition_id: self.partitions[index],
             shard: u32::from(draw % 7 < 3),
             rows: 100 + draw % 2_000,
         };
@@ -162,9 +166,9 @@ impl Owner {
         Ok(())
     }
 
-    /// Makes a collection and loads it, or drops it with everything that others have of it.
-    async fn pass(&mut self) -> Result<(), Error> {
-        if let Some(name) = self.passing.take() {
+    /// Creates and loads the temporary collection, or releases and drops it if it exists.
+    async fn toggle_temporary(&mut self) -> Result<(), Error> {
+        if let Some(name) = self.temporary.take() {
             let release = v1::ReleaseCollectionRequest {
                 collection: name.clone(),
                 ..Default::default()
@@ -184,26 +188,26 @@ impl Owner {
             collection: name.clone(),
             ..Default::default()
         };
-        self.passing = Some(name);
+        self.temporary = Some(name);
         self.client.query().load_collection(load).await.map(drop)
     }
 
-    /// Puts one segment in the place of two, or of one.
+    /// Compacts one or two flushed segments into a new one.
     async fn compact(&self) -> Result<(), Error> {
         let flushed = self.segments(&[v1::SegmentState::Flushed]).await?;
         let Some(first) = flushed.first() else {
             return Ok(());
         };
-        let place = |segment: &&v1::Segment| {
+        let is_same_shard = |segment: &&v1::Segment| {
             (segment.partition_id, segment.shard) == (first.partition_id, first.shard)
         };
-        let inputs: Vec<&v1::Segment> = flushed.iter().filter(place).take(2).collect();
+        let inputs: Vec<&v1::Segment> = flushed.iter().filter(is_same_shard).take(2).collect();
         let new = self.client.ids().allocate(2).await?;
         let (segment, log) = (new.start, new.start + 1);
         let logs = || inputs.iter().flat_map(|input| &input.binlogs);
         let rows = logs().map(|log| log.rows).sum();
         let merged = logs().map(|log| log.id).collect();
-        self.rows(|book| book.merged(log, merged));
+        self.rows(|tracker| tracker.merged(log, merged));
         let input = |input: &&v1::Segment| v1::CompactionInput {
             segment_id: input.id,
             version: input.version,
@@ -241,13 +245,13 @@ impl Owner {
         Ok(segments)
     }
 
-    fn rows<T>(&self, look: impl FnOnce(&mut ReportedRows) -> T) -> T {
+    fn rows<T>(&self, access: impl FnOnce(&mut ReportedRows) -> T) -> T {
         self.oracle
-            .books(|books| look(books.rows.entry(self.collection).or_default()))
+            .invariants(|invariants| access(invariants.rows.entry(self.collection).or_default()))
     }
 
-    /// What is not done yet of all that was asked for; `None` once everything is, and was judged.
-    async fn left(&self) -> Result<Option<String>, Error> {
+    /// Describes what is still unfinished. Once nothing is, checks the rows and returns `None`.
+    async fn unfinished(&self) -> Result<Option<String>, Error> {
         use v1::SegmentState::{Flushed, Flushing, Growing, Sealed};
         self.flush().await?;
         let open = self.segments(&[Growing, Sealed, Flushing]).await?;
@@ -275,27 +279,27 @@ impl Owner {
         if let Some(unbuilt) = unbuilt {
             return Ok(Some(format!("it is not indexed: {unbuilt:?}")));
         }
-        self.judge_rows(&self.segments(&[Flushed]).await?).await?;
+        self.check_rows(&self.segments(&[Flushed]).await?).await?;
         Ok(None)
     }
 
-    async fn judge_rows(&self, segments: &[v1::Segment]) -> Result<(), Error> {
+    async fn check_rows(&self, segments: &[v1::Segment]) -> Result<(), Error> {
         let logs = segments.iter().flat_map(|segment| &segment.binlogs);
-        let shown: Vec<(u64, u64)> = logs.map(|log| (log.id, log.rows)).collect();
-        let rows: u64 = shown.iter().map(|(_, rows)| rows).sum();
+        let listed: Vec<(u64, u64)> = logs.map(|log| (log.id, log.rows)).collect();
+        let rows: u64 = listed.iter().map(|(_, rows)| rows).sum();
         let request = v1::GetCollectionStatisticsRequest {
             collection_id: self.collection,
             ..Default::default()
         };
         let counted = self.client.data().get_collection_statistics(request).await?.rows;
-        let (reports, mut wrong) = self.rows(|book| (book.count(), book.judge(&shown)));
+        let (reports, mut violations) = self.rows(|tracker| (tracker.count(), tracker.judge(&listed)));
         if counted != rows {
-            wrong.push(format!(
+            violations.push(format!(
                 "the collection counts {counted} rows; its segments have {rows}"
             ));
         }
         if reports < REPORTS_MIN {
-            wrong.push(format!(
+            violations.push(format!(
                 "only {reports} reports of rows were taken: the run tested too little"
             ));
         }
@@ -303,7 +307,9 @@ impl Owner {
             "{rows} rows of {reports} reports in {} segments",
             segments.len()
         ));
-        wrong.into_iter().for_each(|wrong| self.oracle.violation(wrong));
+        violations
+            .into_iter()
+            .for_each(|violation| self.oracle.violation(violation));
         Ok(())
     }
 }

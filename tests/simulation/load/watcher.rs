@@ -1,4 +1,5 @@
-//! A watcher of all changes, which leaves now and then and comes back to where it was, at whichever replica.
+//! A watcher of all changes, which occasionally disconnects and resumes from its last revision at any
+//! replica.
 
 use std::time::Duration;
 
@@ -6,44 +7,44 @@ use quorate_client::{Client, OnCompaction, WatchItem, v1};
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
-use super::super::books::told;
+use super::super::books::change_of;
 use super::super::phases;
-use super::{CALL_TIMEOUT, Desk, between_ms, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
 
-/// When all is well, it is told of a change within this time.
-const LATE: Duration = Duration::from_secs(1);
+/// In a healthy cluster, a watcher receives a change within this time.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Watcher<'a> {
     name: &'a str,
-    desk: &'a Desk,
+    context: &'a ClientContext,
     client: Client,
-    /// It was told everything up to this revision.
+    /// The watcher has received every event up to this revision.
     known: u64,
 }
 
-pub(super) async fn run(name: &str, desk: &Desk) {
-    let client = match desk.client(CALL_TIMEOUT) {
+pub(super) async fn run(name: &str, context: &ClientContext) {
+    let client = match context.client(CALL_TIMEOUT) {
         Ok(client) => client,
-        Err(error) => return desk.oracle.violation(format!("{name}: {}", line(&error))),
+        Err(error) => return context.oracle.violation(format!("{name}: {}", line(&error))),
     };
     let mut watcher = Watcher {
         name,
-        desk,
+        context,
         client,
         known: 0,
     };
     while now() < phases::load_until() {
-        let lasts = between_ms(200, 4_000).min(phases::load_until().saturating_sub(now()));
-        watcher.stay(lasts).await;
+        let duration = between_ms(200, 4_000).min(phases::load_until().saturating_sub(now()));
+        watcher.watch_for(duration).await;
         if entropy::random_u64().is_multiple_of(2) {
             sleep(between_ms(1, 500)).await;
         }
     }
-    let due = desk.oracle.books(|books| books.watched.known());
-    watcher.stay(LATE).await;
+    let due = context.oracle.invariants(|invariants| invariants.watched.known());
+    watcher.watch_for(DELIVERY_TIMEOUT).await;
     let known = watcher.known;
     if known < due {
-        desk.oracle.violation(format!(
+        context.oracle.violation(format!(
             "{name} was not told of revision {due} in time; it knows {known}"
         ));
     }
@@ -51,14 +52,14 @@ pub(super) async fn run(name: &str, desk: &Desk) {
 }
 
 impl Watcher<'_> {
-    /// Watches for so long.
-    async fn stay(&mut self, lasts: Duration) {
-        let _ = timeout(lasts, self.listen()).await;
-        self.desk
+    /// Watches for `duration`.
+    async fn watch_for(&mut self, duration: Duration) {
+        let _ = timeout(duration, self.listen()).await;
+        self.context
             .note(&format!("{} leaves at revision {}", self.name, self.known));
     }
 
-    /// Listens for ever, unless something is wrong.
+    /// Receives events, and returns only after a violation.
     async fn listen(&mut self) {
         let request = v1::WatchRequest {
             from_revision: self.known + 1,
@@ -72,13 +73,13 @@ impl Watcher<'_> {
                 Some(Ok(WatchItem::Synced { revision })) => (revision.max(known), Vec::new()),
                 other => {
                     let what = format!("{} at revision {known}: {other:?}", self.name);
-                    return self.desk.oracle.violation(what);
+                    return self.context.oracle.violation(what);
                 }
             };
-            let events = events.iter().map(told).collect();
-            self.desk
+            let events = events.iter().map(change_of).collect();
+            self.context
                 .oracle
-                .books(|books| books.watched.told(known, revision, events));
+                .invariants(|invariants| invariants.watched.told(known, revision, events));
             self.known = revision;
         }
     }

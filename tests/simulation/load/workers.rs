@@ -1,5 +1,6 @@
-//! Machines with workers on them, each a process of its own: a data node, a query node and an index node. They take what the cluster
-//! gives them, fail now and then, are emptied, closed or killed, and come back under their names.
+//! Hosts that each run a data node, a query node and an index node, as separate simulated processes. The
+//! workers take their assignments, occasionally fail one, are drained, closed or killed, and restart under
+//! the same name.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -14,7 +15,7 @@ use super::super::books::exclusive;
 use super::super::oracle::Oracle;
 use super::super::phases;
 use super::channel::{Channel, Consumers};
-use super::{CALL_TIMEOUT, Desk, between_ms, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
 
 const KINDS: [v1::WorkerKind; 3] = [
     v1::WorkerKind::DataNode,
@@ -22,68 +23,73 @@ const KINDS: [v1::WorkerKind; 3] = [
     v1::WorkerKind::IndexNode,
 ];
 const TTL: Duration = Duration::from_secs(3);
-/// How long a worker that is emptied before its end waits for that.
-const DRAIN: Duration = Duration::from_secs(2);
-/// One in so many works fails.
-const FAILS: u64 = 30;
-/// Workers outlive those who wait for their work.
+/// How long a worker waits for its drain to complete.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// One in this many assignments fails.
+const FAIL_ONE_IN: u64 = 30;
+/// Returns when the workers stop, which is after the clients that wait for their results.
 fn until() -> Duration {
     phases::load_until() + Duration::from_millis(500)
 }
 
-pub(super) async fn run(number: usize, desk: &Desk) {
-    join_all(KINDS.map(|kind| lives(kind, number, desk))).await;
+pub(super) async fn run(number: usize, context: &ClientContext) {
+    join_all(KINDS.map(|kind| run_worker(kind, number, context))).await;
 }
 
-/// One worker's processes, one after another.
-async fn lives(kind: v1::WorkerKind, number: usize, desk: &Desk) {
+/// Runs one worker, and restarts it whenever its simulated process ends.
+async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext) {
     let name = format!("{kind:?}-{number}");
     let mut former = None;
     while now() < until() {
-        let life = async {
-            let client = desk.client(CALL_TIMEOUT)?;
-            let life = Arc::new(Life {
+        let process = async {
+            let client = context.client(CALL_TIMEOUT)?;
+            let process = Arc::new(WorkerProcess {
                 client: client.clone(),
-                oracle: desk.oracle.clone(),
+                oracle: context.oracle.clone(),
                 former,
                 fence: OnceLock::new(),
                 over: AtomicBool::new(false),
                 consumers: Consumers::default(),
             });
-            let ended = live(kind, &name, desk, &life).await;
+            let ended = run_process(kind, &name, context, &process).await;
             client.close().await;
             ended
         };
-        match life.await {
+        match process.await {
             Ok(fence) => former = Some(fence),
-            Err(error) => desk.note(&format!("{name} does not start: {}", line(&error))),
+            Err(error) => context.note(&format!("{name} does not start: {}", line(&error))),
         }
     }
 }
 
-/// What a worker's handlers know.
-struct Life {
+/// The state that a worker's handlers share.
+struct WorkerProcess {
     client: Client,
     oracle: Oracle,
     former: Option<Fence>,
-    /// Known from the first work on.
+    /// Set by the first assignment.
     fence: OnceLock<Fence>,
-    /// The process has ended; what still runs of it here does not exist.
+    /// Whether the simulated process has ended. Its late callbacks are ignored.
     over: AtomicBool,
     consumers: Consumers,
 }
 
-async fn live(kind: v1::WorkerKind, name: &str, desk: &Desk, life: &Arc<Life>) -> Result<Fence, Error> {
-    let (taking, leaving) = (Arc::clone(life), Arc::clone(life));
-    let worker = Worker::builder(&life.client, kind, name, format!("{name}:1"))
+async fn run_process(
+    kind: v1::WorkerKind,
+    name: &str,
+    context: &ClientContext,
+    process: &Arc<WorkerProcess>,
+) -> Result<Fence, Error> {
+    let (taking, leaving) = (Arc::clone(process), Arc::clone(process));
+    let worker = Worker::builder(&process.client, kind, name, format!("{name}:1"))
         .ttl(TTL)
         .on_assign(move |work, fence| {
-            let life = Arc::clone(&taking);
-            async move { life.take(&work, fence).await }
+            let process = Arc::clone(&taking);
+            async move { process.take(&work, fence).await }
         })
         .on_revoke(move |work| {
-            let life = Arc::clone(&leaving);
-            async move { life.leave(&work).await }
+            let process = Arc::clone(&leaving);
+            async move { process.leave(&work).await }
         })
         .start()
         .await?;
@@ -91,7 +97,7 @@ async fn live(kind: v1::WorkerKind, name: &str, desk: &Desk, life: &Arc<Life>) -
         session_id: worker.session().id(),
         epoch: worker.session().epoch(),
     };
-    desk.note(&format!("{name} lives under {fence:?}"));
+    context.note(&format!("{name} lives under {fence:?}"));
     let mut states = worker.state();
     let ends = now() + between_ms(1_000, 12_000);
     let ends = if ends < phases::calm_from() { ends } else { until() };
@@ -100,52 +106,55 @@ async fn live(kind: v1::WorkerKind, name: &str, desk: &Desk, life: &Arc<Life>) -
     let how = match over {
         Ok(state) => {
             if state.is_ok_and(|state| *state == WorkerState::Fenced) {
-                let verdict = desk.oracle.books(|books| books.sessions.fenced(name, now()));
-                desk.oracle.check(verdict);
+                let result = context
+                    .oracle
+                    .invariants(|invariants| invariants.sessions.fenced(name, now()));
+                context.oracle.check(result);
             }
             "is over".to_owned()
         }
         Err(_) => match entropy::random_u64() % 4 {
-            0 => format!("is emptied: {:?} left", worker.drain(DRAIN).await.ok()),
+            0 => format!("is emptied: {:?} left", worker.drain(DRAIN_TIMEOUT).await.ok()),
             1 => format!("is closed: {}", worker.close().await.is_ok()),
             _ => {
-                life.end(fence);
+                process.end(fence);
                 drop(worker);
                 "is killed".to_owned()
             }
         },
     };
-    life.end(fence);
-    desk.note(&format!("{name} {how}"));
+    process.end(fence);
+    context.note(&format!("{name} {how}"));
     Ok(fence)
 }
 
-impl Life {
-    /// The process ends: nothing of it acts any more.
+impl WorkerProcess {
+    /// Ends the simulated process, so that it does nothing more.
     fn end(&self, fence: Fence) {
         self.over.store(true, Ordering::Relaxed);
         self.consumers.end_all();
         self.oracle
-            .books(|books| books.holders.gone((fence.session_id, fence.epoch.0)));
+            .invariants(|invariants| invariants.holders.gone((fence.session_id, fence.epoch.0)));
     }
 
     fn is_over(&self) -> bool {
         self.over.load(Ordering::Relaxed)
     }
 
-    async fn take(self: Arc<Self>, told: &v1::Assignment, fence: Fence) -> Result<Taken, HandlerError> {
-        let work = told.work.unwrap_or_default();
+    async fn take(self: Arc<Self>, assignment: &v1::Assignment, fence: Fence) -> Result<Taken, HandlerError> {
+        let work = assignment.work.unwrap_or_default();
         if self.is_over() {
             return Err("the process has ended".into());
         }
         let _ = self.fence.set(fence);
-        let who = (fence.session_id, fence.epoch.0);
+        let holder = (fence.session_id, fence.epoch.0);
         let exclusive = exclusive(&work);
         if let Some(work) = &exclusive {
-            self.oracle.books(|books| books.holders.take(work, who));
+            self.oracle
+                .invariants(|invariants| invariants.holders.take(work, holder));
         }
         sleep(between_ms(1, 60)).await;
-        let fails = entropy::random_u64().is_multiple_of(FAILS);
+        let fails = entropy::random_u64().is_multiple_of(FAIL_ONE_IN);
         if work.kind() == v1::WorkKind::DataChannel && !fails {
             self.consumers.begin(Channel {
                 client: self.client.clone(),
@@ -158,8 +167,9 @@ impl Life {
             return Ok(Taken::Held);
         }
         if let Some(work) = &exclusive {
-            // It failed, or the index is built.
-            self.oracle.books(|books| books.holders.leave(work, who));
+            // The assignment failed, or the index build has finished.
+            self.oracle
+                .invariants(|invariants| invariants.holders.leave(work, holder));
         }
         if fails {
             self.consumers.end(work.collection_id, work.shard);
@@ -174,15 +184,16 @@ impl Life {
         })
     }
 
-    async fn leave(self: Arc<Self>, told: &v1::Assignment) {
-        let work = told.work.unwrap_or_default();
+    async fn leave(self: Arc<Self>, assignment: &v1::Assignment) {
+        let work = assignment.work.unwrap_or_default();
         if work.kind() == v1::WorkKind::DataChannel {
             self.consumers.end(work.collection_id, work.shard);
         }
         sleep(between_ms(1, 10)).await;
         if let (Some(work), Some(fence)) = (exclusive(&work), self.fence.get()) {
-            let who = (fence.session_id, fence.epoch.0);
-            self.oracle.books(|books| books.holders.leave(&work, who));
+            let holder = (fence.session_id, fence.epoch.0);
+            self.oracle
+                .invariants(|invariants| invariants.holders.leave(&work, holder));
         }
     }
 }

@@ -1,7 +1,9 @@
-//! Bulk work beside one small writer: four full lists at once, a prefix delete, and a compaction.
+//! Measures how bulk operations delay one small writer: four concurrent full lists, a prefix delete, and a
+//! compaction.
 //!
-//! Each round starts a new cluster and fills it, and the systems take turns. Bulk requests go to the leader. The writer goes round
-//! all members, on a thread of its own, because decoding a list would otherwise count as its wait.
+//! Each round starts and fills a new cluster, and the systems alternate. Bulk requests go to the leader. The
+//! writer rotates through all members. It has its own thread, because the time spent decoding a list would
+//! otherwise count as its wait.
 
 mod report;
 mod writer;
@@ -22,7 +24,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::options::Options;
-use crate::plan::Which;
+use crate::plan::SystemKind;
 use crate::system::{System, channel};
 pub(crate) use report::{json_rows, table};
 use writer::Writer;
@@ -35,9 +37,10 @@ const VALUE: Bytes = Bytes::from_static(&[b'v'; VALUE_BYTES]);
 const PUTS_PER_TXN: usize = 128;
 const FILLERS: usize = 16;
 const LISTS: usize = 4;
-/// The writer goes on for this long after each step.
+/// The writer continues for this long after each step.
 const AFTERWARDS: Duration = Duration::from_millis(500);
-/// Quorate frees compacted history after it has responded. The writer runs for at least this long per key, to cover that.
+/// Quorate frees compacted history after it has responded. The writer runs for at least this long per key, to
+/// cover that.
 const FREEING_PER_KEY: Duration = Duration::from_micros(8);
 
 const STEPS: [&str; 3] = ["lists", "delete", "compaction"];
@@ -52,12 +55,12 @@ struct Step {
 /// One round of one system.
 #[derive(Debug)]
 pub(crate) struct Round {
-    which: Which,
+    which: SystemKind,
     keys: usize,
     /// In the order of [`STEPS`].
     steps: [Step; 3],
     elections: u64,
-    /// Of the member that took the most.
+    /// The highest peak memory of any member.
     peak_bytes: u64,
 }
 
@@ -80,7 +83,7 @@ pub(crate) async fn run(
                 system.stop().await;
                 eprintln!("{name}: {measured:.0?}");
                 rounds.push(measured?);
-                // Gigabytes. A failed round keeps its logs.
+                // The data can be gigabytes. A failed round returns above, and so keeps its logs.
                 std::fs::remove_dir_all(&directory).map_err(|cause| BenchError::Io {
                     what: "remove a round's data".to_owned(),
                     cause,
@@ -137,7 +140,7 @@ async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
     })
 }
 
-/// Runs `work` beside the writer, which goes on for `at_least` this long.
+/// Runs `work` concurrently with the writer, which continues for `at_least` this long.
 async fn step(
     system: &System,
     name: &str,
@@ -205,7 +208,7 @@ async fn delete(mut client: KvClient<Channel>) -> Result<(), Status> {
         prev_kv: false,
     };
     match client.delete_range(request).await {
-        // A server gives up waiting after 7 s, and still applies the delete. The round checks that at its end.
+        // The server times out after 7 s, but still applies the delete. The round verifies that at its end.
         Err(status) if status.code() == Code::Unavailable => Ok(()),
         deleted => deleted.map(drop),
     }

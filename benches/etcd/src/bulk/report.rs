@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Round, STEPS};
 use crate::figures::median;
-use crate::plan::Which;
+use crate::plan::SystemKind;
 
 const HEAD: [&str; 8] = [
     "keys",
@@ -28,30 +28,33 @@ fn millis(time: Duration) -> f64 {
 pub(crate) fn table(rounds: &[Round]) -> String {
     let mut rows = Vec::new();
     for keys in rounds.iter().map(|round| round.keys).collect::<BTreeSet<_>>() {
-        let of = |which| {
+        let rounds_of = |which| {
             rounds
                 .iter()
                 .filter(move |round| (round.keys, round.which) == (keys, which))
         };
-        let middle =
-            |which, figure: &dyn Fn(&Round) -> f64| median(&of(which).map(figure).collect::<Vec<_>>());
+        let median_of =
+            |which, figure: &dyn Fn(&Round) -> f64| median(&rounds_of(which).map(figure).collect::<Vec<_>>());
         for (step, name) in STEPS.into_iter().enumerate() {
-            let wait = |which| middle(which, &|round| millis(round.steps[step].longest_wait));
-            for which in [Which::Etcd, Which::Quorate] {
-                let Some(own) = wait(which) else {
+            let wait = |which| median_of(which, &|round| millis(round.steps[step].longest_wait));
+            for which in [SystemKind::Etcd, SystemKind::Quorate] {
+                let Some(wait_ms) = wait(which) else {
                     continue;
                 };
-                let etcd = wait(Which::Etcd).filter(|_| which == Which::Quorate);
+                let etcd = wait(SystemKind::Etcd).filter(|_| which == SystemKind::Quorate);
                 let rounded = |figure: Option<f64>| format!("{:.0}", figure.unwrap_or_default());
                 rows.push(vec![
                     keys.to_string(),
                     name.to_owned(),
                     which.name().to_owned(),
-                    rounded(Some(own)),
-                    etcd.map_or_else(|| "-".to_owned(), |etcd| format!("{:.2}x", own / etcd)),
-                    rounded(middle(which, &|round| millis(round.steps[step].took))),
-                    of(which).map(|round| round.elections).sum::<u64>().to_string(),
-                    rounded(middle(which, &|round| round.peak_bytes as f64 / 1e6)),
+                    rounded(Some(wait_ms)),
+                    etcd.map_or_else(|| "-".to_owned(), |etcd| format!("{:.2}x", wait_ms / etcd)),
+                    rounded(median_of(which, &|round| millis(round.steps[step].took))),
+                    rounds_of(which)
+                        .map(|round| round.elections)
+                        .sum::<u64>()
+                        .to_string(),
+                    rounded(median_of(which, &|round| round.peak_bytes as f64 / 1e6)),
                 ]);
             }
         }
@@ -61,7 +64,7 @@ pub(crate) fn table(rounds: &[Round]) -> String {
     format!("{title}\n{}", aligned(&HEAD.map(str::to_owned), &rows))
 }
 
-/// One for each step of each round.
+/// One JSON object for each step of each round.
 pub(crate) fn json_rows(rounds: &[Round], setting: &Value) -> Vec<Value> {
     let mut rows = Vec::new();
     for round in rounds {
@@ -98,10 +101,10 @@ mod tests {
             elections: 1,
             peak_bytes: 5_000_000,
         };
-        let quorate = [10, 900, 50].map(|wait| (Which::Quorate, wait));
+        let quorate = [10, 900, 50].map(|wait| (SystemKind::Quorate, wait));
         let rounds: Vec<_> = quorate
             .into_iter()
-            .chain([(Which::Etcd, 200)])
+            .chain([(SystemKind::Etcd, 200)])
             .map(round)
             .collect();
         let table = table(&rounds);

@@ -1,4 +1,4 @@
-//! One client that puts a small key now and then, and notes its longest wait.
+//! A client that periodically puts a small key, and records its longest wait.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Returns once it has written at every member, or has failed.
+    /// Returns once the writer has written to every member, or has failed.
     pub(super) async fn start(addresses: &[String]) -> Self {
         let ((stop, stopped), (ready, is_ready)) = (oneshot::channel(), oneshot::channel());
         let addresses = addresses.to_vec();
@@ -30,7 +30,7 @@ impl Writer {
             let runtime = runtime.map_err(|error| BenchError::Broken(error.to_string()))?;
             runtime.block_on(write(&addresses, ready, stopped))
         });
-        // `stop` reports a failure.
+        // If the writer failed, `stop` returns the error.
         let _ = is_ready.await;
         Self { stop, thread }
     }

@@ -1,4 +1,4 @@
-//! The rounds.
+//! The rounds of the kill benchmark, which need the `etcd-client` feature.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,31 +13,31 @@ use quorate_bench::parts::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{Kills, View};
+use super::{Endpoints, Kills};
 use crate::load::VALUE_BYTES;
 use crate::system::System;
 
 const PERIOD: Duration = Duration::from_millis(1);
-/// A put that left later than that was late.
+/// A put counts as late if it is sent more than this long after it was due.
 const LATE_NS: u64 = 1_000_000;
-/// Acknowledged puts before the kill, at least.
+/// The minimum number of acknowledged puts before the kill.
 const WARM_UP_PUTS: usize = 500;
-const WARM_UP_PATIENCE: Duration = Duration::from_secs(30);
-/// A kill after which nobody answers for this long has no gap.
-const RECOVERY_PATIENCE: Duration = Duration::from_secs(30);
-/// After the recovery the puts are looked at for so long: a second silence would count.
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
+/// A round counts as unrecovered if no put is acknowledged for this long after the kill.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the measurement continues after recovery, to catch a second silence.
 const TAIL: Duration = Duration::from_millis(500);
-/// A put fails after this; programs do set such a time.
-const PUT_PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout of a put, such as a real program would set.
+const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(systems: &[System], rounds: u32) -> Result<Vec<Kills>, BenchError> {
-    let pairs = systems
-        .iter()
-        .flat_map(|system| View::BOTH.map(|view| (system, Kills::new(system.which, view))));
+    let pairs = systems.iter().flat_map(|system| {
+        Endpoints::BOTH.map(|known_endpoints| (system, Kills::new(system.which, known_endpoints)))
+    });
     let mut pairs: Vec<(&System, Kills)> = pairs.collect();
     for number in 0..rounds {
         for (system, kills) in &mut pairs {
-            let (name, client) = (kills.which.name(), kills.view.name());
+            let (name, client) = (kills.which.name(), kills.known_endpoints.name());
             eprintln!("kill {} of {rounds}: {name}, {client}", number + 1);
             round(system, kills).await?;
         }
@@ -47,53 +47,53 @@ pub(super) async fn run(systems: &[System], rounds: u32) -> Result<Vec<Kills>, B
 
 async fn round(system: &System, kills: &mut Kills) -> Result<(), BenchError> {
     let leader = system.settle().await?;
-    let endpoints = endpoints(system.addresses(), leader, kills.view);
+    let endpoints = endpoints(system.addresses(), leader, kills.known_endpoints);
     let client = Client::connect(&endpoints, None).await;
     let client = client.map_err(|error| BenchError::Etcd(format!("connect: {error}")))?;
     let puts = Puts {
         client: client.kv_client(),
         sent: AtomicU64::new(0),
     };
-    let open = OpenLoop::start(Arc::new(puts), PERIOD)?;
-    let flowing = open.wait_for(|records| (records.acked().count() >= WARM_UP_PUTS).then_some(()));
-    if timeout(WARM_UP_PATIENCE, flowing).await.ok().flatten().is_none() {
+    let load = OpenLoop::start(Arc::new(puts), PERIOD)?;
+    let warmed_up = load.wait_for(|records| (records.acked().count() >= WARM_UP_PUTS).then_some(()));
+    if timeout(WARM_UP_TIMEOUT, warmed_up).await.ok().flatten().is_none() {
         return Err(BenchError::Unsettled {
             system: kills.which.name().to_owned(),
-            after_s: WARM_UP_PATIENCE.as_secs(),
-            why: format!("puts do not flow: {:?}", open.so_far().failed().next()),
+            after_s: WARM_UP_TIMEOUT.as_secs(),
+            why: format!("puts do not flow: {:?}", load.so_far().failed().next()),
         });
     }
     let fault_ns = now_ns();
     system.kill(leader)?;
-    let struck_ns = now_ns();
-    let answered = open.wait_for(|records| first_answer_ns(records.writes(), struck_ns));
-    let recovered = timeout(RECOVERY_PATIENCE, answered)
+    let killed_ns = now_ns();
+    let first_ack = load.wait_for(|records| first_answer_ns(records.writes(), killed_ns));
+    let recovered = timeout(RECOVERY_TIMEOUT, first_ack)
         .await
         .ok()
         .flatten()
         .is_some();
     sleep(TAIL).await;
     let end_ns = now_ns();
-    let records = open.finish().await?;
-    note(kills, &records, (fault_ns, struck_ns, end_ns));
+    let records = load.finish().await?;
+    record_round(kills, &records, (fault_ns, killed_ns, end_ns));
     kills.unrecovered += u32::from(!recovered);
     system.restart(leader).await
 }
 
-fn endpoints(addresses: &[String], leader: usize, view: View) -> Vec<String> {
-    match view {
-        View::All => addresses.to_vec(),
-        View::Follower => {
+fn endpoints(addresses: &[String], leader: usize, known_endpoints: Endpoints) -> Vec<String> {
+    match known_endpoints {
+        Endpoints::All => addresses.to_vec(),
+        Endpoints::Follower => {
             let follower = addresses.get((leader + 1) % addresses.len().max(1));
             follower.into_iter().cloned().collect()
         }
     }
 }
 
-fn note(kills: &mut Kills, records: &Records, (fault_ns, struck_ns, end_ns): (u64, u64, u64)) {
+fn record_round(kills: &mut Kills, records: &Records, (fault_ns, killed_ns, end_ns): (u64, u64, u64)) {
     let writes = records.writes();
     kills.rounds += 1;
-    let waited = gap(GapRule::FaultToAnswer, writes, fault_ns, struck_ns, end_ns);
+    let waited = gap(GapRule::FaultToAnswer, writes, fault_ns, killed_ns, end_ns);
     kills.gaps_ns.extend(waited.map(|gap| gap.ns));
     let silence = longest_silence(writes, fault_ns, end_ns);
     kills.silences_ns.extend(silence.map(|gap| gap.ns));
@@ -109,7 +109,7 @@ fn note(kills: &mut Kills, records: &Records, (fault_ns, struck_ns, end_ns): (u6
     }
 }
 
-/// Each to a key of its own, among a few.
+/// Sends puts that rotate through 1,000 keys.
 struct Puts {
     client: KvClient,
     sent: AtomicU64,
@@ -121,10 +121,10 @@ impl Target for Puts {
         let key = format!("bench/kill/{}", self.sent.fetch_add(1, Ordering::Relaxed) % 1_000);
         async move {
             let put = client.put(key, vec![b'v'; VALUE_BYTES], None);
-            match timeout(PUT_PATIENCE, put).await {
+            match timeout(PUT_TIMEOUT, put).await {
                 Ok(Ok(_)) => Ok(sequence),
                 Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err(format!("no answer within {} s", PUT_PATIENCE.as_secs())),
+                Err(_) => Err(format!("no answer within {} s", PUT_TIMEOUT.as_secs())),
             }
         }
         .boxed()
@@ -136,26 +136,26 @@ mod tests {
     use quorate_bench::parts::{End, Write};
 
     use super::*;
-    use crate::plan::Which;
+    use crate::plan::SystemKind;
 
     #[test]
-    fn whom_a_client_knows() {
+    fn client_gets_all_members_or_one_follower() {
         let addresses = ["a", "b", "c"].map(str::to_owned);
-        let cases: [(usize, View, &[&str]); 3] = [
-            (1, View::All, &["a", "b", "c"]),
-            (1, View::Follower, &["c"]),
-            (2, View::Follower, &["a"]),
+        let cases: [(usize, Endpoints, &[&str]); 3] = [
+            (1, Endpoints::All, &["a", "b", "c"]),
+            (1, Endpoints::Follower, &["c"]),
+            (2, Endpoints::Follower, &["a"]),
         ];
-        for (leader, view, want) in cases {
-            assert_eq!(endpoints(&addresses, leader, view), want);
+        for (leader, known_endpoints, want) in cases {
+            assert_eq!(endpoints(&addresses, leader, known_endpoints), want);
         }
     }
 
     #[test]
-    fn what_a_round_showed() {
+    fn round_records_gap_slowest_put_and_failures() {
         let mut records = Records::default();
         let ms = 1_000_000;
-        // The kill takes from 100 to 101; one put was under way, and one failed.
+        // The kill lasts from 100 to 101. One put was in flight, and one failed.
         for (sent, at) in [
             (98, Some(99)),
             (99, Some(400)),
@@ -178,8 +178,8 @@ mod tests {
                 },
             });
         }
-        let mut kills = Kills::new(Which::Etcd, View::All);
-        note(&mut kills, &records, (100 * ms, 101 * ms, 200 * ms));
+        let mut kills = Kills::new(SystemKind::Etcd, Endpoints::All);
+        record_round(&mut kills, &records, (100 * ms, 101 * ms, 200 * ms));
         assert_eq!(kills.gaps_ns, [30 * ms]);
         assert_eq!(kills.slowest_ns, [301 * ms]);
         assert_eq!((kills.rounds, kills.failed, kills.puts, kills.late), (1, 1, 5, 0));

@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 
 use super::Caller;
 use super::keys::{LISTED_KEYS, key, listed, value};
-use super::kv::{get, put, shares, txn};
+use super::kv::{connections_of, get, put, txn};
 use crate::plan::Op;
 
 const PUTS_PER_TXN: usize = 32;
@@ -18,7 +18,7 @@ const LARGE_VALUE_BYTES: usize = 64 * 1024;
 pub(super) struct GeneralCaller {
     op: Op,
     number: usize,
-    /// With fewer clients than members, each client's calls go round them.
+    /// If there are fewer clients than members, each client rotates through several members.
     clients: Vec<KvClient<Channel>>,
     value: Bytes,
 }
@@ -31,7 +31,7 @@ pub(super) fn callers(op: Op, channels: &[Channel], clients: usize) -> Vec<Gener
     let caller = |number| GeneralCaller {
         op,
         number,
-        clients: shares(channels, number, clients)
+        clients: connections_of(channels, number, clients)
             .into_iter()
             .map(KvClient::new)
             .collect(),
@@ -47,38 +47,41 @@ fn operation(request: Request) -> RequestOp {
 }
 
 impl Caller for GeneralCaller {
-    async fn call(&mut self, turn: usize) -> Result<(), Status> {
+    async fn call(&mut self, iteration: usize) -> Result<(), Status> {
         let (number, value) = (self.number, self.value.clone());
-        let member = turn % self.clients.len();
+        let member = iteration % self.clients.len();
         let client = &mut self.clients[member];
-        let is_right = match self.op {
+        let is_expected = match self.op {
             Op::Put => client
-                .put(put(key(number, turn), value))
+                .put(put(key(number, iteration), value))
                 .await?
                 .get_ref()
                 .header
                 .is_some(),
-            // Keys of their own, so that reads find values of the usual size.
+            // Use separate keys, so that reads still find values of the usual size.
             Op::PutLarge => {
                 let key = format!("bench/large/{number}").into();
                 client.put(put(key, value)).await?.get_ref().header.is_some()
             }
             Op::Txn => {
                 client
-                    .txn(txn(key(number, turn), value))
+                    .txn(txn(key(number, iteration), value))
                     .await?
                     .get_ref()
                     .succeeded
             }
             Op::ReadTxn => {
                 let request = TxnRequest {
-                    success: vec![operation(Request::RequestRange(get(key(number, turn), false)))],
-                    ..txn(key(number, turn), value)
+                    success: vec![operation(Request::RequestRange(get(
+                        key(number, iteration),
+                        false,
+                    )))],
+                    ..txn(key(number, iteration), value)
                 };
                 client.txn(request).await?.get_ref().responses.len() == 1
             }
             Op::BatchTxn => {
-                let keys = (0..PUTS_PER_TXN).map(|index| key(number, turn * PUTS_PER_TXN + index));
+                let keys = (0..PUTS_PER_TXN).map(|index| key(number, iteration * PUTS_PER_TXN + index));
                 let request = TxnRequest {
                     success: keys
                         .map(|key| operation(Request::RequestPut(put(key, value.clone()))))
@@ -88,7 +91,7 @@ impl Caller for GeneralCaller {
                 client.txn(request).await?.get_ref().responses.len() == PUTS_PER_TXN
             }
             Op::List => {
-                let (key, range_end) = listed(number, turn);
+                let (key, range_end) = listed(number, iteration);
                 let request = RangeRequest {
                     range_end,
                     ..get(key, false)
@@ -96,11 +99,11 @@ impl Caller for GeneralCaller {
                 client.range(request).await?.get_ref().kvs.len() == LISTED_KEYS
             }
             op => {
-                let request = get(key(number, turn), op == Op::GetSerializable);
+                let request = get(key(number, iteration), op == Op::GetSerializable);
                 client.range(request).await?.get_ref().kvs.len() == 1
             }
         };
-        is_right
+        is_expected
             .then_some(())
             .ok_or_else(|| Status::internal("the response is wrong"))
     }

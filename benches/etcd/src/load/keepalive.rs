@@ -1,7 +1,7 @@
-//! Clients that keep leases alive: each has a stream, and on it one lease after the other.
+//! Clients that keep leases alive. Each has a stream, on which it renews its leases one at a time.
 //!
-//! A single client has a stream to each member, and goes round them. etcd's leader renews a lease four times as fast as its followers, so with
-//! one stream the result would say who happens to lead.
+//! A lone client has a stream to each member, and rotates through them. etcd's leader renews a lease four
+//! times as fast as its followers, so with one stream the result would depend on which member is the leader.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use super::Caller;
-use super::kv::shares;
+use super::kv::connections_of;
 
-/// How many leases there are, which all streams share out.
+/// The number of leases, which are divided among the clients.
 const LEASES: usize = 10_000;
-/// None runs out during a run.
+/// Long enough that no lease expires during a run.
 const TTL: Duration = Duration::from_secs(3_600);
-const OPEN_PATIENCE: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// A client that renews its share of the leases.
 pub(super) struct KeepAliveCaller {
     leases: Vec<i64>,
     streams: Vec<Renewals>,
@@ -32,7 +32,7 @@ pub(super) struct KeepAliveCaller {
 
 struct Renewals {
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
-    answers: Streaming<LeaseKeepAliveResponse>,
+    responses: Streaming<LeaseKeepAliveResponse>,
 }
 
 /// Grants all leases.
@@ -60,7 +60,7 @@ pub(super) async fn grant(channels: &[Channel]) -> Result<Vec<i64>, BenchError> 
     Ok(leases)
 }
 
-/// So many clients, each with streams that have answered once.
+/// Creates `clients` clients. Each of their streams has completed one renewal.
 pub(super) async fn callers(
     channels: &[Channel],
     clients: usize,
@@ -70,8 +70,8 @@ pub(super) async fn callers(
     for number in 0..clients {
         let own = leases.iter().skip(number).step_by(clients).copied().collect();
         tasks.spawn(timeout(
-            OPEN_PATIENCE,
-            open(shares(channels, number, clients), own),
+            OPEN_TIMEOUT,
+            open(connections_of(channels, number, clients), own),
         ));
     }
     while let Some(joined) = tasks.join_next().await {
@@ -83,7 +83,8 @@ pub(super) async fn callers(
     Ok(callers)
 }
 
-/// The first request leaves before headers are awaited: etcd sends them with its first answer.
+/// Queues the first request before awaiting the response headers, because etcd sends them only with its first
+/// response.
 async fn open(channels: Vec<Channel>, leases: Vec<i64>) -> Result<KeepAliveCaller, Status> {
     let id = leases
         .first()
@@ -92,23 +93,23 @@ async fn open(channels: Vec<Channel>, leases: Vec<i64>) -> Result<KeepAliveCalle
     let mut streams = Vec::new();
     for channel in channels {
         let (requests, unsent) = mpsc::channel(1);
-        // The channel is empty.
+        // Cannot fail, because the channel is empty.
         let _ = requests.try_send(LeaseKeepAliveRequest { id });
-        let answers = LeaseClient::new(channel)
+        let responses = LeaseClient::new(channel)
             .lease_keep_alive(ReceiverStream::new(unsent))
             .await?
             .into_inner();
-        let mut stream = Renewals { requests, answers };
-        stream.answer().await?;
+        let mut stream = Renewals { requests, responses };
+        stream.read_response().await?;
         streams.push(stream);
     }
     Ok(KeepAliveCaller { leases, streams })
 }
 
 impl Renewals {
-    async fn answer(&mut self) -> Result<(), Status> {
-        let answer = self.answers.message().await?;
-        let alive = answer.is_some_and(|answer| answer.ttl > 0);
+    async fn read_response(&mut self) -> Result<(), Status> {
+        let response = self.responses.message().await?;
+        let alive = response.is_some_and(|response| response.ttl > 0);
         alive
             .then_some(())
             .ok_or_else(|| Status::internal("the lease or the stream is gone"))
@@ -116,13 +117,13 @@ impl Renewals {
 }
 
 impl Caller for KeepAliveCaller {
-    async fn call(&mut self, turn: usize) -> Result<(), Status> {
-        let id = self.leases[turn % self.leases.len()];
-        let place = turn % self.streams.len();
-        let stream = &mut self.streams[place];
+    async fn call(&mut self, iteration: usize) -> Result<(), Status> {
+        let id = self.leases[iteration % self.leases.len()];
+        let index = iteration % self.streams.len();
+        let stream = &mut self.streams[index];
         let sent = stream.requests.send(LeaseKeepAliveRequest { id }).await;
         sent.map_err(|_| Status::unavailable("the stream is gone"))?;
-        stream.answer().await
+        stream.read_response().await
     }
 }
 

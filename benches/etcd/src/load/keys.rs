@@ -1,7 +1,7 @@
-//! The keys that all load goes to.
+//! The keys that the workloads use.
 //!
-//! Promises: as many for both systems, each written before the first stretch; every client walks through them in an order of its
-//! own, the same in each run.
+//! Both systems get the same keys, which are written before the first measurement. Each client visits them in
+//! its own order, which is the same in every run.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::PutRequest;
@@ -10,47 +10,47 @@ use quorate_bench::BenchError;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-/// How many there are.
+/// The number of keys.
 const KEYS: usize = 10_000;
 /// Bytes of a value.
 pub(crate) const VALUE_BYTES: usize = 256;
-/// From one key to a client's next. It has no factor in common with their number, so each is visited.
+/// The step from a client's key to its next. It is coprime with `KEYS`, so every key is visited.
 const STRIDE: usize = 7_919;
 
-/// The key that client number `client` uses in its call number `turn`.
-pub(super) fn key(client: usize, turn: usize) -> Bytes {
-    let place = client
+/// The key that client number `client` uses in its call number `iteration`.
+pub(super) fn key(client: usize, iteration: usize) -> Bytes {
+    let index = client
         .wrapping_mul(KEYS / 64 + 1)
-        .wrapping_add(turn.wrapping_mul(STRIDE))
+        .wrapping_add(iteration.wrapping_mul(STRIDE))
         % KEYS;
-    Bytes::from(format!("bench/key/{place:08}"))
+    Bytes::from(format!("bench/key/{index:08}"))
 }
 
-/// Keys that share all but their last two digits.
+/// The number of keys that share all but their last two digits.
 pub(super) const LISTED_KEYS: usize = 100;
 
-/// The prefix of that key which has [`LISTED_KEYS`], and the end of its range.
-pub(super) fn listed(client: usize, turn: usize) -> (Bytes, Bytes) {
-    let key = key(client, turn);
+/// The start and end of the range of [`LISTED_KEYS`] keys that contains this call's key.
+pub(super) fn listed(client: usize, iteration: usize) -> (Bytes, Bytes) {
+    let key = key(client, iteration);
     let prefix = key.slice(..key.len() - 2);
     let end = [&prefix[..], b":"].concat();
     (prefix, end.into())
 }
 
-/// A value of the right size.
+/// A value of [`VALUE_BYTES`] bytes.
 pub(super) fn value() -> Bytes {
     Bytes::from(vec![b'v'; VALUE_BYTES])
 }
 
-/// Writes all of them.
+/// Writes all keys.
 pub(super) async fn fill(channels: &[Channel]) -> Result<(), BenchError> {
     let (mut tasks, writers) = (JoinSet::new(), channels.len());
     for (number, channel) in channels.iter().enumerate() {
         let mut client = KvClient::new(channel.clone());
         tasks.spawn(async move {
-            for turn in (number..KEYS).step_by(writers) {
+            for iteration in (number..KEYS).step_by(writers) {
                 let request = PutRequest {
-                    key: key(0, turn),
+                    key: key(0, iteration),
                     value: value(),
                     ..Default::default()
                 };
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn each_client_visits_every_key() {
         for client in [0, 1, 999] {
-            let visited: BTreeSet<Bytes> = (0..KEYS).map(|turn| key(client, turn)).collect();
+            let visited: BTreeSet<Bytes> = (0..KEYS).map(|iteration| key(client, iteration)).collect();
             assert_eq!(visited.len(), KEYS, "{client}");
         }
         assert_ne!(key(0, 0), key(1, 0));

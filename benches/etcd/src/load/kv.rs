@@ -10,20 +10,20 @@ use tonic::Status;
 
 use super::Caller;
 use super::keys::{key, value};
-use super::line::Line;
+use super::line::Connection;
 use crate::plan::Op;
 
-/// See the module.
+/// A client that sends one kind of KV request over raw HTTP/2 connections.
 pub(super) struct KvCaller {
     op: Op,
     number: usize,
-    /// One, or one to each member when there are fewer clients than members: then the calls go round, as those of etcd's own
-    /// client do.
-    lines: Vec<Line>,
+    /// Usually one connection. If there are fewer clients than members, the client rotates through several,
+    /// as etcd's own client does.
+    connections: Vec<Connection>,
     value: Bytes,
 }
 
-/// What connections for these calls are opened with.
+/// The gRPC method that `op` calls.
 pub(super) fn method(op: Op) -> &'static str {
     match op {
         Op::Put => "/etcdserverpb.KV/Put",
@@ -32,19 +32,19 @@ pub(super) fn method(op: Op) -> &'static str {
     }
 }
 
-/// So many clients over these connections.
-pub(super) fn callers(op: Op, lines: &[Line], clients: usize) -> Vec<KvCaller> {
+/// Creates `clients` clients that share these connections.
+pub(super) fn callers(op: Op, connections: &[Connection], clients: usize) -> Vec<KvCaller> {
     let caller = |number: usize| KvCaller {
         op,
         number,
-        lines: shares(lines, number, clients),
+        connections: connections_of(connections, number, clients),
         value: value(),
     };
     (0..clients).map(caller).collect()
 }
 
-/// The connections of client `number` of so many.
-pub(super) fn shares<T: Clone>(connections: &[T], number: usize, clients: usize) -> Vec<T> {
+/// The connections that client `number` of `clients` uses.
+pub(super) fn connections_of<T: Clone>(connections: &[T], number: usize, clients: usize) -> Vec<T> {
     if clients < connections.len() {
         return connections
             .iter()
@@ -58,27 +58,27 @@ pub(super) fn shares<T: Clone>(connections: &[T], number: usize, clients: usize)
 }
 
 impl Caller for KvCaller {
-    async fn call(&mut self, turn: usize) -> Result<(), Status> {
-        let key = key(self.number, turn);
-        let place = turn % self.lines.len();
-        let line = &mut self.lines[place];
+    async fn call(&mut self, iteration: usize) -> Result<(), Status> {
+        let key = key(self.number, iteration);
+        let index = iteration % self.connections.len();
+        let connection = &mut self.connections[index];
         match self.op {
             Op::Put => {
                 let put = put(key, self.value.clone());
-                line.call::<PutResponse>(&put).await.map(drop)
+                connection.call::<PutResponse>(&put).await.map(drop)
             }
             Op::Txn => {
                 let txn = txn(key, self.value.clone());
-                let answer: TxnResponse = line.call(&txn).await?;
-                answer
+                let response: TxnResponse = connection.call(&txn).await?;
+                response
                     .succeeded
                     .then_some(())
                     .ok_or_else(|| Status::internal("the compare failed"))
             }
             op => {
                 let serializable = op == Op::GetSerializable;
-                let answer: RangeResponse = line.call(&get(key, serializable)).await?;
-                let found = answer.kvs.len() == 1;
+                let response: RangeResponse = connection.call(&get(key, serializable)).await?;
+                let found = response.kvs.len() == 1;
                 found
                     .then_some(())
                     .ok_or_else(|| Status::internal("the key is not there"))
@@ -103,7 +103,7 @@ pub(super) fn get(key: Bytes, serializable: bool) -> RangeRequest {
     }
 }
 
-/// Holds for every key that is there.
+/// A transaction that puts the key if it exists.
 pub(super) fn txn(key: Bytes, value: Bytes) -> TxnRequest {
     let compare = Compare {
         result: CompareResult::Greater.into(),
@@ -127,17 +127,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_are_shared_out() {
+    fn connections_are_divided_among_clients() {
         let cases: &[(&str, usize, usize, &[char])] = &[
-            ("one client goes round", 0, 1, &['a', 'b', 'c']),
+            ("one client uses all", 0, 1, &['a', 'b', 'c']),
             ("the first of two", 0, 2, &['a', 'c']),
             ("the second of two", 1, 2, &['b']),
             ("as many as connections", 2, 3, &['c']),
             ("more than connections", 4, 9, &['b']),
         ];
         for (name, number, clients, want) in cases {
-            assert_eq!(shares(&['a', 'b', 'c'], *number, *clients), *want, "{name}");
+            assert_eq!(
+                connections_of(&['a', 'b', 'c'], *number, *clients),
+                *want,
+                "{name}"
+            );
         }
-        assert!(shares::<char>(&[], 0, 1).is_empty());
+        assert!(connections_of::<char>(&[], 0, 1).is_empty());
     }
 }

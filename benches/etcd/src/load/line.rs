@@ -1,8 +1,8 @@
-//! Connections for calls with one answer.
+//! A minimal gRPC connection for unary calls.
 //!
-//! Promises: any number of clients share one, each with one call under way; an answer counts when its status is "ok". It speaks HTTP/2 by the
-//! crate that tonic uses, and leaves out tonic's layers: they would take processor time from the servers, which share the machine.
-//! Left out on purpose: dialling again, and anything but the status of a failed call.
+//! Any number of clients can share a connection, each with one call in flight. A call succeeds if its status
+//! is OK. This uses the `h2` crate directly, because tonic's layers would take processor time from the
+//! servers on the same machine. It does not reconnect, and reports only the status of a failed call.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -18,67 +18,74 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
 
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-/// Of gRPC's frame: whether it is compressed, and a length of four bytes.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of a gRPC message prefix: a compression flag and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 
-/// See the module.
+/// An HTTP/2 connection for calls of one method. Clones share it.
 #[derive(Clone)]
-pub(super) struct Line {
+pub(super) struct Connection {
     requests: SendRequest<Bytes>,
     head: Request<()>,
 }
 
-impl Line {
-    /// Dials a member for calls of one method. The connection is a task of `carriers`, and ends with its last clone.
+impl Connection {
+    /// Connects to a member. The connection runs as a task in `connection_tasks`, and closes when its last
+    /// clone is dropped.
     pub(super) async fn open(
         address: &str,
         method: &str,
-        carriers: &mut JoinSet<()>,
+        connection_tasks: &mut JoinSet<()>,
     ) -> Result<Self, BenchError> {
-        let refused = |why: &dyn std::fmt::Display| BenchError::Etcd(format!("{address}: {why}"));
-        let dialled = timeout(CONNECT_PATIENCE, async {
-            // Over this stream, small calls of one moment leave in one write, as those of Go's gRPC do; over a plain one each would by itself.
-            let stream = Tcp.dial(address).await.map_err(|error| refused(&error))?;
-            let shaken = Builder::new().handshake(stream).await;
-            shaken.map_err(|error| refused(&error))
+        let connect_error = |why: &dyn std::fmt::Display| BenchError::Etcd(format!("{address}: {why}"));
+        let dialled = timeout(CONNECT_TIMEOUT, async {
+            // This stream coalesces concurrent small requests into one write, as Go's gRPC does. A plain
+            // socket would write each separately.
+            let stream = Tcp.dial(address).await.map_err(|error| connect_error(&error))?;
+            let handshake = Builder::new().handshake(stream).await;
+            handshake.map_err(|error| connect_error(&error))
         });
-        let (requests, connection) = dialled.await.map_err(|_| refused(&"does not answer"))??;
-        // Why it ended is what its calls fail with.
-        carriers.spawn(async move { drop(connection.await) });
+        let (requests, connection) = dialled.await.map_err(|_| connect_error(&"does not answer"))??;
+        // The connection's error is dropped here, because its calls fail with the same error.
+        connection_tasks.spawn(async move { drop(connection.await) });
         let head = Request::builder()
             .method(Method::POST)
             .uri(format!("http://{address}{method}"))
             .header(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
             .header(TE, HeaderValue::from_static("trailers"))
             .body(())
-            .map_err(|error| refused(&error))?;
+            .map_err(|error| connect_error(&error))?;
         Ok(Self { requests, head })
     }
 
-    /// One call.
-    pub(super) async fn call<A: Message + Default>(&mut self, request: &impl Message) -> Result<A, Status> {
+    /// Sends a request and waits for its response.
+    pub(super) async fn call<Response: Message + Default>(
+        &mut self,
+        request: &impl Message,
+    ) -> Result<Response, Status> {
         poll_fn(|context| self.requests.poll_ready(context))
             .await
-            .map_err(broken)?;
-        let (answer, mut body) = self
+            .map_err(unavailable)?;
+        let (response, mut body) = self
             .requests
             .send_request(self.head.clone(), false)
-            .map_err(broken)?;
-        body.send_data(frame(request)?, true).map_err(broken)?;
-        let (head, mut body) = answer.await.map_err(broken)?.into_parts();
+            .map_err(unavailable)?;
+        body.send_data(frame(request)?, true).map_err(unavailable)?;
+        let (head, mut body) = response.await.map_err(unavailable)?.into_parts();
         let mut frame = Bytes::new();
         while let Some(part) = body.data().await {
-            let part = part.map_err(broken)?;
-            body.flow_control().release_capacity(part.len()).map_err(broken)?;
+            let part = part.map_err(unavailable)?;
+            body.flow_control()
+                .release_capacity(part.len())
+                .map_err(unavailable)?;
             frame = if frame.is_empty() {
                 part
             } else {
                 [frame, part].concat().into()
             };
         }
-        let trailers = body.trailers().await.map_err(broken)?;
-        // A call that fails at once has its status in the head.
+        let trailers = body.trailers().await.map_err(unavailable)?;
+        // A call that fails immediately has its status in the headers instead of the trailers.
         let status = Status::from_header_map(trailers.as_ref().unwrap_or(&head.headers));
         match status {
             Some(status) if status.code() == tonic::Code::Ok => {}
@@ -86,7 +93,7 @@ impl Line {
             None => return Err(Status::unknown("the answer has no status")),
         }
         let message = frame.get(PREFIX_BYTES..).unwrap_or_default();
-        A::decode(message).map_err(|error| Status::internal(error.to_string()))
+        Response::decode(message).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
@@ -100,6 +107,6 @@ fn frame(message: &impl Message) -> Result<Bytes, Status> {
     Ok(frame.freeze())
 }
 
-fn broken(error: h2::Error) -> Status {
+fn unavailable(error: h2::Error) -> Status {
     Status::unavailable(error.to_string())
 }

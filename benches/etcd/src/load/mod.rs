@@ -1,8 +1,7 @@
-//! Load on one system for one stretch.
+//! Generates the load for one measurement of one system.
 //!
-//! Promises: a closed loop keeps exactly one call of each client under way; the first moments are left out, and so is what
-//! is under way at the end; a call that is not answered long after it counts as failed. Left out on purpose: which system
-//! and when.
+//! A closed loop keeps exactly one call per client in flight. The warm-up and the calls still in flight at
+//! the end are not measured. A call that has not completed long after the end counts as failed.
 
 mod general;
 mod keepalive;
@@ -24,39 +23,39 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::cpu;
-use crate::figures::{Noted, Sample, Stretch, Window};
-use crate::plan::{Cell, Op};
+use crate::figures::{Measurement, Results, Sample, Window};
+use crate::plan::{Op, Workload};
 use crate::system::{self, System};
-use line::Line;
+use line::Connection;
 
 pub(crate) use keys::VALUE_BYTES;
 
-/// Load that runs before a stretch begins.
+/// How long the load runs before a measurement begins.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// A call that is not answered so long after the end failed.
-const LAST_PATIENCE: Duration = Duration::from_secs(15);
-/// A client whose call failed waits so long, so that a dead server is not asked in a busy loop.
-const AFTER_FAILURE: Duration = Duration::from_millis(10);
-/// As many as the benchmark tool of etcd is usually told to take.
+/// A call that has not completed this long after the measurement counts as failed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// A client waits this long after a failed call, so that it does not call a dead server in a busy loop.
+const FAILURE_BACKOFF: Duration = Duration::from_millis(10);
+/// The number of connections that etcd's benchmark tool is usually run with.
 const CONNECTIONS_MAX: usize = 100;
 
-/// What a system needs before the first stretch.
-pub(crate) struct Ground {
+/// The state that is prepared in a system before its first measurement.
+pub(crate) struct Fixture {
     leases: Vec<i64>,
-    /// Keys are always read and written through tonic, also where a leaner client exists.
+    /// Whether to use tonic for all KV requests, even those that the minimal client supports.
     is_general_client: bool,
 }
 
-impl Ground {
-    /// Writes all keys, and grants leases when `cells` need them.
+impl Fixture {
+    /// Writes all keys, and grants leases when `workloads` need them.
     pub(crate) async fn prepare(
         system: &System,
-        cells: &[Cell],
+        workloads: &[Workload],
         is_general_client: bool,
     ) -> Result<Self, BenchError> {
         let channels = connections(system, CONNECTIONS_MAX)?;
         keys::fill(&channels).await?;
-        let leases = if cells.iter().any(|cell| cell.op == Op::KeepAlive) {
+        let leases = if workloads.iter().any(|workload| workload.op == Op::KeepAlive) {
             keepalive::grant(&channels).await?
         } else {
             Vec::new()
@@ -67,33 +66,35 @@ impl Ground {
         })
     }
 
-    /// One stretch.
-    pub(crate) async fn stretch(
+    /// Runs `workload` against `system` for `duration`.
+    pub(crate) async fn measure(
         &self,
         system: &System,
-        cell: Cell,
-        long: Duration,
-    ) -> Result<Stretch, BenchError> {
-        let clients = cell.clients;
-        match cell.op {
-            Op::Watch => watch::stretch(system, &connections(system, clients)?, clients, long).await,
+        workload: Workload,
+        duration: Duration,
+    ) -> Result<Measurement, BenchError> {
+        let clients = workload.clients;
+        match workload.op {
+            Op::Watch => watch::measure(system, &connections(system, clients)?, clients, duration).await,
             Op::KeepAlive => {
                 let channels = connections(system, clients)?;
                 let callers = keepalive::callers(&channels, clients, &self.leases).await?;
-                Ok(closed_loop(system, callers, long).await)
+                Ok(closed_loop(system, callers, duration).await)
             }
             op @ (Op::Put | Op::Txn | Op::Get | Op::GetSerializable) if !self.is_general_client => {
-                let (mut lines, mut carriers) = (Vec::new(), JoinSet::new());
-                for address in ends(system, clients) {
-                    lines.push(Line::open(address, kv::method(op), &mut carriers).await?);
+                let (mut raw_connections, mut connection_tasks) = (Vec::new(), JoinSet::new());
+                for address in connection_addresses(system, clients) {
+                    raw_connections
+                        .push(Connection::open(address, kv::method(op), &mut connection_tasks).await?);
                 }
-                let stretch = closed_loop(system, kv::callers(op, &lines, clients), long).await;
-                carriers.shutdown().await;
-                Ok(stretch)
+                let measurement =
+                    closed_loop(system, kv::callers(op, &raw_connections, clients), duration).await;
+                connection_tasks.shutdown().await;
+                Ok(measurement)
             }
             op => {
                 let callers = general::callers(op, &connections(system, clients)?, clients);
-                Ok(closed_loop(system, callers, long).await)
+                Ok(closed_loop(system, callers, duration).await)
             }
         }
     }
@@ -101,41 +102,42 @@ impl Ground {
 
 /// A client of a closed loop.
 trait Caller: Send + 'static {
-    /// Its call number `turn`.
-    fn call(&mut self, turn: usize) -> impl Future<Output = Result<(), Status>> + Send;
+    /// Makes the client's call number `iteration`.
+    fn call(&mut self, iteration: usize) -> impl Future<Output = Result<(), Status>> + Send;
 }
 
-/// Where the connections of so many clients lead: spread over all members, one to each at least.
-fn ends(system: &System, clients: usize) -> impl Iterator<Item = &String> {
+/// The address of each connection for this many clients. Connections are spread over all members, at least
+/// one to each.
+fn connection_addresses(system: &System, clients: usize) -> impl Iterator<Item = &String> {
     let addresses = system.addresses();
     let count = clients.clamp(addresses.len(), CONNECTIONS_MAX);
     addresses.iter().cycle().take(count)
 }
 
 fn connections(system: &System, clients: usize) -> Result<Vec<Channel>, BenchError> {
-    ends(system, clients)
+    connection_addresses(system, clients)
         .map(|address| system::channel(address))
         .collect()
 }
 
-async fn closed_loop<C: Caller>(system: &System, callers: Vec<C>, long: Duration) -> Stretch {
+async fn closed_loop<C: Caller>(system: &System, callers: Vec<C>, duration: Duration) -> Measurement {
     let stop = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::new();
     for caller in callers {
         tasks.spawn(repeat(caller, Arc::clone(&stop)));
     }
-    let window = window(system, long).await;
+    let window = window(system, duration).await;
     stop.store(true, Ordering::Relaxed);
-    let noted = gather(tasks, "is not answered").await;
-    Stretch { window, noted }
+    let results = join_clients(tasks, "is not answered").await;
+    Measurement { window, results }
 }
 
-/// Lets the load warm up, and then run for `long`.
-async fn window(system: &System, long: Duration) -> Window {
+/// Waits for the warm-up, and then measures the processor time used during `duration`.
+async fn window(system: &System, duration: Duration) -> Window {
     let (servers, client) = (system.pids(), [std::process::id()]);
     sleep(WARM_UP).await;
     let (begin_ns, servers_before, client_before) = (now_ns(), cpu::used(&servers), cpu::used(&client));
-    sleep(long).await;
+    sleep(duration).await;
     Window {
         end_ns: now_ns(),
         servers: cpu::used(&servers).saturating_sub(servers_before),
@@ -144,42 +146,43 @@ async fn window(system: &System, long: Duration) -> Window {
     }
 }
 
-async fn repeat<C: Caller>(mut caller: C, stop: Arc<AtomicBool>) -> Noted {
-    let mut noted = Noted::default();
-    for turn in 0.. {
+async fn repeat<C: Caller>(mut caller: C, stop: Arc<AtomicBool>) -> Results {
+    let mut results = Results::default();
+    for iteration in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
         }
         let sent_ns = now_ns();
-        match caller.call(turn).await {
+        match caller.call(iteration).await {
             Ok(()) => {
                 let at_ns = now_ns();
                 let took_ns = at_ns.saturating_sub(sent_ns);
-                noted.samples.push(Sample { at_ns, took_ns });
+                results.samples.push(Sample { at_ns, took_ns });
             }
             Err(status) => {
-                noted.fail(format!("{:?}: {}", status.code(), status.message()));
-                sleep(AFTER_FAILURE).await;
+                results.fail(format!("{:?}: {}", status.code(), status.message()));
+                sleep(FAILURE_BACKOFF).await;
             }
         }
     }
-    noted
+    results
 }
 
-/// Joins clients that have been told to stop. What is still under way then is given up and counts as failed.
-async fn gather(mut tasks: JoinSet<Noted>, unanswered: &str) -> Noted {
-    let mut all = Noted::default();
-    let until = tokio::time::Instant::now() + LAST_PATIENCE;
+/// Joins clients that were asked to stop. Each that is still running after `DRAIN_TIMEOUT` is aborted and
+/// counts as one failure.
+async fn join_clients(mut tasks: JoinSet<Results>, timeout_reason: &str) -> Results {
+    let mut all = Results::default();
+    let until = tokio::time::Instant::now() + DRAIN_TIMEOUT;
     loop {
         match timeout_at(until, tasks.join_next()).await {
-            Ok(Some(Ok(noted))) => all.add(noted),
+            Ok(Some(Ok(results))) => all.add(results),
             Ok(Some(Err(error))) => all.fail(error.to_string()),
             Ok(None) => return all,
             Err(_) => break,
         }
     }
     for _ in 0..tasks.len() {
-        all.fail(unanswered);
+        all.fail(timeout_reason);
     }
     tasks.shutdown().await;
     all
@@ -189,12 +192,12 @@ async fn gather(mut tasks: JoinSet<Noted>, unanswered: &str) -> Noted {
 mod tests {
     use super::*;
 
-    /// Fails its third call and never answers its fifth.
-    struct Third;
+    /// Fails its third call, and never completes its fifth.
+    struct FlakyCaller;
 
-    impl Caller for Third {
-        async fn call(&mut self, turn: usize) -> Result<(), Status> {
-            match turn {
+    impl Caller for FlakyCaller {
+        async fn call(&mut self, iteration: usize) -> Result<(), Status> {
+            match iteration {
                 2 => Err(Status::unavailable("the third")),
                 4 => std::future::pending().await,
                 _ => Ok(()),
@@ -203,18 +206,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_notes_every_call() {
+    async fn hung_client_counts_as_one_failure() {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
-        tasks.spawn(repeat(Third, stop));
-        let noted = gather(tasks, "is not answered").await;
-        // What an unanswered client had noted goes with it: it shows as a failure.
-        assert_eq!((noted.samples.len(), noted.failed), (0, 1));
-        assert_eq!(noted.first_failure.as_deref(), Some("is not answered"));
+        tasks.spawn(repeat(FlakyCaller, stop));
+        let results = join_clients(tasks, "is not answered").await;
+        // A hung client's samples are discarded, and it counts as one failure.
+        assert_eq!((results.samples.len(), results.failed), (0, 1));
+        assert_eq!(results.first_failure.as_deref(), Some("is not answered"));
 
         let stop = Arc::new(AtomicBool::new(true));
         let mut tasks = JoinSet::new();
-        tasks.spawn(repeat(Third, stop));
-        assert_eq!(gather(tasks, "").await.failed, 0);
+        tasks.spawn(repeat(FlakyCaller, stop));
+        assert_eq!(join_clients(tasks, "").await.failed, 0);
     }
 }

@@ -1,7 +1,8 @@
-//! Watchers of one key, which is written at a pace.
+//! Watchers of one key, which is written at a fixed rate.
 //!
-//! Promises: the pace is that of an open loop, the same for both systems; an event's time runs from the moment at which its put
-//! was sent, which the value carries, until the watcher has it; an event that has not come long after the last put failed.
+//! The puts are an open loop, with the same rate for both systems. Each value carries the time at which its
+//! put was sent, and an event's latency runs from then until the watcher receives it. Events that are still
+//! missing long after the last put count as a failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,63 +23,61 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::{VALUE_BYTES, gather, window};
-use crate::figures::{Noted, Sample, Stretch};
+use super::{VALUE_BYTES, join_clients, window};
+use crate::figures::{Measurement, Results, Sample};
 use crate::system::System;
 
 const KEY: &[u8] = b"bench/watched";
-/// Events of a second, of all watchers together, unless there are few of them.
+/// The target rate of events for all watchers together. With few watchers, `PUTS_PER_SECOND_MAX` lowers it.
 const EVENTS_PER_SECOND: usize = 50_000;
-/// Puts of a second, at most.
 const PUTS_PER_SECOND_MAX: usize = 100;
-const OPEN_PATIENCE: Duration = Duration::from_secs(30);
-/// Requests of a stream that are not sent yet.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The capacity of a stream's request queue.
 const UNSENT_MAX: usize = 16;
 
-/// Puts of a second for so many watchers.
 fn puts_per_second(watchers: usize) -> usize {
     (EVENTS_PER_SECOND / watchers.max(1)).clamp(1, PUTS_PER_SECOND_MAX)
 }
 
-/// Watchers of each stream when there is one stream to each connection.
-fn of_streams(watchers: usize, streams: usize) -> Vec<usize> {
+/// Divides the watchers evenly among the streams, and omits streams that get none.
+fn watchers_per_stream(watchers: usize, streams: usize) -> Vec<usize> {
     let share = |stream| watchers / streams + usize::from(stream < watchers % streams);
     (0..streams).map(share).filter(|share| *share > 0).collect()
 }
 
-/// One stretch.
-pub(super) async fn stretch(
+/// Measures the delivery of events to `watchers` watchers for `duration`.
+pub(super) async fn measure(
     system: &System,
     channels: &[Channel],
     watchers: usize,
-    long: Duration,
-) -> Result<Stretch, BenchError> {
+    duration: Duration,
+) -> Result<Measurement, BenchError> {
     let mut opening = JoinSet::new();
-    for (channel, share) in channels.iter().zip(of_streams(watchers, channels.len())) {
-        opening.spawn(timeout(OPEN_PATIENCE, open(channel.clone(), share)));
+    for (channel, share) in channels.iter().zip(watchers_per_stream(watchers, channels.len())) {
+        opening.spawn(timeout(OPEN_TIMEOUT, open(channel.clone(), share)));
     }
-    // How many puts there were, once that is known.
-    let (puts, known) = watch::channel(None);
+    // The number of acknowledged puts, published once the load has stopped.
+    let (puts, put_count) = watch::channel(None);
     let mut tasks = JoinSet::new();
     while let Some(joined) = opening.join_next().await {
         let opened = joined.map_err(|error| BenchError::Broken(error.to_string()))?;
         let opened = opened.map_err(|_| BenchError::Etcd("watches are not created".to_owned()))?;
         let stream = opened.map_err(|status| BenchError::Etcd(format!("watch: {}", status.message())))?;
-        tasks.spawn(stream.events(known.clone()));
+        tasks.spawn(stream.events(put_count.clone()));
     }
     let period = Duration::from_secs(1) / u32::try_from(puts_per_second(watchers)).unwrap_or(1);
-    let open = OpenLoop::start(Arc::new(Puts(KvClient::new(channels[0].clone()))), period)?;
-    let window = window(system, long).await;
-    let records = open.finish().await?;
+    let load = OpenLoop::start(Arc::new(Puts(KvClient::new(channels[0].clone()))), period)?;
+    let window = window(system, duration).await;
+    let records = load.finish().await?;
     puts.send_replace(Some(records.acked().count() as u64));
-    let mut noted = gather(tasks, "events are missing").await;
+    let mut results = join_clients(tasks, "events are missing").await;
     for (_, why) in records.failed() {
-        noted.fail(why);
+        results.fail(why);
     }
-    Ok(Stretch { window, noted })
+    Ok(Measurement { window, results })
 }
 
-/// The value begins with the moment.
+/// Sends puts whose value starts with the current time.
 struct Puts(KvClient<Channel>);
 
 impl Target for Puts {
@@ -102,34 +101,35 @@ impl Target for Puts {
 
 struct Stream {
     watchers: u64,
-    /// Open as long as this is there.
+    /// Keeps the stream open.
     _requests: mpsc::Sender<WatchRequest>,
-    answers: Streaming<WatchResponse>,
+    responses: Streaming<WatchResponse>,
 }
 
-/// Creates so many watches on one stream. The first request leaves before headers are awaited: etcd sends them with its first answer.
+/// Creates `watchers` watches on one stream. Queues the first request before awaiting the response headers,
+/// because etcd sends them only with its first response.
 async fn open(channel: Channel, watchers: usize) -> Result<Stream, Status> {
     let (requests, unsent) = mpsc::channel(UNSENT_MAX);
-    // The channel is empty.
+    // Cannot fail, because the channel is empty.
     let _ = requests.try_send(create());
-    let answers = WatchClient::new(channel)
+    let responses = WatchClient::new(channel)
         .watch(ReceiverStream::new(unsent))
         .await?;
-    let mut answers = answers.into_inner();
+    let mut responses = responses.into_inner();
     for watcher in 0..watchers {
         if watcher > 0 {
             let sent = requests.send(create()).await;
             sent.map_err(|_| Status::unavailable("the stream is gone"))?;
         }
-        let answer = answers.message().await?;
-        if !answer.is_some_and(|answer| answer.created && !answer.canceled) {
+        let response = responses.message().await?;
+        if !response.is_some_and(|response| response.created && !response.canceled) {
             return Err(Status::internal("a watch is not created"));
         }
     }
     Ok(Stream {
         watchers: watchers as u64,
         _requests: requests,
-        answers,
+        responses,
     })
 }
 
@@ -143,33 +143,33 @@ fn create() -> WatchRequest {
 }
 
 impl Stream {
-    /// Notes events until each watch has had those of all puts.
-    async fn events(mut self, mut puts: watch::Receiver<Option<u64>>) -> Noted {
-        let (mut noted, mut seen) = (Noted::default(), 0);
+    /// Records events until every watch has received one for each put.
+    async fn events(mut self, mut puts: watch::Receiver<Option<u64>>) -> Results {
+        let (mut results, mut seen) = (Results::default(), 0);
         loop {
-            let all = puts.borrow_and_update().map(|puts| puts * self.watchers);
-            if all.is_some_and(|all| seen >= all) {
-                return noted;
+            let expected = puts.borrow_and_update().map(|puts| puts * self.watchers);
+            if expected.is_some_and(|expected| seen >= expected) {
+                return results;
             }
-            let answer = tokio::select! {
-                answer = self.answers.message() => answer,
-                Ok(()) = puts.changed(), if all.is_none() => continue,
+            let response = tokio::select! {
+                response = self.responses.message() => response,
+                Ok(()) = puts.changed(), if expected.is_none() => continue,
             };
             let at_ns = now_ns();
-            match answer {
-                Ok(Some(answer)) if !answer.canceled => {
-                    seen += answer.events.len() as u64;
-                    noted
+            match response {
+                Ok(Some(response)) if !response.canceled => {
+                    seen += response.events.len() as u64;
+                    results
                         .samples
-                        .extend(answer.events.iter().map(|event| sample(event, at_ns)));
+                        .extend(response.events.iter().map(|event| sample(event, at_ns)));
                 }
                 Ok(_) => {
-                    noted.fail("a watch or its stream ended");
-                    return noted;
+                    results.fail("a watch or its stream ended");
+                    return results;
                 }
                 Err(status) => {
-                    noted.fail(format!("{:?}: {}", status.code(), status.message()));
-                    return noted;
+                    results.fail(format!("{:?}: {}", status.code(), status.message()));
+                    return results;
                 }
             }
         }
@@ -178,8 +178,8 @@ impl Stream {
 
 fn sample(event: &quorate_api::mvccpb::Event, at_ns: u64) -> Sample {
     let value = event.kv.as_ref().map(|kv| &kv.value);
-    let moment = value.and_then(|value| value.first_chunk::<8>());
-    let sent_ns = moment.map_or(at_ns, |moment| u64::from_be_bytes(*moment));
+    let timestamp = value.and_then(|value| value.first_chunk::<8>());
+    let sent_ns = timestamp.map_or(at_ns, |timestamp| u64::from_be_bytes(*timestamp));
     Sample {
         at_ns,
         took_ns: at_ns.saturating_sub(sent_ns),
@@ -191,22 +191,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paces() {
+    fn put_rate_falls_as_watchers_grow() {
         for (watchers, want) in [(1, 100), (100, 100), (1_000, 50), (10_000, 5), (90_000, 1)] {
             assert_eq!(puts_per_second(watchers), want, "{watchers}");
         }
     }
 
     #[test]
-    fn watchers_are_shared_out() {
+    fn watchers_are_divided_among_streams() {
         let cases: &[(usize, usize, &[usize])] = &[(1, 3, &[1]), (7, 3, &[3, 2, 2]), (9, 3, &[3, 3, 3])];
         for (watchers, streams, want) in cases {
-            assert_eq!(of_streams(*watchers, *streams), *want, "{watchers}");
+            assert_eq!(watchers_per_stream(*watchers, *streams), *want, "{watchers}");
         }
     }
 
     #[test]
-    fn an_events_time_runs_from_its_put() {
+    fn event_latency_is_measured_from_its_put() {
         let event = |value: &[u8]| quorate_api::mvccpb::Event {
             kv: Some(quorate_api::mvccpb::KeyValue {
                 value: Bytes::copy_from_slice(value),
@@ -216,8 +216,8 @@ mod tests {
         };
         let cases = [
             ("sent before", event(&[0, 0, 0, 0, 0, 0, 0, 7, 9]), 3),
-            ("a clock that stands", event(&[0, 0, 0, 0, 0, 0, 0, 11]), 0),
-            ("no moment", event(b"v"), 0),
+            ("sent after it was received", event(&[0, 0, 0, 0, 0, 0, 0, 11]), 0),
+            ("no timestamp", event(b"v"), 0),
             ("no key", quorate_api::mvccpb::Event::default(), 0),
         ];
         for (name, event, took_ns) in cases {

@@ -1,9 +1,11 @@
-//! A client of etcd that loses as little time as etcd allows, so that the comparison is of the servers.
+//! An etcd client that fails over as fast as etcd allows, so that the benchmark compares servers, not
+//! clients.
 //!
-//! etcd tells nobody who leads, and a follower holds a put that came while nobody led until it times out seconds later. So
-//! this client writes to the leader; when a put fails or dawdles, one prober asks all members at once, every two
-//! milliseconds, until one says itself that it leads; then all puts without an answer leave again, there. Nothing backs
-//! off while nobody leads. A put that is sent again may be executed twice: etcd has no request ids.
+//! etcd does not notify clients of a new leader, and a follower holds a put that arrives during an election
+//! until it times out, seconds later. So this client writes directly to the leader. When a put fails or is
+//! slow, a prober task polls all members concurrently, every 2 ms and without backoff, until one reports that
+//! it is the leader. All unacknowledged puts are then resent to that member. etcd has no request ids, so a
+//! resent put may be applied twice.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,38 +19,39 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::wire::{Endpoint, PutRequest, StatusResponse};
 use crate::pace::Target;
 
-/// Between two questions who leads, while nobody is known to.
-const PROBE_EVERY: Duration = Duration::from_millis(2);
-/// A member that takes longer to answer the question is asked again.
-const PROBE_PATIENCE: Duration = Duration::from_millis(100);
-/// A put without an answer for this long makes the prober ask; the put itself goes on waiting.
-const DAWDLES_AFTER: Duration = Duration::from_millis(30);
-/// A put fails for good after this, as the other client's writes do.
-const PUT_PATIENCE: Duration = Duration::from_secs(10);
+/// The interval between status requests while the leader is unknown.
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
+/// A status request that takes longer is retried.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+/// A put that has waited this long triggers a probe. The put itself keeps waiting.
+const SLOW_PUT_THRESHOLD: Duration = Duration::from_millis(30);
+/// A put fails permanently after this time, like a write of the Quorate client.
+const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Who leads, as far as the client knows.
+/// The leader that the prober found last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Leader {
     member: usize,
     term: u64,
-    /// Counts what the prober found: a put that failed is sent again after the next find, be it the same leader.
-    found: u64,
+    /// Incremented by each successful probe. A failed put is resent after the next probe, even if it finds
+    /// the same leader.
+    generation: u64,
 }
 
-/// Member and term of a leader that failed a put or lets it wait.
-type Doubt = (usize, u64);
+/// A leader's member index and term.
+type LeaderId = (usize, u64);
 
 impl Leader {
-    fn doubt(self) -> Doubt {
+    fn id(self) -> LeaderId {
         (self.member, self.term)
     }
 }
 
-/// See the module.
+/// A client that writes to the current leader.
 pub(super) struct Client {
     endpoints: Arc<[Endpoint]>,
     leaders: watch::Receiver<Option<Leader>>,
-    doubts: mpsc::Sender<Doubt>,
+    suspects: mpsc::Sender<LeaderId>,
     prober: JoinHandle<()>,
 }
 
@@ -60,50 +63,50 @@ pub(super) struct Puts {
 
 impl Client {
     pub(super) fn new(endpoints: Arc<[Endpoint]>) -> Self {
-        let (found, leaders) = watch::channel(None);
-        // One doubt is as good as many.
-        let (doubts, doubted) = mpsc::channel(1);
-        let prober = tokio::spawn(probe(Arc::clone(&endpoints), doubted, found));
+        let (publisher, leaders) = watch::channel(None);
+        // One pending suspicion is enough to trigger a probe.
+        let (suspects, suspected) = mpsc::channel(1);
+        let prober = tokio::spawn(probe(Arc::clone(&endpoints), suspected, publisher));
         Self {
             endpoints,
             leaders,
-            doubts,
+            suspects,
             prober,
         }
     }
 
-    /// Puts until it is acknowledged or the patience is over.
+    /// Retries the put until it is acknowledged or `PUT_TIMEOUT` expires.
     async fn put(&self, request: PutRequest) -> Result<(), String> {
         let mut leaders = self.leaders.clone();
-        let deadline = Instant::now() + PUT_PATIENCE;
-        let mut last = "no leader".to_owned();
+        let deadline = Instant::now() + PUT_TIMEOUT;
+        let mut last_error = "no leader".to_owned();
         let acknowledged = async {
-            let mut tried = 0;
+            let mut tried_generation = 0;
             loop {
                 let next = leaders
-                    .wait_for(|leader| leader.is_some_and(|leader| leader.found > tried))
+                    .wait_for(|leader| leader.is_some_and(|leader| leader.generation > tried_generation))
                     .await;
                 let Some(leader) = next.ok().and_then(|leader| *leader) else {
                     return;
                 };
-                tried = leader.found;
+                tried_generation = leader.generation;
                 match self.attempt(leader, &request, &mut leaders.clone()).await {
                     Attempt::Acknowledged => return,
                     Attempt::Failed(why) => {
-                        last = why;
-                        let _ = self.doubts.try_send(leader.doubt());
+                        last_error = why;
+                        let _ = self.suspects.try_send(leader.id());
                     }
-                    Attempt::Overtaken => {}
+                    Attempt::LeaderChanged => {}
                 }
             }
         };
         match timeout_at(deadline, Box::pin(acknowledged)).await {
             Ok(()) => Ok(()),
-            Err(_) => Err(format!("not acknowledged within {PUT_PATIENCE:?}: {last}")),
+            Err(_) => Err(format!("not acknowledged within {PUT_TIMEOUT:?}: {last_error}")),
         }
     }
 
-    /// One attempt at one leader; given up only when another is found.
+    /// Sends the put to one leader. Stops waiting only if the prober finds a different leader.
     async fn attempt(
         &self,
         leader: Leader,
@@ -111,21 +114,21 @@ impl Client {
         leaders: &mut watch::Receiver<Option<Leader>>,
     ) -> Attempt {
         let Some(endpoint) = self.endpoints.get(leader.member) else {
-            return Attempt::Overtaken;
+            return Attempt::LeaderChanged;
         };
         let put = endpoint.put(request.clone());
         tokio::pin!(put);
-        let answer = loop {
+        let response = loop {
             tokio::select! {
                 biased;
-                answer = &mut put => break answer,
-                _ = leaders.wait_for(|now| now.is_some_and(|now| now.doubt() != leader.doubt())) => {
-                    return Attempt::Overtaken;
+                response = &mut put => break response,
+                _ = leaders.wait_for(|current| current.is_some_and(|current| current.id() != leader.id())) => {
+                    return Attempt::LeaderChanged;
                 }
-                () = sleep(DAWDLES_AFTER) => { let _ = self.doubts.try_send(leader.doubt()); }
+                () = sleep(SLOW_PUT_THRESHOLD) => { let _ = self.suspects.try_send(leader.id()); }
             }
         };
-        answer.map_or_else(
+        response.map_or_else(
             |status| Attempt::Failed(status.message().to_owned()),
             |_| Attempt::Acknowledged,
         )
@@ -135,8 +138,8 @@ impl Client {
 enum Attempt {
     Acknowledged,
     Failed(String),
-    /// Another leader was found meanwhile.
-    Overtaken,
+    /// The prober found a different leader while the put was in flight.
+    LeaderChanged,
 }
 
 impl Drop for Client {
@@ -166,22 +169,26 @@ pub(super) fn key(prefix: &str, sequence: u64) -> Vec<u8> {
     format!("{prefix}{sequence:08}").into_bytes()
 }
 
-/// Finds the leader, and again whenever the last one found is doubted.
+/// Finds the leader, and repeats the search whenever a put suspects that leader.
 async fn probe(
     endpoints: Arc<[Endpoint]>,
-    mut doubted: mpsc::Receiver<Doubt>,
+    mut suspected: mpsc::Receiver<LeaderId>,
     leaders: watch::Sender<Option<Leader>>,
 ) {
-    let mut found = 0;
+    let mut generation = 0;
     loop {
-        let (member, term) = search(&endpoints).await;
-        found += 1;
-        leaders.send_replace(Some(Leader { member, term, found }));
-        // Asking in circles, when it leads and yet does not answer all puts, goes no faster than this.
-        sleep(PROBE_EVERY).await;
+        let (member, term) = find_leader(&endpoints).await;
+        generation += 1;
+        leaders.send_replace(Some(Leader {
+            member,
+            term,
+            generation,
+        }));
+        // Limits the probe rate when the member is still the leader but some puts fail or are slow.
+        sleep(PROBE_INTERVAL).await;
         loop {
-            match doubted.recv().await {
-                Some(doubt) if doubt == (member, term) => break,
+            match suspected.recv().await {
+                Some(id) if id == (member, term) => break,
                 Some(_) => {}
                 None => return,
             }
@@ -189,30 +196,31 @@ async fn probe(
     }
 }
 
-/// Asks all members at once, and each again until one says itself that it leads. One that hangs holds up nobody.
-async fn search(endpoints: &[Endpoint]) -> (usize, u64) {
-    let ask = |(member, endpoint): (usize, &Endpoint)| {
+/// Polls all members concurrently until one reports that it is the leader. A hung member does not delay the
+/// others.
+async fn find_leader(endpoints: &[Endpoint]) -> (usize, u64) {
+    let query = |(member, endpoint): (usize, &Endpoint)| {
         let endpoint = endpoint.clone();
         async move {
             loop {
-                if let Ok(Ok(status)) = timeout(PROBE_PATIENCE, endpoint.status()).await
-                    && status.says_it_leads()
+                if let Ok(Ok(status)) = timeout(PROBE_TIMEOUT, endpoint.status()).await
+                    && status.is_leader()
                 {
                     return (member, status.raft_term);
                 }
-                sleep(PROBE_EVERY).await;
+                sleep(PROBE_INTERVAL).await;
             }
         }
         .boxed()
     };
-    select_all(endpoints.iter().enumerate().map(ask)).await.0
+    select_all(endpoints.iter().enumerate().map(query)).await.0
 }
 
-/// What all members say, all asked at once.
-pub(super) async fn statuses(endpoints: &[Endpoint], patience: Duration) -> Vec<Option<StatusResponse>> {
-    let ask = |endpoint: &Endpoint| {
+/// Requests the status of all members concurrently. A request that fails or times out yields `None`.
+pub(super) async fn statuses(endpoints: &[Endpoint], max_wait: Duration) -> Vec<Option<StatusResponse>> {
+    let query = |endpoint: &Endpoint| {
         let endpoint = endpoint.clone();
-        async move { timeout(patience, endpoint.status()).await.ok()?.ok() }
+        async move { timeout(max_wait, endpoint.status()).await.ok()?.ok() }
     };
-    join_all(endpoints.iter().map(ask)).await
+    join_all(endpoints.iter().map(query)).await
 }

@@ -1,4 +1,4 @@
-//! The etcd members as a system that rounds strike.
+//! An etcd cluster as a system under test.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,24 +17,24 @@ use super::members::{Member, Members};
 use super::wire::{DeleteRangeRequest, Endpoint, RangeRequest, end_of};
 use crate::error::BenchError;
 use crate::fault::Fault;
-use crate::judge::{Tally, judge_versions};
+use crate::judge::{Anomalies, check_versions};
 use crate::pace::Target;
 use crate::record::Records;
-use crate::system::{Reign, System};
+use crate::system::{Leadership, System};
 
-const START_PATIENCE: Duration = Duration::from_secs(60);
-const STATUS_PATIENCE: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Entries that a follower may lack for the group to count as settled: under load it always lacks some.
-const BEHIND_MAX: u64 = 100;
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How many entries a follower may lag in a settled cluster. Under load it always lags a little.
+const LAG_MAX: u64 = 100;
 /// Keys in one page of a listing.
 const PAGE_KEYS: i64 = 10_000;
 
-/// See the module.
+/// A running etcd cluster and its clients.
 pub(crate) struct Group {
     timing: Timing,
     members: Members,
-    /// Connections for looking and checking, apart from those that are measured.
+    /// Connections for status requests and checks, separate from the measured client's.
     control: Arc<[Endpoint]>,
     client: Arc<Client>,
     rounds: AtomicU64,
@@ -42,7 +42,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Starts as many members as the other cluster has and waits until they serve.
+    /// Starts the members and waits until they have settled.
     pub(crate) async fn start(
         program: &Path,
         timing: Timing,
@@ -69,37 +69,38 @@ impl Group {
             rounds: AtomicU64::new(0),
             prefix: Mutex::new(String::new()),
         };
-        group.settled(START_PATIENCE).await?;
+        group.settled(START_TIMEOUT).await?;
         Ok(group)
     }
 
-    async fn look(&self) -> Result<Reign, String> {
-        let mut all = Vec::new();
+    async fn check_settled(&self) -> Result<Leadership, String> {
+        let mut responses = Vec::new();
         for (member, status) in self
             .members
             .all()
             .iter()
-            .zip(statuses(&self.control, STATUS_PATIENCE).await)
+            .zip(statuses(&self.control, STATUS_TIMEOUT).await)
         {
-            all.push(status.ok_or_else(|| format!("member {} did not return its status", member.name()))?);
+            responses
+                .push(status.ok_or_else(|| format!("member {} did not return its status", member.name()))?);
         }
-        let leader = all
+        let leader = responses
             .iter()
-            .position(super::wire::StatusResponse::says_it_leads)
+            .position(super::wire::StatusResponse::is_leader)
             .ok_or("no member is the leader")?;
         let (term, id, applied) = (
-            all[leader].raft_term,
-            all[leader].member_id(),
-            all[leader].raft_applied_index,
+            responses[leader].raft_term,
+            responses[leader].member_id(),
+            responses[leader].raft_applied_index,
         );
-        for (member, status) in self.members.all().iter().zip(&all) {
+        for (member, status) in self.members.all().iter().zip(&responses) {
             if status.raft_term != term || status.leader != id {
                 return Err(format!(
                     "member {} does not follow the leader of term {term}",
                     member.name()
                 ));
             }
-            if status.raft_applied_index + BEHIND_MAX < applied {
+            if status.raft_applied_index + LAG_MAX < applied {
                 return Err(format!(
                     "member {} has applied {} of {applied}",
                     member.name(),
@@ -107,25 +108,25 @@ impl Group {
                 ));
             }
         }
-        Ok(Reign { leader, term })
+        Ok(Leadership { leader, term })
     }
 
-    async fn settled(&self, patience: Duration) -> Result<Reign, BenchError> {
-        let begun = Instant::now();
+    async fn settled(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
+        let started = Instant::now();
         loop {
-            let why = match self.look().await {
-                Ok(reign) => return Ok(reign),
+            let why = match self.check_settled().await {
+                Ok(leadership) => return Ok(leadership),
                 Err(why) => why,
             };
-            if begun.elapsed() > patience {
+            if started.elapsed() > max_wait {
                 let system = self.timing.name().to_owned();
                 return Err(BenchError::Unsettled {
                     system,
-                    after_s: patience.as_secs(),
+                    after_s: max_wait.as_secs(),
                     why,
                 });
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -151,11 +152,11 @@ impl Group {
         self.prefix.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn check_round(&self, records: &Records) -> Result<Tally, BenchError> {
+    async fn check_round(&self, records: &Records) -> Result<Anomalies, BenchError> {
         let prefix = self.prefix().clone();
         let failed =
             |status: tonic::Status| BenchError::Etcd(format!("check the round: {}", status.message()));
-        let leader = self.settled(START_PATIENCE).await?.leader;
+        let leader = self.settled(START_TIMEOUT).await?.leader;
         let endpoint = self.endpoint(leader)?;
         let (mut versions, mut from, end) = (
             BTreeMap::new(),
@@ -184,13 +185,13 @@ impl Group {
             .acked()
             .map(|(sequence, _)| key(&prefix, sequence))
             .collect();
-        let tally = judge_versions(acked.iter().map(Vec::as_slice), &versions);
-        let all = DeleteRangeRequest {
+        let anomalies = check_versions(acked.iter().map(Vec::as_slice), &versions);
+        let request = DeleteRangeRequest {
             key: prefix.into_bytes(),
             range_end: end,
         };
-        endpoint.delete_range(all).await.map_err(failed)?;
-        Ok(tally)
+        endpoint.delete_range(request).await.map_err(failed)?;
+        Ok(anomalies)
     }
 }
 
@@ -199,8 +200,8 @@ impl System for Group {
         self.timing.name()
     }
 
-    fn settle(&self, patience: Duration) -> BoxFuture<'_, Result<Reign, BenchError>> {
-        self.settled(patience).boxed()
+    fn settle(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
+        self.settled(max_wait).boxed()
     }
 
     fn begin(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
@@ -213,7 +214,7 @@ impl System for Group {
         futures_util::future::ready(Ok(puts)).boxed()
     }
 
-    fn strike(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+    fn inject(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             match fault {
                 Fault::Kill => self.members.get(leader)?.signal(Signal::KILL),
@@ -236,7 +237,7 @@ impl System for Group {
         .boxed()
     }
 
-    fn steps(&self, _reign: Reign) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
+    fn steps(&self, _leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
         futures_util::future::ready(Ok(Vec::new())).boxed()
     }
 
@@ -248,7 +249,7 @@ impl System for Group {
         }
     }
 
-    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Tally, BenchError>> {
+    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>> {
         self.check_round(records).boxed()
     }
 

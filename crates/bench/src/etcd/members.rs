@@ -1,7 +1,6 @@
-//! The etcd members as child processes.
+//! Runs etcd members as child processes.
 //!
-//! Promises: each writes with fsync, into a directory of its own, and dies with this process's handle on it. Left out on purpose:
-//! who leads, and whatever is said to them.
+//! Each member has its own data directory and runs with fsync enabled. Dropping a member's handle kills it.
 
 use std::fs::OpenOptions;
 use std::net::TcpListener;
@@ -18,12 +17,12 @@ use tokio::time::timeout;
 use super::Timing;
 use crate::error::BenchError;
 
-const TERM_PATIENCE: Duration = Duration::from_secs(30);
-/// Where ports are looked for, and how often.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The range in which free ports are searched for.
 const PORTS: std::ops::Range<u16> = 10_000..14_980;
 const PORT_ATTEMPTS: usize = 200;
 
-/// The members of one group. Dropping it kills what still runs.
+/// The members of one etcd cluster. Dropping it kills those that are still running.
 pub struct Members {
     members: Vec<Member>,
     addresses: Vec<String>,
@@ -39,10 +38,10 @@ pub struct Member {
 }
 
 impl Members {
-    /// So many members that know of one another and have not been started.
+    /// Configures a cluster with this many members, without starting them.
     ///
     /// # Errors
-    /// When there is no directory, or there are no ports.
+    /// If the directory cannot be created, or no free ports are found.
     pub fn new(program: &Path, timing: Timing, members: usize, directory: &Path) -> Result<Self, BenchError> {
         let directory = directory.join(timing.name());
         std::fs::create_dir_all(&directory)
@@ -92,23 +91,23 @@ impl Members {
         &self.members
     }
 
-    /// Where clients reach them, in the same order.
+    /// The members' client addresses, in the order of [`Self::all`].
     #[must_use]
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// The member of that place.
+    /// The member with this index.
     ///
     /// # Errors
-    /// There is none.
+    /// If the index is out of range.
     pub fn get(&self, member: usize) -> Result<&Member, BenchError> {
         self.members
             .get(member)
             .ok_or_else(|| BenchError::Broken(format!("there is no etcd member {member}")))
     }
 
-    /// Kills all of them: they hold nothing that anybody wants to keep.
+    /// Kills all members. Their data is not needed, so there is no graceful shutdown.
     pub async fn stop(&self) {
         for member in &self.members {
             if member.signal(Signal::KILL).is_ok() {
@@ -123,7 +122,7 @@ impl Member {
         &self.name
     }
 
-    /// Starts it, with the data of its earlier life.
+    /// Starts the member, with its data from any earlier run.
     ///
     /// # Errors
     /// When the program cannot be run.
@@ -152,38 +151,38 @@ impl Member {
             .and_then(|pid| i32::try_from(pid).ok())
             .and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| BenchError::Etcd(format!("member {} is not running", self.name)))?;
-        // Nobody waits for the child but `ended`, so the number is still its own.
+        // Only `ended` reaps the child, so the process id cannot have been reused.
         kill_process(pid, signal)
             .map_err(|errno| BenchError::io(format!("signal etcd member {}", self.name), errno.into()))
     }
 
-    /// Kills it without a word.
+    /// Sends SIGKILL to the member.
     ///
     /// # Errors
-    /// It does not run.
+    /// If the member is not running.
     pub fn kill(&self) -> Result<(), BenchError> {
         self.signal(Signal::KILL)
     }
 
-    /// The process, while it runs.
+    /// The process id, while the member is running.
     #[must_use]
     pub fn pid(&self) -> Option<u32> {
         self.child().as_ref().and_then(Child::id)
     }
 
-    /// Waits until it has ended.
+    /// Waits until the process has exited.
     ///
     /// # Errors
-    /// It does not end; it is killed then.
+    /// If the process does not exit in time. It is then killed.
     pub async fn ended(&self) -> Result<(), BenchError> {
         let Some(mut child) = self.child().take() else {
             return Ok(());
         };
-        match timeout(TERM_PATIENCE, child.wait()).await {
+        match timeout(SHUTDOWN_TIMEOUT, child.wait()).await {
             Ok(ended) => ended
                 .map(drop)
                 .map_err(|cause| BenchError::io("wait for etcd to exit", cause)),
-            // Dropping it kills it.
+            // Dropping `child` kills the process.
             Err(_) => Err(BenchError::Etcd(format!("member {} did not exit", self.name))),
         }
     }
@@ -193,11 +192,11 @@ impl Member {
     }
 }
 
-/// Ports of 127.0.0.1 that are free now, one after the other. They lie below those that the kernel gives to outgoing
-/// connections, which could otherwise occupy the port of a member that is down.
+/// Finds consecutive ports on 127.0.0.1 that are free now. They are below the ephemeral range, so an outgoing
+/// connection cannot take the port of a member that is down.
 fn free_ports(count: usize) -> Result<Vec<u16>, BenchError> {
     for _ in 0..PORT_ATTEMPTS {
-        let start = PORTS.start.saturating_add(fraction_of(PORTS.end - PORTS.start));
+        let start = PORTS.start.saturating_add(random_below(PORTS.end - PORTS.start));
         let ports: Vec<u16> = (start..).take(count).collect();
         if ports
             .iter()
@@ -212,7 +211,7 @@ fn free_ports(count: usize) -> Result<Vec<u16>, BenchError> {
 }
 
 /// A random number below `width`.
-#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // it is below a u16
-fn fraction_of(width: u16) -> u16 {
+#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // the result fits in a u16
+fn random_below(width: u16) -> u16 {
     (f64::from(width) * random_fraction()) as u16
 }

@@ -1,4 +1,4 @@
-//! A real etcd beside the cluster, for comparison: its processes, and a client that loses as little time as etcd allows.
+//! Runs a real etcd for comparison: its processes, and a client that fails over as fast as etcd allows.
 
 mod client;
 mod group;
@@ -10,12 +10,12 @@ mod wire;
 pub(crate) use group::Group;
 pub use members::{Member, Members};
 
-/// How fast etcd's members notice that their leader is gone.
+/// etcd's heartbeat interval and election timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Timing {
-    /// As it is delivered: heartbeat 100 ms, election 1,000 ms.
+    /// etcd's defaults: heartbeat 100 ms, election 1,000 ms.
     Default,
-    /// As fast as its flags allow to be sensible: heartbeat 10 ms, election 50 ms.
+    /// The fastest practical settings: heartbeat 10 ms, election 50 ms.
     Fast,
 }
 

@@ -1,5 +1,5 @@
-//! Rounds against a real etcd. Its binary is not part of the project: `QUORATE_ETCD_BIN` names the directory where one is, or this is skipped;
-//! `QUORATE_REQUIRE_ETCD=1` turns that into a failure.
+//! Runs rounds against a real etcd, whose binary is not part of the project. `QUORATE_ETCD_BIN` names its
+//! directory. Without that variable the tests are skipped, or fail if `QUORATE_REQUIRE_ETCD=1`.
 
 use std::io::{Write, stderr};
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Group, Timing};
 use crate::fault::Fault;
-use crate::pauses::Meter;
+use crate::pauses::StallMonitor;
 use crate::round;
 use crate::system::System;
 
@@ -15,7 +15,7 @@ fn program() -> Option<PathBuf> {
     let Some(directory) = std::env::var_os("QUORATE_ETCD_BIN").map(PathBuf::from) else {
         let is_required = std::env::var_os("QUORATE_REQUIRE_ETCD").is_some_and(|value| value == "1");
         assert!(!is_required, "QUORATE_ETCD_BIN names no directory with an etcd");
-        // What `eprintln!` says in a test that passes is not shown.
+        // The test harness hides the output of `eprintln!` when a test passes.
         writeln!(
             stderr(),
             "skipped: QUORATE_ETCD_BIN names no directory with an etcd"
@@ -26,29 +26,29 @@ fn program() -> Option<PathBuf> {
     Some(directory.join("etcd"))
 }
 
-/// With etcd's own timing: a busy machine stalls for longer than the election timeout of the fast one, and a leader that
-/// changes between the look at it and the fault refuses the transfer.
+/// Uses etcd's default timing. A busy machine can stall for longer than the fast election timeout, and a
+/// transfer is rejected if the leader changes between the status request and the fault.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_round_of_each_fault() {
+async fn etcd_recovers_from_each_fault() {
     let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let group = Group::start(&program, Timing::Default, 3, directory.path())
         .await
         .expect("etcd starts");
-    let meter = Meter::start(directory.path()).expect("starts");
+    let monitor = StallMonitor::start(directory.path()).expect("starts");
     for fault in Fault::ALL {
-        let round = round::run(&group, fault, Duration::from_secs(60), &meter)
+        let round = round::run(&group, fault, Duration::from_secs(60), &monitor)
             .await
             .expect("a round");
         eprintln!("{fault}: {round:?}");
         assert!(round.gap.is_some(), "{fault}: {round:?}");
-        assert_eq!((round.failed, round.tally.lost), (0, 0), "{fault}: {round:?}");
+        assert_eq!((round.failed, round.anomalies.lost), (0, 0), "{fault}: {round:?}");
     }
     Box::new(group).stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_takes_the_flags_of_the_fast_timing() {
+async fn etcd_accepts_the_fast_timing_flags() {
     let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let group = Group::start(&program, Timing::Fast, 3, directory.path())

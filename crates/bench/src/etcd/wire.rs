@@ -1,4 +1,4 @@
-//! The part of etcd's v3 API that the bench speaks: the messages with the fields that it needs, and the calls.
+//! The subset of etcd's v3 API that the benchmark uses. Messages declare only the fields that it needs.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use tonic_prost::ProstCodec;
 
 use crate::error::BenchError;
 
-/// Longest time to connect on one machine.
-const CONNECT_PATIENCE: Duration = Duration::from_millis(500);
+/// Short, because the members run on this machine.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Header {
@@ -90,7 +90,7 @@ impl StatusResponse {
         self.header.as_ref().map_or(0, |header| header.member_id)
     }
 
-    pub(super) fn says_it_leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.leader != 0 && self.leader == self.member_id()
     }
 }
@@ -104,14 +104,14 @@ pub(super) struct MoveLeaderRequest {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct MoveLeaderResponse {}
 
-/// A way to one member.
+/// A gRPC channel to one member.
 #[derive(Debug, Clone)]
 pub(super) struct Endpoint(Channel);
 
 impl Endpoint {
-    /// Dials at its first use, and again after each loss.
+    /// Connects on first use, and reconnects after a lost connection.
     pub(super) fn new(address: &str) -> Result<Self, BenchError> {
-        let endpoint = channel_endpoint(address, CONNECT_PATIENCE);
+        let endpoint = channel_endpoint(address, CONNECT_TIMEOUT);
         let endpoint = endpoint.map_err(|error| BenchError::Etcd(format!("{address}: {error}")))?;
         Ok(Self(connect_lazy(&endpoint, std::sync::Arc::new(Tcp))))
     }
@@ -144,16 +144,16 @@ impl Endpoint {
         .await
     }
 
-    async fn call<Q, A>(&self, path: &'static str, request: Q) -> Result<A, Status>
+    async fn call<Req, Resp>(&self, path: &'static str, request: Req) -> Result<Resp, Status>
     where
-        Q: Message + Send + Sync + 'static,
-        A: Message + Default + Send + Sync + 'static,
+        Req: Message + Send + Sync + 'static,
+        Resp: Message + Default + Send + Sync + 'static,
     {
         let mut grpc = tonic::client::Grpc::new(self.0.clone());
         grpc.ready()
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        let codec = ProstCodec::<Q, A>::default();
+        let codec = ProstCodec::<Req, Resp>::default();
         Ok(grpc
             .unary(Request::new(request), PathAndQuery::from_static(path), codec)
             .await?
@@ -161,7 +161,7 @@ impl Endpoint {
     }
 }
 
-/// The end of the range of all keys that begin with `prefix`, which is not empty and does not end with 0xff.
+/// The range end for all keys with `prefix`. The prefix must not be empty or end with 0xff.
 pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
@@ -194,7 +194,7 @@ mod tests {
             &b"\x0a\x04\x08\x09\x10\x07\x12\x013\x18\x01\x20\x07\x28\x02\x30\x04\x38\x02"[..],
         );
         let status = status.expect("decodes");
-        assert!(status.says_it_leads());
+        assert!(status.is_leader());
         assert_eq!((status.raft_term, status.raft_applied_index), (4, 2));
         assert_eq!(end_of(b"bench/1/"), b"bench/10");
     }

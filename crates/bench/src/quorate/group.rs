@@ -1,4 +1,4 @@
-//! The cluster under test.
+//! A Quorate cluster as a system under test.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,44 +12,44 @@ use quorate_local::{Cluster, Plan, Process, State};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fill::small_collection;
-use super::target::{DATABASE, Ground, Stream, row_name};
+use super::target::{DATABASE, Layout, Stream, row_name};
 use crate::error::BenchError;
 use crate::fault::Fault;
-use crate::judge::Tally;
+use crate::judge::Anomalies;
 use crate::options::Options;
 use crate::pace::Target;
 use crate::record::Records;
-use crate::system::{Reign, System};
+use crate::system::{Leadership, System};
 
-/// Its name in tables and records.
+/// The system's name in reports.
 pub(crate) const NAME: &str = "quorate";
-/// Until a new cluster serves.
-const START_PATIENCE: Duration = Duration::from_secs(60);
-/// A status that takes longer is asked for again.
-const STATUS_PATIENCE: Duration = Duration::from_secs(1);
-/// What prepares and checks rounds may take this long: it is not what is measured.
-const CONTROL_PATIENCE: Duration = Duration::from_secs(60);
-/// An orderly shutdown; after it the replica is killed and the round fails.
-const TERM_PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks at replicas that are not where they should be.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a new cluster may take to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// A status request that takes longer is retried.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The deadline of calls that prepare and check rounds. They are not measured, so it is generous.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a replica may take to exit after SIGTERM before the round fails.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval between status checks while the cluster settles.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// See the module.
+/// A running Quorate cluster and its clients.
 pub(crate) struct Group {
     cluster: Cluster,
-    /// Prepares, looks and checks.
+    /// The client for preparing and checking rounds, and for status requests.
     control: Client,
-    /// The one whose waiting is measured. It has connections of its own.
+    /// The client whose gaps are measured. It has its own connections.
     measured: Client,
     writes: Writes,
     rounds: AtomicU64,
     round: Mutex<Option<Round>>,
 }
 
-/// The round that is under way.
+/// The round in progress.
 #[derive(Debug, Clone)]
 struct Round {
-    ground: Ground,
+    layout: Layout,
     id_before: u64,
 }
 
@@ -61,9 +61,9 @@ impl Group {
             plan = plan.profile(profile);
         }
         let cluster = Cluster::start(plan).await?;
-        cluster.ready(START_PATIENCE).await?;
+        cluster.ready(START_TIMEOUT).await?;
         let connect = || Client::connect(cluster.seeds()).map_err(BenchError::call("connect to the cluster"));
-        let (control, measured) = (connect()?.with_deadline(CONTROL_PATIENCE), connect()?);
+        let (control, measured) = (connect()?.with_deadline(CONTROL_TIMEOUT), connect()?);
         let writes = measured.writes();
         create_database(&control, DATABASE).await?;
         Ok(Self {
@@ -84,7 +84,7 @@ impl Group {
         self.cluster.seeds()
     }
 
-    /// The process ids of the replicas that run.
+    /// The process ids of the running replicas.
     pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
         self.cluster.processes().iter().filter_map(Process::pid)
     }
@@ -94,16 +94,16 @@ impl Group {
         process.ok_or_else(|| BenchError::Broken(format!("there is no replica {member}")))
     }
 
-    /// Why the replicas are not all where they should be, or who leads. `goal` is the position that all must reach; it
-    /// is set to the leader's when one is first seen.
-    async fn look(&self, goal: &mut Option<u64>) -> Result<Reign, String> {
-        let asking = self.control.with_deadline(STATUS_PATIENCE);
+    /// Returns the leader if the cluster has settled, or else the reason why it has not. All replicas must
+    /// have applied `goal`, which is set to the leader's commit index when a leader is first seen.
+    async fn check_settled(&self, goal: &mut Option<u64>) -> Result<Leadership, String> {
+        let client = self.control.with_deadline(STATUS_TIMEOUT);
         let mut statuses = Vec::new();
         for process in self.cluster.processes() {
             if process.state() != State::Running {
                 return Err(format!("replica {}: {:?}", process.name(), process.state()));
             }
-            let status = asking.cluster().status(process.node()).await;
+            let status = client.cluster().status(process.node()).await;
             statuses.push(status.map_err(|error| format!("replica {}: {error}", process.name()))?);
         }
         let leader = statuses
@@ -119,12 +119,12 @@ impl Group {
         let goal = *goal.get_or_insert(statuses[leader].committed_index);
         for status in &statuses {
             let name = &status.name;
-            let follows = status
+            let known_leader = status
                 .topology
                 .as_ref()
                 .and_then(|topology| topology.leader.as_ref())
                 .map(|of| of.node_id);
-            if term_of(status) != term || follows != node {
+            if term_of(status) != term || known_leader != node {
                 return Err(format!(
                     "replica {name} does not follow the leader of term {term}"
                 ));
@@ -139,30 +139,30 @@ impl Group {
                 return Err(format!("replica {name} has no liveness link to {}", peer.node_id));
             }
         }
-        Ok(Reign { leader, term })
+        Ok(Leadership { leader, term })
     }
 
-    async fn settled(&self, patience: Duration) -> Result<Reign, BenchError> {
-        let (begun, mut goal) = (Instant::now(), None);
+    async fn settled(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
+        let (started, mut goal) = (Instant::now(), None);
         loop {
-            let why = match self.look(&mut goal).await {
-                Ok(reign) => return Ok(reign),
+            let why = match self.check_settled(&mut goal).await {
+                Ok(leadership) => return Ok(leadership),
                 Err(why) => why,
             };
-            if begun.elapsed() > patience {
+            if started.elapsed() > max_wait {
                 return Err(BenchError::Unsettled {
                     system: NAME.to_owned(),
-                    after_s: patience.as_secs(),
+                    after_s: max_wait.as_secs(),
                     why,
                 });
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn begin_round(&self) -> Result<Arc<dyn Target>, BenchError> {
-        let ground = Ground::new(self.rounds.fetch_add(1, Ordering::Relaxed));
-        for name in ground.collections() {
+        let layout = Layout::new(self.rounds.fetch_add(1, Ordering::Relaxed));
+        for name in layout.collections() {
             let created = self
                 .control
                 .root()
@@ -170,15 +170,15 @@ impl Group {
                 .await;
             created.map_err(BenchError::call("create the round's collections"))?;
         }
-        let id_before = self.take_id().await?;
+        let id_before = self.allocate_id().await?;
         *self.round.lock().unwrap_or_else(PoisonError::into_inner) = Some(Round {
-            ground: ground.clone(),
+            layout: layout.clone(),
             id_before,
         });
-        Ok(Stream::target(ground, self.writes.clone()))
+        Ok(Stream::target(layout, self.writes.clone()))
     }
 
-    async fn take_id(&self) -> Result<u64, BenchError> {
+    async fn allocate_id(&self) -> Result<u64, BenchError> {
         let ids = self
             .control
             .ids()
@@ -188,29 +188,29 @@ impl Group {
         Ok(ids.start)
     }
 
-    async fn check_round(&self, records: &Records) -> Result<Tally, BenchError> {
+    async fn check_round(&self, records: &Records) -> Result<Anomalies, BenchError> {
         let round = self.round.lock().unwrap_or_else(PoisonError::into_inner).take();
         let round =
             round.ok_or_else(|| BenchError::Broken("a round was checked before it started".to_owned()))?;
-        let id_after = self.take_id().await?;
+        let id_after = self.allocate_id().await?;
         let mut listed = Vec::new();
-        for collection in round.ground.collections() {
+        for collection in round.layout.collections() {
             let partitions = self.control.root().list_partitions_all(DATABASE, &collection);
             let partitions: Vec<v1::Partition> = partitions
                 .try_collect()
                 .await
                 .map_err(BenchError::call("list the partitions of the round"))?;
-            // The one that each collection is born with.
+            // Skip the default partition, which was created with the collection.
             let written = partitions
                 .into_iter()
                 .filter(|partition| partition.id > round.id_before);
             listed.extend(written.map(|partition| (row_name(&collection, &partition.name), partition.id)));
         }
-        let tally = round
-            .ground
-            .evidence(records, (round.id_before, id_after), listed)
-            .judge();
-        for name in round.ground.collections() {
+        let anomalies = round
+            .layout
+            .history(records, (round.id_before, id_after), listed)
+            .check();
+        for name in round.layout.collections() {
             let request = v1::DropCollectionRequest {
                 request: None,
                 database: DATABASE.to_owned(),
@@ -222,18 +222,18 @@ impl Group {
                 .await
                 .map_err(BenchError::call("drop the round's collections"))?;
         }
-        Ok(tally)
+        Ok(anomalies)
     }
 
-    /// The steps of whoever leads in a later term than `reign`.
-    async fn later_steps(&self, reign: Reign) -> Result<Vec<(String, u64)>, BenchError> {
-        let begun = Instant::now();
-        while begun.elapsed() < STATUS_PATIENCE * 5 {
+    /// The failover steps of the leader whose term is later than that of `leadership`.
+    async fn next_leader_steps(&self, leadership: Leadership) -> Result<Vec<(String, u64)>, BenchError> {
+        let started = Instant::now();
+        while started.elapsed() < STATUS_TIMEOUT * 5 {
             let leader = self.control.leader().borrow().clone();
-            if let Some(leader) = leader.filter(|leader| leader.term.0 > reign.term)
+            if let Some(leader) = leader.filter(|leader| leader.term.0 > leadership.term)
                 && let Ok(status) = self
                     .control
-                    .with_deadline(STATUS_PATIENCE)
+                    .with_deadline(STATUS_TIMEOUT)
                     .cluster()
                     .status(leader.node)
                     .await
@@ -247,29 +247,29 @@ impl Group {
                     .map(|phase| (phase.name, phase.monotonic_ns))
                     .collect());
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
-        // A round without steps is a round; the table shows what the others had.
+        // The round is still valid without steps. The table shows those of the other rounds.
         Ok(Vec::new())
     }
 
-    async fn has_ended(&self, process: &Process) -> Result<(), BenchError> {
-        let ended = timeout(TERM_PATIENCE, process.exited()).await;
+    async fn wait_for_clean_exit(&self, process: &Process) -> Result<(), BenchError> {
+        let ended = timeout(SHUTDOWN_TIMEOUT, process.exited()).await;
         match (ended, process.state()) {
             (Ok(()), State::Exited(how)) if how.ends_with(": 0") => Ok(()),
-            (Ok(()), state) => Err(unordered(process, &format!("ended in state {state:?}"))),
-            (Err(_), _) => Err(unordered(
+            (Ok(()), state) => Err(shutdown_error(process, &format!("ended in state {state:?}"))),
+            (Err(_), _) => Err(shutdown_error(
                 process,
-                &format!("was still running {} s later", TERM_PATIENCE.as_secs()),
+                &format!("was still running {} s later", SHUTDOWN_TIMEOUT.as_secs()),
             )),
         }
     }
 }
 
-fn unordered(process: &Process, what: &str) -> BenchError {
+fn shutdown_error(process: &Process, what: &str) -> BenchError {
     BenchError::Unsettled {
         system: NAME.to_owned(),
-        after_s: TERM_PATIENCE.as_secs(),
+        after_s: SHUTDOWN_TIMEOUT.as_secs(),
         why: format!(
             "replica {} was sent SIGTERM and {what}; its log is {}",
             process.name(),
@@ -294,15 +294,15 @@ impl System for Group {
         NAME
     }
 
-    fn settle(&self, patience: Duration) -> BoxFuture<'_, Result<Reign, BenchError>> {
-        self.settled(patience).boxed()
+    fn settle(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
+        self.settled(max_wait).boxed()
     }
 
     fn begin(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
         self.begin_round().boxed()
     }
 
-    fn strike(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+    fn inject(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             let process = self.process(leader)?;
             match fault {
@@ -322,7 +322,7 @@ impl System for Group {
     fn ended(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             match fault {
-                Fault::Term => self.has_ended(self.process(leader)?).await,
+                Fault::Term => self.wait_for_clean_exit(self.process(leader)?).await,
                 Fault::Kill => {
                     self.process(leader)?.exited().await;
                     Ok(())
@@ -333,8 +333,8 @@ impl System for Group {
         .boxed()
     }
 
-    fn steps(&self, reign: Reign) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
-        self.later_steps(reign).boxed()
+    fn steps(&self, leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
+        self.next_leader_steps(leadership).boxed()
     }
 
     fn repair(&self, fault: Fault, leader: usize) -> Result<(), BenchError> {
@@ -346,7 +346,7 @@ impl System for Group {
         }
     }
 
-    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Tally, BenchError>> {
+    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>> {
         self.check_round(records).boxed()
     }
 

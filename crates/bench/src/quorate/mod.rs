@@ -1,4 +1,4 @@
-//! Quorate under test: a local cluster, the client that is measured, and the one that looks after the cluster.
+//! Quorate under test: a local cluster, the measured client, and a control client.
 
 mod fill;
 mod group;

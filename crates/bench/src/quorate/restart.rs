@@ -1,4 +1,4 @@
-//! How long a replica takes from the start of its process until it says that it is ready.
+//! Measures the time from the start of a replica's process until it reports that it is ready.
 
 use std::time::Duration;
 
@@ -11,57 +11,58 @@ use crate::fault::Fault;
 use crate::http::get;
 use crate::system::System;
 
-/// Between two questions whether it is ready; the figure is as coarse as this.
-const ASK_EVERY: Duration = Duration::from_millis(5);
-/// One question.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(500);
+/// The interval between readiness checks, which limits the resolution of the result.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The timeout of one readiness check.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Restarts a follower `times` times, in order, and returns nanoseconds from the start until ready.
+/// Gracefully restarts a follower `times` times, and returns the nanoseconds from each start until it was
+/// ready.
 pub(crate) async fn restart_times(
     group: &Group,
     times: u32,
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<Vec<u64>, BenchError> {
-    let mut taken = Vec::new();
+    let mut durations_ns = Vec::new();
     for _ in 0..times {
-        let reign = group.settle(patience).await?;
-        let follower = usize::from(reign.leader == 0);
-        group.strike(Fault::Term, follower).await?;
+        let leadership = group.settle(max_wait).await?;
+        let follower = usize::from(leadership.leader == 0);
+        group.inject(Fault::Term, follower).await?;
         group.ended(Fault::Term, follower).await?;
-        let begun_ns = now_ns();
+        let started_ns = now_ns();
         group.repair(Fault::Term, follower)?;
-        ready(group, follower, patience).await?;
-        taken.push(now_ns() - begun_ns);
+        ready(group, follower, max_wait).await?;
+        durations_ns.push(now_ns() - started_ns);
     }
-    group.settle(patience).await?;
-    Ok(taken)
+    group.settle(max_wait).await?;
+    Ok(durations_ns)
 }
 
-async fn ready(group: &Group, member: usize, patience: Duration) -> Result<(), BenchError> {
+async fn ready(group: &Group, member: usize, max_wait: Duration) -> Result<(), BenchError> {
     let process = group.process(member)?;
-    let (address, begun) = (process.http_address(), Instant::now());
+    let (address, started) = (process.http_address(), Instant::now());
     loop {
-        let said = match timeout(ANSWER_PATIENCE, ask(&address)).await {
+        let reason = match timeout(REQUEST_TIMEOUT, readyz_status_line(&address)).await {
             Ok(Ok(first_line)) if is_ok(&first_line) => return Ok(()),
             Ok(Ok(first_line)) => first_line,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no response".to_owned(),
         };
-        if begun.elapsed() > patience {
+        if started.elapsed() > max_wait {
             return Err(BenchError::Unsettled {
                 system: group.name().to_owned(),
-                after_s: patience.as_secs(),
-                why: format!("replica {} is not ready: {said}", process.name()),
+                after_s: max_wait.as_secs(),
+                why: format!("replica {} is not ready: {reason}", process.name()),
             });
         }
-        sleep(ASK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The first line of the answer to `/readyz`.
-async fn ask(address: &str) -> std::io::Result<String> {
-    let answer = get(address, "/readyz").await?;
-    Ok(answer.lines().next().unwrap_or_default().to_owned())
+/// The status line of the response to `/readyz`.
+async fn readyz_status_line(address: &str) -> std::io::Result<String> {
+    let response = get(address, "/readyz").await?;
+    Ok(response.lines().next().unwrap_or_default().to_owned())
 }
 
 fn is_ok(first_line: &str) -> bool {
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_lines() {
+    fn only_status_200_is_ready() {
         let cases = [
             ("HTTP/1.1 200 OK", true),
             ("HTTP/1.1 200", true),

@@ -1,8 +1,9 @@
 //! The writes of a round.
 //!
-//! Every second write creates a partition, the others allocate an id; both take one id of the cluster's counter (see
-//! [`crate::judge`]). Partitions of a collection are limited, and so is the sum over all collections, so a round has a
-//! few collections of its own, which are dropped after the check; when they are full, the round goes on with ids alone.
+//! Writes alternate between allocating an id and creating a partition. Both take one id from the cluster's
+//! counter (see [`crate::judge`]). The number of partitions is limited per collection and in total, so each
+//! round has its own few collections, which are dropped after the check. Once they are full, the remaining
+//! writes only allocate ids.
 
 use std::sync::Arc;
 
@@ -11,33 +12,34 @@ use futures_util::future::BoxFuture;
 use quorate_client::{Writes, v1};
 use quorate_types::limits::PARTITIONS_PER_COLLECTION_MAX;
 
-use crate::judge::{Acked, Evidence};
+use crate::judge::{Acked, History};
 use crate::pace::Target;
 use crate::record::Records;
 
-/// The database of the bench's own collections.
+/// The database of the benchmark's own collections.
 pub(super) const DATABASE: &str = "bench";
 /// Collections of one round.
 const COLLECTIONS: u64 = 2;
-/// Partitions that a round creates in one collection: some below the limit, which counts the default one.
+/// Partitions that a round creates per collection. This is a little below the limit, which includes the
+/// default partition.
 const PARTITIONS: u64 = PARTITIONS_PER_COLLECTION_MAX as u64 - 96;
-/// What a round takes of the catalog's capacity at most (shards times partitions).
+/// The most catalog capacity (shards times partitions) that a round uses.
 pub(crate) const ROUND_CAPACITY: u64 = COLLECTIONS * PARTITIONS_PER_COLLECTION_MAX as u64;
 
-/// The collections of a round.
+/// Names a round's collections, and maps each sequence number to a write.
 #[derive(Debug, Clone)]
-pub(super) struct Ground {
+pub(super) struct Layout {
     round: u64,
 }
 
-/// What a write is.
+/// The operation that a write performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Kind {
     AllocateId,
     CreatePartition { collection: String, partition: String },
 }
 
-impl Ground {
+impl Layout {
     pub(super) fn new(round: u64) -> Self {
         Self { round }
     }
@@ -51,17 +53,17 @@ impl Ground {
     }
 
     fn kind(&self, sequence: u64) -> Kind {
-        let (place, number) = (sequence / 2, sequence / 2 / PARTITIONS);
+        let (index, number) = (sequence / 2, sequence / 2 / PARTITIONS);
         if sequence.is_multiple_of(2) || number >= COLLECTIONS {
             return Kind::AllocateId;
         }
         Kind::CreatePartition {
             collection: self.collection(number),
-            partition: format!("w{place}"),
+            partition: format!("w{index}"),
         }
     }
 
-    /// The row that a write creates, by a name that is unique in the round.
+    /// The name of the row that a write creates, if any. It is unique within the round.
     fn row(&self, sequence: u64) -> Option<String> {
         match self.kind(sequence) {
             Kind::AllocateId => None,
@@ -72,18 +74,14 @@ impl Ground {
         }
     }
 
-    /// The round's writes with what the cluster said: ids taken before and after them, and the rows that it lists.
-    pub(super) fn evidence(
-        &self,
-        records: &Records,
-        ids: (u64, u64),
-        listed: Vec<(String, u64)>,
-    ) -> Evidence {
+    /// Combines the round's writes with the ids allocated before and after them, and the rows that the
+    /// cluster lists.
+    pub(super) fn history(&self, records: &Records, ids: (u64, u64), listed: Vec<(String, u64)>) -> History {
         let acked = records.acked().map(|(sequence, id)| Acked {
             id,
             row: self.row(sequence),
         });
-        Evidence {
+        History {
             acked: acked.collect(),
             failed: records.failed().map(|(sequence, _)| self.row(sequence)).collect(),
             id_before: ids.0,
@@ -93,20 +91,20 @@ impl Ground {
     }
 }
 
-/// A partition's name among all of the round.
+/// A name for a partition that is unique within the round.
 pub(super) fn row_name(collection: &str, partition: &str) -> String {
     format!("{collection}/{partition}")
 }
 
 /// Sends the writes of a round on one write stream.
 pub(super) struct Stream {
-    pub(super) ground: Ground,
+    pub(super) layout: Layout,
     pub(super) writes: Writes,
 }
 
 impl Target for Stream {
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
-        let (kind, writes) = (self.ground.kind(sequence), self.writes.clone());
+        let (kind, writes) = (self.layout.kind(sequence), self.writes.clone());
         async move {
             match kind {
                 Kind::AllocateId => {
@@ -130,14 +128,14 @@ impl Target for Stream {
                 }
             }
         }
-        .map(|answer: Result<u64, quorate_client::Error>| answer.map_err(|error| error.to_string()))
+        .map(|result: Result<u64, quorate_client::Error>| result.map_err(|error| error.to_string()))
         .boxed()
     }
 }
 
 impl Stream {
-    pub(super) fn target(ground: Ground, writes: Writes) -> Arc<dyn Target> {
-        Arc::new(Self { ground, writes })
+    pub(super) fn target(layout: Layout, writes: Writes) -> Arc<dyn Target> {
+        Arc::new(Self { layout, writes })
     }
 }
 
@@ -148,8 +146,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds() {
-        let ground = Ground::new(7);
+    fn writes_alternate_until_the_collections_are_full() {
+        let layout = Layout::new(7);
         let partition = |collection: &str, partition: &str| Kind::CreatePartition {
             collection: collection.to_owned(),
             partition: partition.to_owned(),
@@ -166,16 +164,16 @@ mod tests {
             (16_001, Kind::AllocateId),
         ];
         for (sequence, want) in cases {
-            assert_eq!(ground.kind(sequence), want, "{sequence}");
+            assert_eq!(layout.kind(sequence), want, "{sequence}");
         }
     }
 
     #[test]
-    fn no_collection_gets_more_partitions_than_it_may_have() {
-        let ground = Ground::new(0);
+    fn collections_stay_below_the_partition_limit() {
+        let layout = Layout::new(0);
         let mut partitions: BTreeMap<String, usize> = BTreeMap::new();
         for sequence in 0..100_000 {
-            if let Kind::CreatePartition { collection, .. } = ground.kind(sequence) {
+            if let Kind::CreatePartition { collection, .. } = layout.kind(sequence) {
                 *partitions.entry(collection).or_default() += 1;
             }
         }
@@ -187,7 +185,7 @@ mod tests {
         assert!(
             partitions
                 .keys()
-                .eq(ground.collections().collect::<Vec<_>>().iter())
+                .eq(layout.collections().collect::<Vec<_>>().iter())
         );
     }
 }

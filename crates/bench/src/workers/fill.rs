@@ -1,8 +1,9 @@
-//! Thousands of collections, each with flushed segments that are indexed and served.
+//! Creates thousands of collections, each with flushed segments that are indexed and served.
 //!
-//! Promises: everything goes through the public API, as proxies, data nodes and operators would do it: rows are promised, written by the
-//! simulated data nodes and flushed; one compaction puts many segments in the place of one, so that a million of them take minutes
-//! and not hours. Then the index and the load are asked for, and the planner and the workers do the rest.
+//! Everything uses the public API, as proxies, data nodes and operators would. Rows are reserved in one
+//! segment per collection, and the simulated data nodes write and flush them. A compaction then splits that
+//! segment into many, so a million segments take minutes instead of hours. Finally each collection is indexed
+//! and loaded, which the planner and the workers carry out.
 
 use std::time::Duration;
 
@@ -12,26 +13,26 @@ use quorate_types::limits::{ASSIGNMENTS_PER_REQUEST_MAX, INDEX_ROWS_MIN, ROWS_PE
 use tokio::time::{Instant, sleep};
 
 use crate::error::BenchError;
-use crate::progress::{Progress, Share};
+use crate::progress::{Progress, ProgressMeter};
 use crate::quorate::{create_database, small_collection};
 
 const DATABASE: &str = "scale";
 /// The field that is indexed.
 const FIELD: &str = "vector";
-/// Calls under way at once.
-const UNDER_WAY: usize = 64;
-/// Rows of a segment: the fewest that are worth an index.
+/// The most calls in flight at once.
+const IN_FLIGHT: usize = 64;
+/// Rows per segment: the minimum for which an index is built.
 const ROWS: u64 = INDEX_ROWS_MIN;
-/// Bytes of a file of a segment.
+/// The size of each file of a segment.
 const FILE_BYTES: u64 = 500_000;
-/// The fields of a small collection, and the system's own two.
+/// The ids of the two system fields and of a small collection's two fields.
 const FIELDS: [u64; 4] = [0, 1, 100, 101];
-/// Until all data nodes have written down what was promised.
-const FLUSH_PATIENCE: Duration = Duration::from_secs(600);
-/// Between two questions whether they have.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How long the data nodes may take to flush all reserved rows.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(600);
+/// The interval between checks of the flush state.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A collection with one flushed segment that has the rows of all that are to come.
+/// A collection with a single segment that holds all its rows, to be split into `segments` segments.
 #[derive(Debug, Clone)]
 struct Seed {
     name: String,
@@ -40,7 +41,7 @@ struct Seed {
     segment: u64,
 }
 
-/// Makes `collections` with `segments` in all, spread evenly.
+/// Creates `collections` collections, with `segments` segments spread evenly over them.
 pub(super) async fn fill(
     client: &Client,
     collections: u64,
@@ -48,54 +49,56 @@ pub(super) async fn fill(
     progress: &Progress,
 ) -> Result<(), BenchError> {
     create_database(client, DATABASE).await?;
-    let share = Share::new(progress, "creating collections", collections);
-    let of = |number: u64| segments * (number + 1) / collections - segments * number / collections;
-    let sown = all(0..collections, &share, |number| sow(client, number, of(number)));
-    let seeds = sown.await.map_err(BenchError::call("create collections"))?;
+    let meter = ProgressMeter::new(progress, "creating collections", collections);
+    let segment_count = |number: u64| segments * (number + 1) / collections - segments * number / collections;
+    let created = run_concurrently(0..collections, &meter, |number| {
+        create_seed(client, number, segment_count(number))
+    });
+    let seeds = created.await.map_err(BenchError::call("create collections"))?;
     flush(client).await?;
-    let share = Share::new(progress, "splitting segments", collections);
-    let split = all(seeds.iter(), &share, |seed| split(client, seed));
+    let meter = ProgressMeter::new(progress, "splitting segments", collections);
+    let split = run_concurrently(seeds.iter(), &meter, |seed| split(client, seed));
     split.await.map_err(BenchError::call("split segments"))?;
-    let share = Share::new(progress, "indexing and loading collections", collections);
-    let asked = all(seeds.iter(), &share, |seed| index_and_load(client, &seed.name));
-    asked
+    let meter = ProgressMeter::new(progress, "indexing and loading collections", collections);
+    let requested = run_concurrently(seeds.iter(), &meter, |seed| index_and_load(client, &seed.name));
+    requested
         .await
         .map(drop)
         .map_err(BenchError::call("load collections"))
 }
 
-/// Changes one of the collections; `turn` makes each change another one.
-pub(super) async fn change(client: &Client, turn: u64) -> Result<(), BenchError> {
+/// Alters a property of the first collection. `iteration` makes each new value differ.
+pub(super) async fn change(client: &Client, iteration: u64) -> Result<(), BenchError> {
     let request = v1::AlterCollectionRequest {
         database: DATABASE.to_owned(),
         name: "c0".to_owned(),
-        set: [("turn".to_owned(), turn.to_string())].into(),
+        set: [("turn".to_owned(), iteration.to_string())].into(),
         ..Default::default()
     };
     let altered = client.root().alter_collection(request).await;
     altered.map(drop).map_err(BenchError::call("change a collection"))
 }
 
-/// Does something for each, some at once.
-async fn all<T, R, F>(
-    each: impl IntoIterator<Item = T>,
-    share: &Share<'_>,
-    act: impl Fn(T) -> F,
+/// Runs `call` for each item, `IN_FLIGHT` at a time.
+async fn run_concurrently<T, R, F>(
+    items: impl IntoIterator<Item = T>,
+    meter: &ProgressMeter<'_>,
+    call: impl Fn(T) -> F,
 ) -> Result<Vec<R>, Error>
 where
     F: Future<Output = Result<R, Error>>,
 {
-    let acts = stream::iter(each).map(act).buffer_unordered(UNDER_WAY);
+    let calls = stream::iter(items).map(call).buffer_unordered(IN_FLIGHT);
     let mut done = 0;
-    let counted = acts.inspect_ok(|_| {
+    let counted = calls.inspect_ok(|_| {
         done += 1;
-        share.show(done);
+        meter.show(done);
     });
     counted.try_collect().await
 }
 
-/// Creates a collection and has room promised for its rows.
-async fn sow(client: &Client, number: u64, segments: u64) -> Result<Seed, Error> {
+/// Creates a collection and reserves its rows in a segment.
+async fn create_seed(client: &Client, number: u64, segments: u64) -> Result<Seed, Error> {
     let name = format!("c{number}");
     let request = small_collection(DATABASE, name.clone());
     let collection = client.root().create_collection(request).await?.collection_id;
@@ -105,18 +108,18 @@ async fn sow(client: &Client, number: u64, segments: u64) -> Result<Seed, Error>
     let mut wanted = Vec::new();
     let mut left = rows;
     while left > 0 {
-        let some = left.min(ROWS_PER_ASSIGNMENT_MAX);
-        left -= some;
+        let chunk = left.min(ROWS_PER_ASSIGNMENT_MAX);
+        left -= chunk;
         wanted.push(v1::WantedRows {
             collection_id: collection,
             partition_id: partitions.first().map_or(0, |partition| partition.id),
             shard: 0,
-            rows: some,
+            rows: chunk,
         });
     }
     debug_assert!(
         wanted.len() <= ASSIGNMENTS_PER_REQUEST_MAX,
-        "a segment has room for them"
+        "the rows fit in one request"
     );
     let request = v1::AssignSegmentRequest {
         request: None,
@@ -131,7 +134,7 @@ async fn sow(client: &Client, number: u64, segments: u64) -> Result<Seed, Error>
     })
 }
 
-/// Has all that was promised written down.
+/// Flushes all collections, and waits until the flush is complete.
 async fn flush(client: &Client) -> Result<(), BenchError> {
     const WHAT: &str = "flush all collections";
     let flushing = client
@@ -139,37 +142,37 @@ async fn flush(client: &Client) -> Result<(), BenchError> {
         .flush_all(v1::FlushAllRequest { request: None })
         .await;
     let until_segment_id = flushing.map_err(BenchError::call(WHAT))?.until_segment_id;
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
-        let question = v1::GetFlushStateRequest {
+        let request = v1::GetFlushStateRequest {
             until_segment_id,
             ..Default::default()
         };
-        let state = client.data().get_flush_state(question).await;
+        let state = client.data().get_flush_state(request).await;
         if state.map_err(BenchError::call(WHAT))?.flushed {
             return Ok(());
         }
-        if begun.elapsed() > FLUSH_PATIENCE {
+        if started.elapsed() > FLUSH_TIMEOUT {
             return Err(BenchError::Unsettled {
                 system: "the data nodes".to_owned(),
-                after_s: FLUSH_PATIENCE.as_secs(),
+                after_s: FLUSH_TIMEOUT.as_secs(),
                 why: "some segments are not flushed".to_owned(),
             });
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Puts many segments in the place of the first one.
+/// Replaces the seed's segment with many segments, through a compaction.
 async fn split(client: &Client, seed: &Seed) -> Result<(), Error> {
     if seed.segments == 0 {
         return Ok(());
     }
-    let question = v1::GetSegmentInfoRequest {
+    let request = v1::GetSegmentInfoRequest {
         collection_id: seed.collection,
         segment_ids: vec![seed.segment],
     };
-    let segments = client.data().get_segment_info(question).await?.segments;
+    let segments = client.data().get_segment_info(request).await?.segments;
     let version = segments.first().map_or(0, |segment| segment.version);
     let ids = client.ids().allocate(seed.segments).await?;
     let request = v1::CompleteCompactionRequest {
@@ -184,7 +187,7 @@ async fn split(client: &Client, seed: &Seed) -> Result<(), Error> {
     client.data().complete_compaction(request).await.map(drop)
 }
 
-/// A segment as a compaction leaves it: a file for each field, and statistics of the key.
+/// A segment produced by a compaction: one file per field, and statistics for the primary key.
 fn output(id: u64) -> v1::CompactionOutput {
     let log = |id, kind: v1::BinlogKind, fields: &[u64]| v1::Binlog {
         id,

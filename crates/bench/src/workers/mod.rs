@@ -1,8 +1,10 @@
-//! A large vector database's coordinator: many collections, segments and workers, and what they change.
+//! The workers benchmark: the coordinator of a large vector database, with many collections, segments and
+//! workers.
 //!
-//! Promises: the gap after a leader's death is measured with the same cluster when it is empty and when it is full, as
-//! `quorate bench failover` does it; workers follow the protocol and are processes of their own, one of them for the query node that is
-//! killed; a work counts as given to a new owner when a linearizable read says so. Left out on purpose: rows, files and searches.
+//! The failover gap is measured as in `quorate bench failover`, on the same cluster when it is empty and when
+//! it is full. The workers follow the real protocol and run in separate processes; the query node that is
+//! killed has a process to itself. An assignment counts as moved once a linearizable read shows its new
+//! owner. Rows, files and searches are not simulated.
 
 mod fill;
 mod report;
@@ -17,37 +19,38 @@ use quorate_client::{Client, v1};
 use quorate_types::limits::{COLLECTIONS_MAX, SEGMENTS_PER_COMMAND_MAX};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use crate::crowd::{Crowd, Hired, open_files_max};
 use crate::error::BenchError;
 use crate::fault::Fault;
 use crate::http::Metrics;
 use crate::options::Options;
-use crate::pauses::Meter;
+use crate::pauses::StallMonitor;
 use crate::percentile::{Percentiles, milliseconds};
 use crate::progress::Progress;
 use crate::quorate::Group;
 use crate::round::{self, Round};
-use crate::run::Place;
+use crate::run::DataDir;
 use crate::surroundings::{self, resident_bytes};
 use crate::system::System;
+use crate::worker_pool::{WorkerPool, WorkerSpec, open_files_max};
 
 pub use report::WorkerReport;
-use rest::{Calm, all_given_out};
+use rest::{IdleCpu, wait_until_assigned};
 
-/// A replica that comes back has to read everything.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(600);
-/// Until all workers have a session.
-const JOIN_PATIENCE: Duration = Duration::from_secs(120);
-/// How long planning is looked at.
+/// Long, because a restarted replica has to load the whole state.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long all workers may take to open their sessions.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the planner's processor use is measured.
 const PLANNING_TIME: Duration = Duration::from_secs(5);
-/// Between two changes, for a planner that is busy.
-const CHANGE_EVERY: Duration = Duration::from_millis(10);
-/// Between two looks at who has what.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// What a replica waits for a worker whose stream broke, unless it is told otherwise.
+/// The interval between changes when a busy planner is measured.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(10);
+/// The interval between checks of the workers' assignments.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A replica's default grace period for a worker whose stream has broken.
 const GRACE_MS: f64 = 1_000.0;
-/// Of their sessions. While deaths are measured workers have to wait until everybody else rests, which takes minutes when a replica reads a million
-/// segments again. With 30 s they lost their sessions, and the leaders that were measured gave out all work anew.
+/// The TTL of the workers' sessions. During the failover rounds, workers run only when the machine is
+/// otherwise idle, and can wait for minutes while a replica reloads a million segments. With a TTL such as 30
+/// s, they would lose their sessions, and the measured leaders would reassign everything.
 const TTL: Duration = Duration::from_secs(600);
 /// The query node that is killed.
 const VICTIM: &str = "victim";
@@ -62,19 +65,20 @@ pub struct WorkerOptions {
     pub replicas: usize,
     /// How many collections.
     pub collections: u64,
-    /// How many segments, in all of them.
+    /// The total number of segments in all collections.
     pub segments: u64,
     /// How many workers of all kinds.
     pub workers: usize,
     /// How many of them are query nodes.
     pub query_nodes: usize,
-    /// How often the leader is killed, while there is nothing, and again with everything.
+    /// How many times the leader is killed in the empty cluster, and again in the full one.
     pub rounds: u32,
-    /// The commit of the replicas' source, for the record.
+    /// The commit that the replicas were built from, recorded in the report.
     pub commit: String,
 }
 
-/// Measures, telling on the way. Dropping the future kills what it started.
+/// Runs the workers benchmark and reports its progress. Dropping the future kills the processes that it
+/// started.
 ///
 /// # Errors
 /// [`BenchError`].
@@ -87,19 +91,19 @@ pub fn workers<'a>(
 
 async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result<WorkerReport, BenchError> {
     options.check()?;
-    let place = Place::new(None)?;
+    let data_dir = DataDir::new(None)?;
     let load_before = surroundings::load();
-    let group = Box::new(Group::start(&options.group(), place.path()).await?);
-    let meter =
-        Meter::start(place.path()).map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
+    let group = Box::new(Group::start(&options.group(), data_dir.path()).await?);
+    let monitor = StallMonitor::start(data_dir.path())
+        .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
     progress(format!("started {} replicas", options.replicas));
-    let mut crowd = Crowd::new(options.program.clone(), &group.seeds());
-    let empty = rounds(&group, &crowd, options.rounds, &meter, progress).await?;
+    let mut pool = WorkerPool::new(options.program.clone(), &group.seeds());
+    let empty = rounds(&group, &pool, options.rounds, &monitor, progress).await?;
 
-    let begun = Instant::now();
-    let alone = memory(&group).await?;
-    options.hire(&mut crowd)?;
-    crowd.settled(options.workers, JOIN_PATIENCE).await?;
+    let started = Instant::now();
+    let without_workers = memory(&group).await?;
+    options.spawn_workers(&mut pool)?;
+    pool.settled(options.workers, JOIN_TIMEOUT).await?;
     let with_workers = memory(&group).await?;
     progress(format!("{} workers have joined", options.workers));
     let client = group.control();
@@ -110,8 +114,8 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
         progress,
     ))
     .await?;
-    all_given_out(&group, options.segments).await?;
-    let fill_s = begun.elapsed().as_secs();
+    wait_until_assigned(&group, options.segments).await?;
+    let fill_s = started.elapsed().as_secs();
     let (left, others) = served(client).await?;
     if left + others != options.segments {
         let served = left + others;
@@ -127,27 +131,27 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
     progress(format!("planning takes {:.1} % of a core", 100.0 * busy));
 
     let killed = Instant::now();
-    crowd.kill_last().await?;
+    pool.kill_last().await?;
     while served(client).await?.1 < options.segments {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     let reassigned = killed.elapsed();
     progress(format!("{left} segments were reassigned after {reassigned:.1?}"));
-    all_given_out(&group, options.segments).await?;
+    wait_until_assigned(&group, options.segments).await?;
 
-    crowd.give_way().await?;
-    let filled = rounds(&group, &crowd, options.rounds, &meter, progress).await?;
-    drop(crowd);
+    pool.lower_priority().await?;
+    let filled = rounds(&group, &pool, options.rounds, &monitor, progress).await?;
+    drop(pool);
     group.stop().await;
-    let wrong = empty.iter().chain(&filled).map(wrong).sum();
-    place.leave(wrong == 0, progress);
+    let wrong = empty.iter().chain(&filled).map(failure_count).sum();
+    data_dir.finish(wrong == 0, progress);
     Ok(WorkerReport {
         empty: gaps(&empty),
         filled: gaps(&filled),
         wrong,
         fill_s,
         bytes_per_segment: full.saturating_sub(with_workers) / options.segments,
-        bytes_per_worker: with_workers.saturating_sub(alone) / options.workers as u64,
+        bytes_per_worker: with_workers.saturating_sub(without_workers) / options.workers as u64,
         planning: [idle, busy],
         left,
         reassigned_ms: milliseconds(crate::clock::ns(reassigned)),
@@ -158,30 +162,30 @@ async fn measure_workers(options: &WorkerOptions, progress: &Progress) -> Result
     })
 }
 
-/// Kills the leader again and again, each time when the cluster and its workers have come to rest after the last death. They are at rest
-/// when this begins.
+/// Kills the leader repeatedly, each time after the cluster and its workers have become idle again. They must
+/// be idle when this is called.
 async fn rounds(
     group: &Group,
-    crowd: &Crowd,
+    pool: &WorkerPool,
     rounds: u32,
-    meter: &Meter,
+    monitor: &StallMonitor,
     progress: &Progress,
 ) -> Result<Vec<Round>, BenchError> {
-    let (mut done, calm) = (Vec::new(), Calm::of(group, crowd).await);
+    let (mut done, idle_cpu) = (Vec::new(), IdleCpu::of(group, pool).await);
     for number in 1..=rounds {
-        calm.returns(group, crowd, SETTLE_PATIENCE).await?;
-        let round = Box::pin(round::run(group, Fault::Kill, SETTLE_PATIENCE, meter)).await?;
+        idle_cpu.wait_until_idle(group, pool, SETTLE_TIMEOUT).await?;
+        let round = Box::pin(round::run(group, Fault::Kill, SETTLE_TIMEOUT, monitor)).await?;
         let gap = round.gap_ns().map_or(0.0, milliseconds);
         let steps = round.steps.iter();
         let steps: Vec<String> = steps
             .map(|(name, ns)| format!("{name} {:.1}", milliseconds(*ns)))
             .collect();
-        let stood_still = match round.paused_ns {
+        let stall_note = match round.stalled_ns {
             0 => String::new(),
             ns => format!("; the host stalled for {:.1} ms", milliseconds(ns)),
         };
         progress(format!(
-            "kill {number} of {rounds}: {gap:.1} ms ({}){stood_still}",
+            "kill {number} of {rounds}: {gap:.1} ms ({}){stall_note}",
             steps.join(", ")
         ));
         done.push(round);
@@ -194,24 +198,24 @@ fn gaps(rounds: &[Round]) -> Option<Percentiles> {
     Percentiles::of_ns(&gaps)
 }
 
-fn wrong(round: &Round) -> u64 {
-    round.failed + round.tally.lost + round.tally.doubled + u64::from(round.gap.is_none())
+fn failure_count(round: &Round) -> u64 {
+    round.failed + round.anomalies.lost + round.anomalies.duplicated + u64::from(round.gap.is_none())
 }
 
-/// What the present leader counts.
+/// The current leader's metrics.
 async fn metrics(group: &Group) -> Result<Metrics, BenchError> {
-    let reign = group.settle(SETTLE_PATIENCE).await?;
-    Metrics::of(group.process(reign.leader)?).await
+    let leadership = group.settle(SETTLE_TIMEOUT).await?;
+    Metrics::of(group.process(leadership.leader)?).await
 }
 
-/// Memory of the present leader, bytes.
+/// The current leader's resident memory, in bytes.
 async fn memory(group: &Group) -> Result<u64, BenchError> {
-    let reign = group.settle(SETTLE_PATIENCE).await?;
-    let pid = group.process(reign.leader)?.pid();
+    let leadership = group.settle(SETTLE_TIMEOUT).await?;
+    let pid = group.process(leadership.leader)?.pid();
     Ok(pid.and_then(resident_bytes).unwrap_or_default())
 }
 
-/// How many segments were given to the victim, and to the other live query nodes.
+/// The numbers of segments assigned to the victim and to the other live query nodes.
 async fn served(client: &Client) -> Result<(u64, u64), BenchError> {
     let workers = client.workers().list_all();
     let counted = workers.try_fold((0, 0), |(victim, others), worker| async move {
@@ -228,30 +232,31 @@ async fn served(client: &Client) -> Result<(u64, u64), BenchError> {
     counted.await.map_err(BenchError::call("list the workers"))
 }
 
-/// The part of a core that the leader's planner takes; meanwhile `changing` changes something again and again.
+/// The fraction of a core that the leader's planner uses. If `changing` is given, that client alters a
+/// collection continuously.
 async fn planning(group: &Group, changing: Option<&Client>) -> Result<f64, BenchError> {
     const NAME: &str = "quorate_planning_seconds_sum";
-    let (begun, before) = (Instant::now(), metrics(group).await?.sum(NAME));
+    let (started, before) = (Instant::now(), metrics(group).await?.sum(NAME));
     match changing {
         None => sleep(PLANNING_TIME).await,
         Some(client) => {
-            let mut ticks = interval(CHANGE_EVERY);
+            let mut ticks = interval(CHANGE_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            for turn in 0.. {
+            for iteration in 0.. {
                 ticks.tick().await;
-                if begun.elapsed() > PLANNING_TIME {
+                if started.elapsed() > PLANNING_TIME {
                     break;
                 }
-                fill::change(client, turn).await?;
+                fill::change(client, iteration).await?;
             }
         }
     }
     let after = metrics(group).await?.sum(NAME);
-    Ok((after - before) / begun.elapsed().as_secs_f64())
+    Ok((after - before) / started.elapsed().as_secs_f64())
 }
 
 impl WorkerOptions {
-    /// The replicas, as the bench of failovers starts them.
+    /// The failover benchmark's options for starting these replicas.
     fn group(&self) -> Options {
         Options {
             program: self.program.clone(),
@@ -268,8 +273,9 @@ impl WorkerOptions {
         }
     }
 
-    /// Query nodes, and of the others a third each; the victim comes last.
-    fn hire(&self, crowd: &mut Crowd) -> Result<(), BenchError> {
+    /// Starts the query nodes, and divides the remaining workers evenly among proxies, data nodes and index
+    /// nodes. The victim starts last, so that `kill_last` kills it.
+    fn spawn_workers(&self, pool: &mut WorkerPool) -> Result<(), BenchError> {
         let others = self.workers - self.query_nodes;
         let (data, index) = (others.div_ceil(3), (others - others.div_ceil(3)).div_ceil(2));
         let proxies = others - data - index;
@@ -282,7 +288,7 @@ impl WorkerOptions {
             ("query", VICTIM, 1),
         ];
         for (kind, name, count) in kinds.into_iter().filter(|(_, _, count)| *count > 0) {
-            let hired = Hired {
+            let spec = WorkerSpec {
                 kind,
                 name,
                 count,
@@ -290,13 +296,13 @@ impl WorkerOptions {
                 ttl: TTL,
                 arguments: &fast,
             };
-            crowd.hire(&hired, self.replicas)?;
+            pool.spawn(&spec, self.replicas)?;
         }
         Ok(())
     }
 
     fn check(&self) -> Result<(), BenchError> {
-        let refuse = |what: String| Err(BenchError::Usage(what));
+        let reject = |what: String| Err(BenchError::Usage(what));
         let Self {
             replicas,
             collections,
@@ -306,36 +312,36 @@ impl WorkerOptions {
             ..
         } = *self;
         if ![3, 5].contains(&replicas) {
-            return refuse(format!("--replicas is {replicas}; a failover needs 3 or 5"));
+            return reject(format!("--replicas is {replicas}; a failover needs 3 or 5"));
         }
-        // Half of them: the rounds have some of their own.
-        let most = COLLECTIONS_MAX as u64 / 2;
-        if !(1..=most).contains(&collections) {
-            return refuse(format!("--collections is {collections}; use 1 to {most}"));
+        // Half of the limit, because the rounds create collections of their own.
+        let limit = COLLECTIONS_MAX as u64 / 2;
+        if !(1..=limit).contains(&collections) {
+            return reject(format!("--collections is {collections}; use 1 to {limit}"));
         }
-        let most = collections * SEGMENTS_PER_COMMAND_MAX as u64;
-        if !(collections..=most).contains(&segments) {
-            return refuse(format!(
-                "--segments is {segments}; with {collections} collections, use {collections} to {most}"
+        let limit = collections * SEGMENTS_PER_COMMAND_MAX as u64;
+        if !(collections..=limit).contains(&segments) {
+            return reject(format!(
+                "--segments is {segments}; with {collections} collections, use {collections} to {limit}"
             ));
         }
         if !(2..=WORKERS_MAX).contains(&query_nodes) {
-            return refuse(format!(
+            return reject(format!(
                 "--query-nodes is {query_nodes}; use 2 to {WORKERS_MAX}, because one is killed"
             ));
         }
         if !(query_nodes + 2..=WORKERS_MAX).contains(&workers) {
-            return refuse(format!(
+            return reject(format!(
                 "--workers is {workers}; use {} to {WORKERS_MAX}, to allow for a data node and an index \
                  node",
                 query_nodes + 2
             ));
         }
         if self.rounds == 0 {
-            return refuse("--rounds is 0; use at least 1".to_owned());
+            return reject("--rounds is 0; use at least 1".to_owned());
         }
         if open_files_max() < 2 * workers {
-            return refuse(format!(
+            return reject(format!(
                 "--workers is {workers}, but this user's processes may open only {} files; raise that \
                  limit (`ulimit -Hn`, as root) or use fewer workers",
                 open_files_max()
@@ -363,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_is_refused() {
+    fn invalid_options_are_rejected() {
         let cases: [(&str, fn(&mut WorkerOptions)); 8] = [
             ("--replicas", |options| options.replicas = 1),
             ("--collections", |options| options.collections = 0),

@@ -1,4 +1,4 @@
-//! What `quorate bench workers` found, for people and for scripts.
+//! The results of `quorate bench workers`, as text and as JSON.
 
 use std::fmt::Write;
 
@@ -9,28 +9,28 @@ use crate::percentile::Percentiles;
 use crate::surroundings;
 use crate::table::aligned;
 
-/// What was measured.
+/// The results of the workers benchmark.
 #[derive(Debug, Clone)]
 pub struct WorkerReport {
-    /// The client's gap when the leader is killed, while there was nothing: each round, milliseconds.
+    /// The client's gap when the leader of the empty cluster is killed, in milliseconds.
     pub(super) empty: Option<Percentiles>,
-    /// The same with everything.
+    /// The same for the full cluster.
     pub(super) filled: Option<Percentiles>,
-    /// Calls that failed, writes that were lost or doubled, in all these rounds.
+    /// The total of failed calls, lost writes, duplicated writes and unrecovered rounds.
     pub(super) wrong: u64,
-    /// From the first collection until everything was indexed and served, seconds.
+    /// Seconds from starting the workers until every segment was indexed and served.
     pub(super) fill_s: u64,
-    /// Memory of the leader for each segment, bytes: what came after the workers.
+    /// The leader's memory per segment in bytes, counting only the growth after the workers joined.
     pub(super) bytes_per_segment: u64,
-    /// The same for each worker that has nothing to do yet.
+    /// The leader's memory per worker without assignments, in bytes.
     pub(super) bytes_per_worker: u64,
-    /// The part of a core that planning takes while nothing changes, and while something does a hundred times a second.
+    /// The fraction of a core that planning uses with no changes, and with 100 changes per second.
     pub(super) planning: [f64; 2],
     /// Segments of the query node that was killed.
     pub(super) left: u64,
-    /// From its death until all of them had another one, milliseconds.
+    /// Milliseconds from that node's death until all its segments were reassigned.
     pub(super) reassigned_ms: f64,
-    /// How long of that it was waited for, milliseconds.
+    /// The part of that time which was the grace period, in milliseconds.
     pub(super) grace_ms: f64,
     pub(super) options: WorkerOptions,
     pub(super) load: [Option<f64>; 2],
@@ -38,13 +38,13 @@ pub struct WorkerReport {
 }
 
 impl WorkerReport {
-    /// Whether no call failed and no write was lost or doubled.
+    /// Whether every round recovered, no call failed, and no write was lost or duplicated.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         self.wrong == 0
     }
 
-    /// For people.
+    /// Formats the report as text.
     #[must_use]
     pub fn table(&self) -> String {
         let WorkerOptions {
@@ -87,7 +87,7 @@ impl WorkerReport {
         text
     }
 
-    /// One line of JSON, with its newline.
+    /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
         let gap = |of: &Option<Percentiles>| {
@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_for_people_and_for_scripts() {
+    fn report_is_formatted_as_table_and_json() {
         let report = WorkerReport {
             empty: Percentiles::of_ns(&[6_000_000]),
             filled: Percentiles::of_ns(&[7_000_000, 8_000_000]),

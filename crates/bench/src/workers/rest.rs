@@ -1,90 +1,92 @@
-//! When a cluster and its workers are at rest.
+//! Detects when a cluster and its workers are idle.
 //!
-//! Promises: it is measured, not guessed: nothing is left to be given out, nothing changes, and nobody computes more than
-//! before. Left out on purpose: what is done then.
+//! This is measured instead of assumed after a delay: every assignment has a worker, the revision has stopped
+//! changing, and processor use is back at its baseline.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::metrics;
-use crate::crowd::Crowd;
 use crate::error::BenchError;
 use crate::quorate::Group;
 use crate::surroundings::busy;
+use crate::worker_pool::WorkerPool;
 
-/// Everything is done when nothing has changed for so long.
-const REST: Duration = Duration::from_secs(2);
-/// Until then, for each thousand segments, and at least.
-const REST_PATIENCE_PER_1000: Duration = Duration::from_secs(5);
-const REST_PATIENCE: Duration = Duration::from_secs(300);
-/// The processor time at rest is measured for so long,
-const CALM_TIME: Duration = Duration::from_secs(5);
-/// and compared with that of so long.
-const LOOK_TIME: Duration = Duration::from_secs(1);
-/// It is calm again with half as much more, and this, of a core: a second is not like the next.
-const MORE: f64 = 1.5;
-const MORE_CORES: f64 = 0.05;
+/// The planner is considered done after this long without a change.
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
+/// How long assigning may take per thousand segments.
+const ASSIGN_TIMEOUT_PER_1000: Duration = Duration::from_secs(5);
+const ASSIGN_TIMEOUT_MIN: Duration = Duration::from_secs(300);
+/// How long the baseline processor use is measured.
+const BASELINE_TIME: Duration = Duration::from_secs(5);
+/// The length of each sample that is compared with the baseline.
+const SAMPLE_TIME: Duration = Duration::from_secs(1);
+/// Samples vary, so one counts as idle up to the baseline times this factor, plus `TOLERANCE_CORES`.
+const TOLERANCE_FACTOR: f64 = 1.5;
+const TOLERANCE_CORES: f64 = 0.05;
 
-/// What replicas and workers compute while nobody asks anything of them, in cores.
+/// The cores that the replicas and workers use when there are no requests.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Calm(f64);
+pub(super) struct IdleCpu(f64);
 
-impl Calm {
-    /// Measures it. They have to be at rest.
-    pub(super) async fn of(group: &Group, crowd: &Crowd) -> Self {
-        Self(cores(group, crowd, CALM_TIME).await)
+impl IdleCpu {
+    /// Measures the baseline. The cluster and its workers must be idle.
+    pub(super) async fn of(group: &Group, pool: &WorkerPool) -> Self {
+        Self(cores(group, pool, BASELINE_TIME).await)
     }
 
-    /// Waits until they compute no more than that again: those who lost a leader have come back, and a replica that was
-    /// started again has read what there is.
-    pub(super) async fn returns(
+    /// Waits until processor use is back at the baseline. By then the workers have reconnected, and a
+    /// restarted replica has loaded its state.
+    pub(super) async fn wait_until_idle(
         self,
         group: &Group,
-        crowd: &Crowd,
-        patience: Duration,
+        pool: &WorkerPool,
+        max_wait: Duration,
     ) -> Result<(), BenchError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let taken = cores(group, crowd, LOOK_TIME).await;
-            if taken <= self.0 * MORE + MORE_CORES {
+            let used = cores(group, pool, SAMPLE_TIME).await;
+            if used <= self.0 * TOLERANCE_FACTOR + TOLERANCE_CORES {
                 return Ok(());
             }
-            if begun.elapsed() > patience {
+            if started.elapsed() > max_wait {
                 return Err(BenchError::Unsettled {
                     system: "the cluster with its workers".to_owned(),
-                    after_s: patience.as_secs(),
-                    why: format!("{taken:.2} cores are busy, compared with {:.2} when idle", self.0),
+                    after_s: max_wait.as_secs(),
+                    why: format!("{used:.2} cores are busy, compared with {:.2} when idle", self.0),
                 });
             }
         }
     }
 }
 
-async fn cores(group: &Group, crowd: &Crowd, time: Duration) -> f64 {
-    let pids: Vec<u32> = group.pids().chain(crowd.pids()).collect();
+async fn cores(group: &Group, pool: &WorkerPool, time: Duration) -> f64 {
+    let pids: Vec<u32> = group.pids().chain(pool.pids()).collect();
     busy(&pids, time).await.iter().sum()
 }
 
-/// Waits until all work is given out, and nothing changes any more.
-pub(super) async fn all_given_out(group: &Group, segments: u64) -> Result<(), BenchError> {
+/// Waits until every assignment has a worker and the revision has stopped changing.
+pub(super) async fn wait_until_assigned(group: &Group, segments: u64) -> Result<(), BenchError> {
     let thousands = u32::try_from(segments / 1_000).unwrap_or(u32::MAX);
-    let patience = REST_PATIENCE.max(REST_PATIENCE_PER_1000.saturating_mul(thousands));
-    let (begun, mut last, mut since) = (Instant::now(), 0.0, Instant::now());
-    while since.elapsed() < REST {
+    let max_wait = ASSIGN_TIMEOUT_MIN.max(ASSIGN_TIMEOUT_PER_1000.saturating_mul(thousands));
+    let (started, mut last_revision, mut quiet_since) = (Instant::now(), 0.0, Instant::now());
+    while quiet_since.elapsed() < QUIET_PERIOD {
         let metrics = metrics(group).await?;
-        let (free, revision) = (metrics.sum("quorate_free_works"), metrics.sum("quorate_revision"));
-        if free > 0.0 || revision > last {
-            (last, since) = (revision, Instant::now());
+        let (unassigned, revision) = (metrics.sum("quorate_free_works"), metrics.sum("quorate_revision"));
+        if unassigned > 0.0 || revision > last_revision {
+            (last_revision, quiet_since) = (revision, Instant::now());
         }
-        if begun.elapsed() > patience {
+        if started.elapsed() > max_wait {
             return Err(BenchError::Unsettled {
                 system: "the workers".to_owned(),
-                after_s: patience.as_secs(),
-                why: format!("{free} assignments have no worker, and the latest revision is {revision}"),
+                after_s: max_wait.as_secs(),
+                why: format!(
+                    "{unassigned} assignments have no worker, and the latest revision is {revision}"
+                ),
             });
         }
-        sleep(REST / 4).await;
+        sleep(QUIET_PERIOD / 4).await;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use quorate_bench::{Fault, Options};
 use tracing_subscriber::EnvFilter;
 
-use super::{Record, measured, program, progress};
+use super::{Record, program, progress, run_interruptible};
 use crate::exit::Failure;
 
 /// Arguments of `quorate bench failover`.
@@ -89,8 +89,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         restart_time: arguments.restart_time,
         commit: arguments.record.commit.clone(),
     };
-    let report = measured(Box::pin(quorate_bench::failover(&options, &progress()))).await?;
-    arguments.record.tell(report.table(), report.json_lines())?;
+    let report = run_interruptible(Box::pin(quorate_bench::failover(&options, &progress()))).await?;
+    arguments
+        .record
+        .write_result(report.table(), report.json_lines())?;
     if let Some(why) = &report.aborted {
         return Err(Failure::Failed(format!("the benchmark ended early: {why}")));
     }

@@ -1,7 +1,7 @@
-//! `quorate bench`: measures.
+//! `quorate bench`: the command line of the benchmarks in `quorate-bench`.
 //!
-//! Promises: the figures go to standard output (and to `--json FILE`), what is said on the way to standard error; a command fails
-//! when a call failed or a write was lost or doubled. Left out on purpose: all measuring; see `quorate-bench`.
+//! Results go to standard output and to `--json FILE`, and progress to standard error. A benchmark fails if a
+//! request failed, or a write was lost or duplicated.
 
 mod failover;
 mod sessions;
@@ -18,9 +18,9 @@ use quorate_bench::{BenchError, Progress};
 use crate::exit::{Failure, chain};
 use crate::serve::raise_open_files_limit;
 
-/// The commit that the binary was built from, which only its builder knows for certain: whatever checkout the command is
-/// run in later may be another.
-const BUILT_FROM: &str = match option_env!("QUORATE_COMMIT") {
+/// The commit that the binary was built from. It is recorded at build time, because the benchmark may run in
+/// another checkout.
+const BUILD_COMMIT: &str = match option_env!("QUORATE_COMMIT") {
     Some(commit) => commit,
     None => "unknown",
 };
@@ -52,7 +52,7 @@ struct Record {
     json: Option<PathBuf>,
 
     /// Commit to record with the result [default: the value of QUORATE_COMMIT at build time]
-    #[arg(long, value_name = "COMMIT", default_value = BUILT_FROM, hide_default_value = true)]
+    #[arg(long, value_name = "COMMIT", default_value = BUILD_COMMIT, hide_default_value = true)]
     commit: String,
 
     /// Output format
@@ -76,9 +76,9 @@ pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
         What::Sessions(arguments) => &arguments.record,
         What::Workers(arguments) => &arguments.record,
     };
-    // Before the long run, not after it.
+    // Check that the file is writable before the long run.
     record.append("")?;
-    // The replicas and the workers inherit it.
+    // The replicas and the workers inherit the limit.
     raise_open_files_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
@@ -100,27 +100,27 @@ impl Record {
         written.map_err(|error| Failure::Usage(format!("cannot write --json {}: {error}", path.display())))
     }
 
-    /// Hands the result out, as a table and as lines of JSON.
-    fn tell(&self, table: String, lines: String) -> Result<(), Failure> {
+    /// Appends the JSON lines to the `--json` file, and prints the result in the chosen format.
+    fn write_result(&self, table: String, lines: String) -> Result<(), Failure> {
         self.append(&lines)?;
         let text = match self.output {
             Output::Table => table,
             Output::Json => lines,
         };
-        // A pipe that was closed has read enough.
+        // Ignore errors, such as a closed pipe.
         let _ = std::io::stdout().write_all(text.as_bytes());
         Ok(())
     }
 }
 
-/// What a measurement comes to, unless somebody interrupts it.
-async fn measured<T>(measuring: impl Future<Output = Result<T, BenchError>>) -> Result<T, Failure> {
+/// Runs a benchmark, unless Ctrl-C interrupts it.
+async fn run_interruptible<T>(benchmark: impl Future<Output = Result<T, BenchError>>) -> Result<T, Failure> {
     tokio::select! {
-        report = measuring => report.map_err(|error| match error {
+        report = benchmark => report.map_err(|error| match error {
             BenchError::Usage(line) => Failure::Usage(line),
             error => Failure::Failed(chain(&error)),
         }),
-        // The cluster goes with the future.
+        // Dropping the benchmark's future stops its cluster.
         _ = tokio::signal::ctrl_c() => Err(Failure::Failed("interrupted; nothing was recorded".to_owned())),
     }
 }

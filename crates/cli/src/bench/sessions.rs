@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_bench::SessionOptions;
 
-use super::{Record, measured, program, progress};
+use super::{Record, program, progress, run_interruptible};
 use crate::exit::Failure;
 use crate::input::value::{millis, seconds};
 
@@ -50,8 +50,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         time: Duration::from_secs(arguments.seconds),
         commit: arguments.record.commit.clone(),
     };
-    let report = measured(Box::pin(quorate_bench::sessions(&options, &progress()))).await?;
-    arguments.record.tell(report.table(), report.json_line())?;
+    let report = run_interruptible(Box::pin(quorate_bench::sessions(&options, &progress()))).await?;
+    arguments
+        .record
+        .write_result(report.table(), report.json_line())?;
     match report.lost {
         0 => Ok(()),
         lost => Err(Failure::Failed(format!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_bench::TimestampOptions;
 
-use super::{Record, measured, program, progress};
+use super::{Record, program, progress, run_interruptible};
 use crate::exit::Failure;
 use crate::input::value::seconds;
 
@@ -41,6 +41,6 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         deaths: arguments.deaths,
         commit: arguments.record.commit.clone(),
     };
-    let report = measured(Box::pin(quorate_bench::timestamps(&options, &progress()))).await?;
-    arguments.record.tell(report.table(), report.json_line())
+    let report = run_interruptible(Box::pin(quorate_bench::timestamps(&options, &progress()))).await?;
+    arguments.record.write_result(report.table(), report.json_line())
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use quorate_bench::WorkerOptions;
 
-use super::{Record, measured, program, progress};
+use super::{Record, program, progress, run_interruptible};
 use crate::exit::Failure;
 
 /// Arguments of `quorate bench workers`.
@@ -48,8 +48,10 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         rounds: arguments.rounds,
         commit: arguments.record.commit.clone(),
     };
-    let report = measured(Box::pin(quorate_bench::workers(&options, &progress()))).await?;
-    arguments.record.tell(report.table(), report.json_line())?;
+    let report = run_interruptible(Box::pin(quorate_bench::workers(&options, &progress()))).await?;
+    arguments
+        .record
+        .write_result(report.table(), report.json_line())?;
     if !report.is_clean() {
         return Err(Failure::Failed(
             "requests failed, or writes were lost or duplicated, during a failover".to_owned(),

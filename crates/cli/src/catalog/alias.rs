@@ -2,7 +2,7 @@
 
 use quorate_client::{Client, v1};
 
-use super::read::{Freshness, Paged, Position, Read, pages, tell_age, tell_existence};
+use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
 use super::{Done, Dropped, InDatabase, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
@@ -126,14 +126,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 database: within.database,
                 alias: name,
             };
-            let (answer, contact) = freshness.source(client).describe_alias(request).await?;
-            let alias = answer.alias.unwrap_or_default();
+            let (response, contact) = freshness.source(client).describe_alias(request).await?;
+            let alias = response.alias.unwrap_or_default();
             let read = Read {
                 view: view::Alias::of(&alias),
-                read: Position::of(answer.position, contact),
+                read: Position::of(response.position, contact),
             };
             output.result(&read, || view::describe_alias(&alias))?;
-            tell_age(answer.position, contact);
+            note_staleness(response.position, contact);
             Ok(())
         }
         Command::Has {
@@ -145,8 +145,8 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 database: within.database,
                 alias: name,
             };
-            let (answer, contact) = freshness.source(client).has_alias(request).await?;
-            tell_existence(answer.exists, answer.position, contact, output)
+            let (response, contact) = freshness.source(client).has_alias(request).await?;
+            print_existence(response.exists, response.position, contact, output)
         }
         Command::List {
             collection,
@@ -162,13 +162,13 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                     page: Some(page),
                 };
                 async move {
-                    let (answer, contact) = source.list_aliases(request).await?;
+                    let (response, contact) = source.list_aliases(request).await?;
                     if first {
-                        tell_age(answer.position, contact);
+                        note_staleness(response.position, contact);
                     }
                     Ok(Paged {
-                        rows: answer.aliases,
-                        next_token: answer.next_token,
+                        rows: response.aliases,
+                        next_token: response.next_token,
                     })
                 }
             });

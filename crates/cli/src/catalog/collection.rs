@@ -6,8 +6,8 @@ use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
 use serde::Serialize;
 
-use super::property::{self, Property, collected};
-use super::read::{Freshness, Paged, Position, Read, pages, tell_age, tell_existence};
+use super::property::{self, Property, to_map};
+use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
 use super::{Done, Dropped, InDatabase, schema, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
@@ -186,13 +186,13 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         Command::Create(create) => {
             let request = create.request()?;
             let name = request.name.clone();
-            let answer = root.create_collection(request).await?;
+            let response = root.create_collection(request).await?;
             let created = Created {
-                collection_id: answer.collection_id,
-                shards: view::shards(&answer.shards),
+                collection_id: response.collection_id,
+                shards: view::shards(&response.shards),
             };
             output.result(&created, || {
-                let (id, shards) = (answer.collection_id, answer.shards.len());
+                let (id, shards) = (response.collection_id, response.shards.len());
                 let plural = if shards == 1 { "" } else { "s" };
                 sentence(
                     "collection",
@@ -215,7 +215,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             let request = v1::AlterCollectionRequest {
                 database: alter.within.database,
                 name: alter.name.clone(),
-                set: collected("--set", alter.set)?,
+                set: to_map("--set", alter.set)?,
                 remove: alter.remove,
                 description: alter.description,
                 ..Default::default()
@@ -254,14 +254,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 name: name.unwrap_or_default(),
                 collection_id: id.unwrap_or_default(),
             };
-            let (answer, contact) = freshness.source(client).describe_collection(request).await?;
-            let collection = answer.collection.unwrap_or_default();
+            let (response, contact) = freshness.source(client).describe_collection(request).await?;
+            let collection = response.collection.unwrap_or_default();
             let read = Read {
                 view: view::Collection::of(&collection),
-                read: Position::of(answer.position, contact),
+                read: Position::of(response.position, contact),
             };
             output.result(&read, || view::describe_collection(&collection))?;
-            tell_age(answer.position, contact);
+            note_staleness(response.position, contact);
             Ok(())
         }
         Command::Has {
@@ -273,8 +273,8 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 database: within.database,
                 name,
             };
-            let (answer, contact) = freshness.source(client).has_collection(request).await?;
-            tell_existence(answer.exists, answer.position, contact, output)
+            let (response, contact) = freshness.source(client).has_collection(request).await?;
+            print_existence(response.exists, response.position, contact, output)
         }
         Command::List { within, freshness } => {
             let source = freshness.source(client);
@@ -285,13 +285,13 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                     page: Some(page),
                 };
                 async move {
-                    let (answer, contact) = source.list_collections(request).await?;
+                    let (response, contact) = source.list_collections(request).await?;
                     if first {
-                        tell_age(answer.position, contact);
+                        note_staleness(response.position, contact);
                     }
                     Ok(Paged {
-                        rows: answer.collections,
-                        next_token: answer.next_token,
+                        rows: response.collections,
+                        next_token: response.next_token,
                     })
                 }
             });
@@ -315,7 +315,7 @@ impl Create {
             description: self.description,
             schema: Some(schema),
             shards: self.shards,
-            properties: collected("--property", self.properties)?,
+            properties: to_map("--property", self.properties)?,
             partitions: self.partitions,
             ..Default::default()
         };

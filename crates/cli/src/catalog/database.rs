@@ -3,8 +3,8 @@
 use quorate_client::{Client, v1};
 use serde::Serialize;
 
-use super::property::{self, Property, collected};
-use super::read::{Freshness, Paged, Position, Read, pages, tell_age, tell_existence};
+use super::property::{self, Property, to_map};
+use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
 use super::{Done, Dropped, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
@@ -73,7 +73,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
     let root = client.root();
     match command {
         Command::Create { name, properties } => {
-            let properties = collected("--property", properties)?;
+            let properties = to_map("--property", properties)?;
             let request = v1::CreateDatabaseRequest {
                 name: name.clone(),
                 properties,
@@ -96,7 +96,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         Command::Alter { name, set, remove } => {
             let request = v1::AlterDatabaseRequest {
                 name: name.clone(),
-                set: collected("--set", set)?,
+                set: to_map("--set", set)?,
                 remove,
                 ..Default::default()
             };
@@ -105,20 +105,20 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         }
         Command::Describe { name, freshness } => {
             let request = v1::DescribeDatabaseRequest { name };
-            let (answer, contact) = freshness.source(client).describe_database(request).await?;
-            let database = answer.database.unwrap_or_default();
+            let (response, contact) = freshness.source(client).describe_database(request).await?;
+            let database = response.database.unwrap_or_default();
             let read = Read {
                 view: view::Database::of(&database),
-                read: Position::of(answer.position, contact),
+                read: Position::of(response.position, contact),
             };
             output.result(&read, || view::describe_database(&database))?;
-            tell_age(answer.position, contact);
+            note_staleness(response.position, contact);
             Ok(())
         }
         Command::Has { name, freshness } => {
             let request = v1::HasDatabaseRequest { name };
-            let (answer, contact) = freshness.source(client).has_database(request).await?;
-            tell_existence(answer.exists, answer.position, contact, output)
+            let (response, contact) = freshness.source(client).has_database(request).await?;
+            print_existence(response.exists, response.position, contact, output)
         }
         Command::List { freshness } => {
             let source = freshness.source(client);
@@ -126,13 +126,13 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 let (source, first) = (source.clone(), page.token.is_empty());
                 async move {
                     let request = v1::ListDatabasesRequest { page: Some(page) };
-                    let (answer, contact) = source.list_databases(request).await?;
+                    let (response, contact) = source.list_databases(request).await?;
                     if first {
-                        tell_age(answer.position, contact);
+                        note_staleness(response.position, contact);
                     }
                     Ok(Paged {
-                        rows: answer.databases,
-                        next_token: answer.next_token,
+                        rows: response.databases,
+                        next_token: response.next_token,
                     })
                 }
             });

@@ -3,7 +3,7 @@
 use quorate_client::{Client, v1};
 use serde::Serialize;
 
-use super::read::{Freshness, Paged, Position, Read, pages, tell_age, tell_existence};
+use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
 use super::{Dropped, InDatabase, sentence, view};
 use crate::exit::Failure;
 use crate::output::Output;
@@ -105,14 +105,14 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 collection: of.collection,
                 name,
             };
-            let (answer, contact) = freshness.source(client).describe_partition(request).await?;
-            let partition = answer.partition.unwrap_or_default();
+            let (response, contact) = freshness.source(client).describe_partition(request).await?;
+            let partition = response.partition.unwrap_or_default();
             let read = Read {
                 view: view::Partition::of(&partition),
-                read: Position::of(answer.position, contact),
+                read: Position::of(response.position, contact),
             };
             output.result(&read, || view::describe_partition(&partition))?;
-            tell_age(answer.position, contact);
+            note_staleness(response.position, contact);
             Ok(())
         }
         Command::Has { name, of, freshness } => {
@@ -121,8 +121,8 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 collection: of.collection,
                 name,
             };
-            let (answer, contact) = freshness.source(client).has_partition(request).await?;
-            tell_existence(answer.exists, answer.position, contact, output)
+            let (response, contact) = freshness.source(client).has_partition(request).await?;
+            print_existence(response.exists, response.position, contact, output)
         }
         Command::List { of, freshness } => {
             let source = freshness.source(client);
@@ -134,13 +134,13 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                     page: Some(page),
                 };
                 async move {
-                    let (answer, contact) = source.list_partitions(request).await?;
+                    let (response, contact) = source.list_partitions(request).await?;
                     if first {
-                        tell_age(answer.position, contact);
+                        note_staleness(response.position, contact);
                     }
                     Ok(Paged {
-                        rows: answer.partitions,
-                        next_token: answer.next_token,
+                        rows: response.partitions,
+                        next_token: response.next_token,
                     })
                 }
             });

@@ -1,6 +1,4 @@
-//! Properties on the command line: `KEY=VALUE`.
-//!
-//! Promises: a key twice is refused, not overwritten. Left out on purpose: limits, which the cluster checks.
+//! Parses `KEY=VALUE` properties. A duplicate key is an error. The cluster checks the limits.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +11,7 @@ pub(crate) struct Property {
     value: String,
 }
 
-/// Reads one property. The value may be empty, and may have further `=`.
+/// Parses one property. The value may be empty, and may contain `=`.
 pub(crate) fn parse(text: &str) -> Result<Property, String> {
     match text.split_once('=') {
         Some(("", _)) => Err("missing key before the =; write KEY=VALUE".to_owned()),
@@ -25,8 +23,8 @@ pub(crate) fn parse(text: &str) -> Result<Property, String> {
     }
 }
 
-/// The properties as a message carries them; `flag` is where they come from.
-pub(crate) fn collected(flag: &str, properties: Vec<Property>) -> Result<BTreeMap<String, String>, Failure> {
+/// Collects the properties into a map. `flag` is named in the error for a duplicate key.
+pub(crate) fn to_map(flag: &str, properties: Vec<Property>) -> Result<BTreeMap<String, String>, Failure> {
     let mut map = BTreeMap::new();
     for Property { key, value } in properties {
         if map.contains_key(&key) {
@@ -39,7 +37,7 @@ pub(crate) fn collected(flag: &str, properties: Vec<Property>) -> Result<BTreeMa
     Ok(map)
 }
 
-/// The properties for people.
+/// Formats the properties as `a=1, b=2`.
 pub(crate) fn show(properties: &BTreeMap<String, String>) -> String {
     let pairs: Vec<String> = properties
         .iter()
@@ -72,11 +70,11 @@ mod tests {
     }
 
     #[test]
-    fn a_key_twice_is_refused() {
+    fn duplicate_key_is_rejected() {
         let all = |texts: &[&str]| texts.iter().map(|text| parse(text).unwrap()).collect();
-        let map = collected("--set", all(&["b=2", "a=1"])).unwrap();
+        let map = to_map("--set", all(&["b=2", "a=1"])).unwrap();
         assert_eq!(show(&map), "a=1, b=2");
-        let error = collected("--set", all(&["a=1", "a=1"])).unwrap_err();
+        let error = to_map("--set", all(&["a=1", "a=1"])).unwrap_err();
         assert_eq!(
             error,
             Failure::Usage("--set a=... is given twice; remove one".to_owned())

@@ -1,7 +1,7 @@
-//! Reads of the catalog: from the leader, or from any replica when the user allows an older state.
+//! Catalog reads: linearizable ones from the leader, or stale ones from any replica with `--stale`.
 //!
-//! Promises: every listing is complete, page after page, without more than a page in memory; a stale answer says how
-//! old it may be. Left out on purpose: choosing a fresh replica; who needs the latest does not say `--stale`.
+//! A stale read reports how old its result may be, and does not look for the most up-to-date replica.
+//! Listings are streamed, with one page in memory at a time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,25 +23,25 @@ pub(super) struct Freshness {
     stale: bool,
 }
 
-/// Who answers.
+/// Where a read is sent.
 #[derive(Debug, Clone)]
 pub(super) enum Source {
     Leader(Root),
     Any(StaleRoot),
 }
 
-/// Which state an answer shows, in JSON.
+/// The state that a read was served from, as JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Position {
     /// Revision of the metadata.
     revision: u64,
-    /// Index of the last log entry that the answer includes.
+    /// The index of the last log entry that the response reflects.
     applied_index: u64,
-    /// When the replica last heard from the leader; `null` for an answer of the leader that was asked as such.
+    /// How long ago the replica heard from the leader. `null` for a linearizable read, or if it is unknown.
     leader_contact_ms: Option<u64>,
 }
 
-/// An answer as JSON: what was asked for, and which state it shows.
+/// The JSON output of a read: its result, and the state that it was served from.
 #[derive(Debug, Serialize)]
 pub(super) struct Read<V> {
     #[serde(flatten)]
@@ -49,24 +49,24 @@ pub(super) struct Read<V> {
     pub(super) read: Position,
 }
 
-/// The answer to "has".
+/// The result of a `has` command.
 #[derive(Debug, Serialize)]
 struct Exists {
     exists: bool,
 }
 
-/// An answer, and how long ago its replica heard from the leader when it was a stale read.
-pub(super) type Answer<A> = Result<(A, Option<Contact>), Error>;
+/// A response and, for a stale read, the replica's last contact with the leader.
+pub(super) type ReadResult<A> = Result<(A, Option<Contact>), Error>;
 
-/// What a replica says of its contact with the leader; nothing when it does not say.
+/// How long ago the replica heard from the leader, if it reported that.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Contact(Option<Duration>);
 
 macro_rules! reads {
-    ($($method:ident($request:ident) -> $answer:ident;)*) => {
+    ($($method:ident($request:ident) -> $response:ident;)*) => {
         impl Source {
             $(
-                pub(super) async fn $method(&self, request: v1::$request) -> Answer<v1::$answer> {
+                pub(super) async fn $method(&self, request: v1::$request) -> ReadResult<v1::$response> {
                     match self {
                         Self::Leader(root) => Ok((root.$method(request).await?, None)),
                         Self::Any(root) => {
@@ -116,7 +116,7 @@ impl Position {
         }
     }
 
-    /// For people, when the read was a stale one.
+    /// Describes how stale the read may be. `None` for a linearizable read.
     fn show(self, contact: Option<Contact>) -> Option<String> {
         contact?;
         let age = self.leader_contact_ms.map_or_else(
@@ -130,15 +130,15 @@ impl Position {
     }
 }
 
-/// Tells people, beside the result, how old it may be.
-pub(super) fn tell_age(position: Option<v1::ReadPosition>, contact: Option<Contact>) {
+/// After a stale read, prints on standard error how old the result may be.
+pub(super) fn note_staleness(position: Option<v1::ReadPosition>, contact: Option<Contact>) {
     if let Some(text) = Position::of(position, contact).show(contact) {
         note(&text);
     }
 }
 
-/// Shows the answer to "has".
-pub(super) fn tell_existence(
+/// Prints the result of a `has` command.
+pub(super) fn print_existence(
     exists: bool,
     position: Option<v1::ReadPosition>,
     contact: Option<Contact>,
@@ -149,7 +149,7 @@ pub(super) fn tell_existence(
         read: Position::of(position, contact),
     };
     output.result(&read, || format!("{exists}\n"))?;
-    tell_age(position, contact);
+    note_staleness(position, contact);
     Ok(())
 }
 
@@ -159,7 +159,7 @@ pub(super) struct Paged<T> {
     pub(super) next_token: String,
 }
 
-/// The rows of all pages; `fetch` gets one.
+/// Streams the rows of all pages. `fetch` requests one page.
 pub(super) fn pages<T, Fut>(fetch: impl Fn(v1::Page) -> Fut) -> impl Stream<Item = Result<T, Error>>
 where
     Fut: Future<Output = Result<Paged<T>, Error>>,
@@ -214,12 +214,12 @@ mod tests {
         assert!(none.is_empty());
         let pages: &[(&str, &[u32], &str)] = &[("", &[1, 2], "b"), ("b", &[], "c"), ("c", &[3], "")];
         assert_eq!(listed(pages).await.unwrap(), [1, 2, 3]);
-        let circle: &[(&str, &[u32], &str)] = &[("", &[1], "b"), ("b", &[2], "b")];
-        assert!(matches!(listed(circle).await, Err(Error::Protocol { .. })));
+        let repeating: &[(&str, &[u32], &str)] = &[("", &[1], "b"), ("b", &[2], "b")];
+        assert!(matches!(listed(repeating).await, Err(Error::Protocol { .. })));
     }
 
     #[test]
-    fn a_stale_answer_says_how_old_it_may_be() {
+    fn stale_read_reports_how_old_it_may_be() {
         let position = Some(v1::ReadPosition {
             revision: 7,
             applied_index: 12,
@@ -242,8 +242,8 @@ mod tests {
             ),
         ];
         for (contact, want) in cases {
-            let shown = Position::of(position, contact).show(contact);
-            assert_eq!(shown.as_deref(), want);
+            let text = Position::of(position, contact).show(contact);
+            assert_eq!(text.as_deref(), want);
         }
         let huge = Position::of(None, Some(Contact(Some(Duration::MAX))));
         assert_eq!(huge.leader_contact_ms, Some(u64::MAX));

@@ -1,7 +1,7 @@
-//! Schemas as people and programs write them: what `describe --output json` shows under `schema`, `--schema` reads.
+//! The JSON form of a schema, which `describe --output json` prints and `--schema` reads.
 //!
-//! Promises: what is shown can be given back; what cannot be read is said with its place, before the cluster is asked.
-//! Left out on purpose: Milvus's rules for schemas, which the cluster checks.
+//! Malformed input is rejected with its position before any request is sent. The cluster checks Milvus's
+//! rules for schemas.
 
 mod default;
 mod field;
@@ -32,7 +32,7 @@ pub(crate) struct Schema {
 }
 
 impl Schema {
-    /// How many there are.
+    /// The number of fields.
     pub(super) fn fields(&self) -> usize {
         self.fields.len()
     }
@@ -42,14 +42,14 @@ impl Schema {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Field {
-    /// Given by the cluster; ignored where a schema is read.
+    /// Assigned by the cluster, and ignored on input.
     #[serde(default)]
     id: u64,
     name: String,
     #[serde(default)]
     description: String,
     data_type: String,
-    /// Of an array.
+    /// The element type of an array.
     #[serde(default)]
     element_type: Option<String>,
     #[serde(default)]
@@ -62,13 +62,13 @@ struct Field {
     nullable: bool,
     #[serde(default)]
     default_value: Option<serde_json::Value>,
-    /// Of a vector, otherwise 0.
+    /// For a vector; otherwise 0.
     #[serde(default)]
     dimension: u32,
-    /// Of a varchar, otherwise 0.
+    /// For a varchar; otherwise 0.
     #[serde(default)]
     max_length: u32,
-    /// Of an array, otherwise 0.
+    /// For an array; otherwise 0.
     #[serde(default)]
     max_capacity: u32,
     #[serde(default)]
@@ -76,7 +76,6 @@ struct Field {
 }
 
 impl Schema {
-    /// A schema as it is shown.
     pub(crate) fn of(schema: &v1::Schema) -> Self {
         Self {
             fields: schema.fields.iter().map(Field::of).collect(),
@@ -145,14 +144,14 @@ impl Field {
 
 /// Reads the schema in a file.
 pub(super) fn read(path: &Path) -> Result<v1::Schema, Failure> {
-    let wrong = |why: String| Failure::Usage(format!("--schema {}: {why}", path.display()));
+    let invalid = |why: String| Failure::Usage(format!("--schema {}: {why}", path.display()));
     let mut json = Vec::new();
-    // One byte more than a request can carry: enough to know that it is too much.
+    // Read one byte beyond the request limit, to detect a file that is too large.
     let limit = REQUEST_BYTES_MAX as u64 + 1;
     std::fs::File::open(path)
         .and_then(|file| file.take(limit).read_to_end(&mut json))
-        .map_err(|error| wrong(format!("cannot be read: {error}")))?;
-    parse(&json).map_err(wrong)
+        .map_err(|error| invalid(format!("cannot be read: {error}")))?;
+    parse(&json).map_err(invalid)
 }
 
 fn parse(json: &[u8]) -> Result<v1::Schema, String> {
@@ -190,12 +189,12 @@ mod tests {
     const WHOLE: &str = r#"{"fields":[{"id":100,"name":"id","description":"","data_type":"int64","element_type":null,"primary_key":true,"auto_id":true,"partition_key":false,"nullable":false,"default_value":null,"dimension":0,"max_length":0,"max_capacity":0,"properties":{}},{"id":101,"name":"tags","description":"what it is","data_type":"array","element_type":"varchar","primary_key":false,"auto_id":false,"partition_key":false,"nullable":true,"default_value":null,"dimension":0,"max_length":64,"max_capacity":8,"properties":{"a":"b"}},{"id":102,"name":"year","description":"","data_type":"int16","element_type":null,"primary_key":false,"auto_id":false,"partition_key":true,"nullable":false,"default_value":1999,"dimension":0,"max_length":0,"max_capacity":0,"properties":{}}],"dynamic_fields":true}"#;
 
     #[test]
-    fn what_is_shown_can_be_given_back() {
+    fn printed_schema_can_be_parsed_again() {
         let mut message = parse(WHOLE.as_bytes()).expect("a schema");
         assert_eq!(message.fields[1].element_type(), v1::DataType::Varchar);
         assert!(
             message.fields.iter().all(|field| field.id == 0),
-            "ids are the cluster's to give"
+            "only the cluster assigns ids"
         );
         for (id, field) in (100..).zip(&mut message.fields) {
             field.id = id;
@@ -204,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_schema_is_enough() {
+    fn optional_keys_can_be_omitted() {
         let json = br#"{"fields": [{"name": "v", "data_type": "float_vector", "dimension": 4}]}"#;
         let message = parse(json).expect("a schema");
         let mut want = v1::Field {
@@ -218,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schema_is_said_with_its_place() {
+    fn invalid_schema_is_rejected_with_its_position() {
         let huge = "x".repeat(REQUEST_BYTES_MAX + 1);
         let deep = "[".repeat(100_000);
         let cases = [

@@ -1,7 +1,6 @@
-//! The things of the catalog as JSON and for people.
+//! The JSON and table forms of catalog objects.
 //!
-//! Promises: the JSON's names and shapes do not change without a new major version; fields are only added. Left out on
-//! purpose: where a thing was read; see [`super::read`].
+//! Within a major version, JSON fields are only added. [`super::read`] adds the position of the read.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +15,7 @@ use crate::output::text::cut;
 use crate::output::time::utc;
 use crate::output::words;
 
-/// Longest piece of free text in a table, characters. JSON has all of it.
+/// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
 
 /// A database.
@@ -217,7 +216,7 @@ pub(super) fn describe_collection(collection: &v1::Collection) -> String {
     format!("{head}\n{}", fields.take())
 }
 
-/// What a field has besides its type, in the words of `--field`.
+/// A field's options, in the syntax of `--field`.
 fn options(field: &v1::Field) -> String {
     let mut options = Vec::new();
     let flags = [
@@ -331,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collection_for_people() {
+    fn collection_as_text() {
         assert_eq!(
             describe_collection(&books()),
             "collection      books\n\
@@ -360,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collection_as_json() {
+    fn collection_as_json() {
         let want = concat!(
             r#"{"collection_id":446,"database_id":1,"name":"books","description":"all \u001b[31mof them","#,
             r#""schema":{"fields":["#,
@@ -386,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_for_people_and_as_json() {
+    fn other_objects_as_text_and_json() {
         let database = v1::Database {
             id: 1,
             name: "default".to_owned(),

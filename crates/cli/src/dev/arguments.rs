@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_flags_say_what_is_right() {
+    fn invalid_flags_get_a_helpful_error() {
         let cases = [
             ("--replicas 2", "a cluster has 1, 3 or 5 replicas"),
             ("--replicas x", "a cluster has 1, 3 or 5 replicas"),

@@ -1,126 +1,115 @@
-//! What happens, as the model hears it. Everything that the screen shows comes through here.
+//! The events that update the state. Everything on the screen comes from them.
 
 use quorate_client::v1;
 
-/// One thing that happened.
+/// An input to [`super::state::State`].
 #[derive(Debug, Clone)]
 pub(super) enum Event {
-    /// What the process of a replica does now.
+    /// The observed state of a replica's process.
     Process {
-        /// The replica's place in the list.
+        /// The replica's index.
         replica: usize,
-        /// Its process id while there is one.
+        /// The process id, if the process exists.
         pid: Option<u32>,
-        /// What it does.
-        life: Life,
+        run_state: RunState,
     },
-    /// What a replica said of itself, or why it did not.
+    /// The result of a status request.
     Status {
-        /// The replica's place in the list.
+        /// The replica's index.
         replica: usize,
-        /// The answer.
-        answer: Result<Box<v1::StatusResponse>, String>,
+        response: Result<Box<v1::StatusResponse>, String>,
     },
-    /// Who leads, as clients believe; none while nobody is known to.
-    Leader(Option<Leading>),
+    /// The leader that the client knows of, if any.
+    Leader(Option<LeaderTerm>),
     /// A write was sent.
     WriteSent,
-    /// It was acknowledged.
+    /// A write was acknowledged.
     WriteAcknowledged,
-    /// It was given up, and why.
+    /// A write failed with this error.
     WriteFailed(String),
-    /// A read was answered.
-    ReadAnswered,
-    /// A read was given up, and why.
+    /// A read succeeded.
+    ReadCompleted,
+    /// A read failed with this error.
     ReadFailed(String),
-    /// The session of a worker.
+    /// A worker's session changed state.
     Worker {
-        /// The worker's place in the list.
+        /// The worker's index.
         number: usize,
-        /// Its state now.
         session: Session,
     },
-    /// What a worker holds.
-    Holds {
-        /// The worker's place in the list.
+    /// A worker's assignments changed.
+    Assignments {
+        /// The worker's index.
         number: usize,
-        /// What it holds now.
-        held: Held,
+        held: AssignmentCounts,
     },
-    /// The user did something to a replica.
-    Deed {
-        /// The replica's place in the list.
+    /// The user acted on a replica.
+    Action {
+        /// The replica's index.
         replica: usize,
-        /// What.
-        deed: Deed,
+        action: Action,
     },
-    /// Something to tell.
-    Said(Tone, String),
-    /// How far the start is.
+    /// A message for the user.
+    Message(Tone, String),
+    /// The command entered another stage.
     Stage(Stage),
     /// Time has passed.
     Tick,
 }
 
-/// What a process does.
+/// The state of a replica's process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Life {
-    /// It was not started yet.
-    Unborn,
-    /// It runs.
+pub(super) enum RunState {
+    NotStarted,
     Running,
-    /// It was stopped where it stands.
+    /// Stopped by SIGSTOP.
     Paused,
-    /// It ended: its exit status in words.
-    Ended(String),
+    /// Holds the exit status as text.
+    Exited(String),
 }
 
 /// A leader and its term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Leading {
-    /// The replica's id.
+pub(super) struct LeaderTerm {
+    /// The leader's node id.
     pub(super) node: u64,
-    /// Its term.
     pub(super) term: u64,
 }
 
 /// The state of a worker's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Session {
-    /// It is being opened.
+    /// The session is being opened.
     Connecting,
-    /// The cluster confirms it.
+    /// The cluster has confirmed the session.
     Ready {
-        /// Its fencing number.
+        /// The session's fencing token.
         epoch: u64,
     },
-    /// Nobody confirms it at the moment.
+    /// The cluster is not confirming the session at present, so it may expire.
     Jeopardy,
-    /// It is over.
+    /// The session has ended.
     Fenced,
 }
 
-/// How much a worker holds.
+/// How many assignments of each kind a worker holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Held {
-    /// Channels.
+pub(super) struct AssignmentCounts {
     pub(super) channels: usize,
-    /// Segments that it serves.
     pub(super) segments: usize,
-    /// Index tasks that it is at.
+    /// Index tasks.
     pub(super) tasks: usize,
 }
 
-impl Held {
-    /// How many works that is.
-    pub(super) fn all(self) -> usize {
+impl AssignmentCounts {
+    pub(super) fn total(self) -> usize {
         self.channels + self.segments + self.tasks
     }
 }
 
 /// What a user can do to a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Deed {
+pub(super) enum Action {
     /// SIGKILL.
     Kill,
     /// SIGSTOP.
@@ -129,36 +118,32 @@ pub(super) enum Deed {
     Resume,
     /// SIGTERM.
     Terminate,
-    /// It is started again.
+    /// Start the process again.
     Start,
-    /// It was asked to hand leadership over.
+    /// Transfer leadership to another replica.
     Transfer,
 }
 
-/// How far the program is.
+/// The stage of the `quorate dev` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// What the start waits for.
+    /// Holds a description of the current startup step.
     Starting(String),
-    /// Everything runs.
     Running,
-    /// The end has begun.
     Stopping,
 }
 
-/// How news are meant.
+/// The style of a piece of text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Tone {
-    /// As anything.
     Plain,
-    /// Of little weight.
+    /// Minor detail.
     Dim,
     /// A heading.
     Bold,
-    /// As it should be.
+    /// Success.
     Good,
-    /// Something to look at.
     Warn,
-    /// Something is wrong.
+    /// An error.
     Bad,
 }

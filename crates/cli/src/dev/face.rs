@@ -1,32 +1,32 @@
-//! How the user sees the cluster: one live screen, or lines.
+//! The user interface: a live screen on a terminal, or plain lines.
 
 use std::io;
 
 use super::event::Tone;
-use super::input::{Input, Typed};
-use super::moment::Moment;
+use super::input::{Input, UserInput};
+use super::moment::MonotonicTime;
 use super::output::Output;
 use super::screen::{self, Line};
 use super::state::State;
-use super::terminal::{self, Raw};
+use super::terminal::{self, RawMode};
 
-/// Columns of reports that are printed as lines.
+/// The width of a report in line mode.
 const REPORT_WIDTH: usize = 120;
 
-/// See the module.
+/// Reads the user's commands and displays the state.
 #[derive(Debug)]
-pub(super) struct Face {
+pub(super) struct Ui {
     input: Input,
     output: Output,
-    /// Absent when lines are printed.
-    raw: Option<Raw>,
+    /// `None` in line mode.
+    raw: Option<RawMode>,
     colours: bool,
 }
 
-impl Face {
-    /// The screen, when there is a terminal and nothing else is wanted.
+impl Ui {
+    /// Uses the live screen if there is a terminal and `plain` is false.
     pub(super) fn new(plain: bool) -> io::Result<Self> {
-        if plain || !terminal::is_there() {
+        if plain || !terminal::is_attached() {
             return Ok(Self {
                 input: Input::lines(),
                 output: Output::lines(),
@@ -34,7 +34,7 @@ impl Face {
                 colours: false,
             });
         }
-        let raw = Some(Raw::enter()?);
+        let raw = Some(RawMode::enter()?);
         Ok(Self {
             input: Input::keys(),
             output: Output::frames(),
@@ -43,27 +43,27 @@ impl Face {
         })
     }
 
-    /// What the user wants next. Cancel-safe.
-    pub(super) async fn typed(&mut self) -> Typed {
+    /// Waits for the user's next input. Cancel-safe.
+    pub(super) async fn next_input(&mut self) -> UserInput {
         self.input.next().await
     }
 
-    /// Nobody can see it any more.
+    /// Whether standard output has been closed.
     pub(super) fn is_closed(&self) -> bool {
         self.output.is_closed()
     }
 
-    /// Says what is new, when lines are printed.
-    pub(super) fn tell(&mut self, state: &mut State) {
-        let unsaid = state.unsaid();
+    /// Takes the new messages from `state`, and prints them in line mode.
+    pub(super) fn print_messages(&mut self, state: &mut State) {
+        let messages = state.take_unprinted();
         if self.raw.is_none() {
-            for news in &unsaid {
-                self.output.text(&screen::news_line(state, news).plain());
+            for message in &messages {
+                self.output.text(&screen::message_line(state, message).plain());
             }
         }
     }
 
-    /// Draws the screen, when there is one.
+    /// Draws the screen. Does nothing in line mode.
     pub(super) fn draw(&self, state: &State) {
         if self.raw.is_some() {
             let (columns, lines) = terminal::size();
@@ -74,7 +74,7 @@ impl Face {
         }
     }
 
-    /// Answers the wish for a report. A screen is one.
+    /// Prints a status report in line mode. The live screen shows one already.
     pub(super) fn report(&mut self, state: &State) {
         if self.raw.is_none() {
             for line in screen::report(state, REPORT_WIDTH) {
@@ -83,8 +83,8 @@ impl Face {
         }
     }
 
-    /// Gives the terminal back; then `words` are written where the shell goes on.
-    pub(super) fn leave(self, words: &[String]) {
+    /// Restores the terminal, and then prints `last_lines`.
+    pub(super) fn close(self, last_lines: &[String]) {
         let Self {
             input,
             mut output,
@@ -97,16 +97,16 @@ impl Face {
             drop(raw);
             output = Output::lines();
         }
-        for line in words {
+        for line in last_lines {
             output.text(&Line::of(Tone::Plain, line).plain());
         }
         output.finish();
     }
 }
 
-/// The state at this moment, on the face.
-pub(super) fn now(face: &mut Face, state: &mut State) {
-    state.apply(Moment::now(), super::event::Event::Tick);
-    face.tell(state);
-    face.draw(state);
+/// Advances the state to the current time, and displays it.
+pub(super) fn refresh(ui: &mut Ui, state: &mut State) {
+    state.apply(MonotonicTime::now(), super::event::Event::Tick);
+    ui.print_messages(state);
+    ui.draw(state);
 }

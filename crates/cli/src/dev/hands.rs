@@ -1,93 +1,99 @@
-//! What the user does to the processes, carried out.
+//! Applies the user's actions to the replicas' processes.
 //!
-//! Promises: the moment of a deed is taken before it happens; a replica that was just killed can be started again at
-//! once: the start waits for the end.
+//! An action is timestamped before it is applied. A start right after a kill or a stop is deferred until the
+//! old process has exited.
 
 use std::collections::BTreeSet;
 
 use quorate_local::{Cluster, LocalError, Process, State as ProcessState};
 
-use super::event::{Deed, Event, Life, Tone};
-use super::moment::Moment;
+use super::event::{Action, Event, RunState, Tone};
+use super::moment::MonotonicTime;
 use super::state::State;
 use crate::exit::chain;
 
-/// See the module.
+/// Signals and restarts the replicas' processes.
 #[derive(Debug, Default)]
-pub(super) struct Hands {
-    /// Replicas that were told to end and have not.
-    ending: BTreeSet<usize>,
-    /// Of these, those to start again then.
-    waiting: BTreeSet<usize>,
+pub(super) struct ProcessControl {
+    /// Replicas that were killed or stopped, and have not exited yet.
+    exiting: BTreeSet<usize>,
+    /// Those of `exiting` that must be started once they have exited.
+    deferred_starts: BTreeSet<usize>,
 }
 
-impl Hands {
-    /// Does it to the replica in this place.
-    pub(super) fn act(&mut self, cluster: &Cluster, state: &mut State, deed: Deed, place: usize) {
-        let Some(process) = cluster.processes().get(place) else {
+impl ProcessControl {
+    /// Applies `action` to the replica at `index`.
+    pub(super) fn act(&mut self, cluster: &Cluster, state: &mut State, action: Action, index: usize) {
+        let Some(process) = cluster.processes().get(index) else {
             return;
         };
-        let at = Moment::now();
-        let done = match deed {
-            Deed::Kill => process.kill(),
-            Deed::Pause => process.pause(),
-            Deed::Resume => process.resume(),
-            Deed::Terminate => process.terminate(),
-            Deed::Start => process.start(),
-            Deed::Transfer => Ok(()),
+        let at = MonotonicTime::now();
+        let result = match action {
+            Action::Kill => process.kill(),
+            Action::Pause => process.pause(),
+            Action::Resume => process.resume(),
+            Action::Terminate => process.terminate(),
+            Action::Start => process.start(),
+            Action::Transfer => Ok(()),
         };
-        match done {
+        match result {
             Ok(()) => {
-                if matches!(deed, Deed::Kill | Deed::Terminate) {
-                    self.ending.insert(place);
+                if matches!(action, Action::Kill | Action::Terminate) {
+                    self.exiting.insert(index);
                 }
-                state.apply(at, Event::Deed { replica: place, deed });
-                if deed == Deed::Terminate && process.state() == ProcessState::Paused {
+                state.apply(
+                    at,
+                    Event::Action {
+                        replica: index,
+                        action,
+                    },
+                );
+                if action == Action::Terminate && process.state() == ProcessState::Paused {
                     let text = format!(
                         "replica {} is paused; it will exit when it is resumed",
                         process.name()
                     );
-                    state.apply(at, Event::Said(Tone::Warn, text));
+                    state.apply(at, Event::Message(Tone::Warn, text));
                 }
             }
-            Err(LocalError::Running(_)) if deed == Deed::Start && self.ending.contains(&place) => {
-                self.waiting.insert(place);
+            Err(LocalError::Running(_)) if action == Action::Start && self.exiting.contains(&index) => {
+                self.deferred_starts.insert(index);
                 let text = format!("replica {} will be started after it has exited", process.name());
-                state.apply(at, Event::Said(Tone::Dim, text));
+                state.apply(at, Event::Message(Tone::Dim, text));
             }
-            Err(error) => state.apply(at, Event::Said(Tone::Bad, chain(&error))),
+            Err(error) => state.apply(at, Event::Message(Tone::Bad, chain(&error))),
         }
-        self.look(cluster, state);
+        self.poll(cluster, state);
     }
 
-    /// Looks at all processes, and starts those that waited for it.
-    pub(super) fn look(&mut self, cluster: &Cluster, state: &mut State) {
-        for (place, process) in cluster.processes().iter().enumerate() {
-            let life = tell(place, process, state);
-            if matches!(life, Life::Ended(_)) {
-                self.ending.remove(&place);
-                if self.waiting.remove(&place) {
-                    self.act(cluster, state, Deed::Start, place);
+    /// Records the state of every process, and runs the deferred starts.
+    pub(super) fn poll(&mut self, cluster: &Cluster, state: &mut State) {
+        for (index, process) in cluster.processes().iter().enumerate() {
+            let run_state = record_run_state(index, process, state);
+            if matches!(run_state, RunState::Exited(_)) {
+                self.exiting.remove(&index);
+                if self.deferred_starts.remove(&index) {
+                    self.act(cluster, state, Action::Start, index);
                 }
             }
         }
     }
 }
 
-fn tell(replica: usize, process: &Process, state: &mut State) -> Life {
-    let life = match process.state() {
-        ProcessState::Running => Life::Running,
-        ProcessState::Paused => Life::Paused,
-        ProcessState::Exited(how) => Life::Ended(how),
+fn record_run_state(replica: usize, process: &Process, state: &mut State) -> RunState {
+    let run_state = match process.state() {
+        ProcessState::Running => RunState::Running,
+        ProcessState::Paused => RunState::Paused,
+        ProcessState::Exited(status) => RunState::Exited(status),
     };
     let pid = process.pid();
     state.apply(
-        Moment::now(),
+        MonotonicTime::now(),
         Event::Process {
             replica,
             pid,
-            life: life.clone(),
+            run_state: run_state.clone(),
         },
     );
-    life
+    run_state
 }

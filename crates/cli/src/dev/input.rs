@@ -1,7 +1,7 @@
-//! What the user types, on a thread of its own: keys on a terminal, lines otherwise.
+//! Reads the user's input on its own thread: keys on a terminal, lines otherwise.
 //!
-//! Promises: the thread ends soon after [`Input::finish`], also while nobody types; a line is bounded, the rest of a
-//! longer one is ignored. A queue that is full drops keys and holds lines back.
+//! The thread exits soon after [`Input::finish`], even without input. Overlong lines are truncated. When the
+//! queue is full, keys are dropped and lines wait.
 
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -13,130 +13,128 @@ use crossterm::event::{Event as Terminal, KeyEventKind};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::mpsc;
 
-use super::verbs::{self, Verb};
+use super::verbs::{self, Command};
 
-/// Inputs that wait.
+/// The capacity of the input queue.
 const QUEUE: usize = 64;
-/// The thread looks whether it should end this often.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Longest line, bytes.
+/// How often the thread checks whether it should exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LINE_BYTES_MAX: usize = 1_024;
 
-/// What came.
+/// One input from the user.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Typed {
-    /// Something to do.
-    Verb(Verb),
-    /// A line that means nothing, and what would.
-    Wrong(String),
-    /// The terminal has another size.
+pub(super) enum UserInput {
+    Command(Command),
+    /// A line that is not a command. Holds the error message.
+    Invalid(String),
+    /// The terminal was resized.
     Resized,
 }
 
-/// See the module.
+/// The input thread and its queue.
 #[derive(Debug)]
 pub(super) struct Input {
-    receiver: mpsc::Receiver<Typed>,
-    ends: Arc<AtomicBool>,
+    receiver: mpsc::Receiver<UserInput>,
+    should_stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Input {
-    /// Keys from the terminal.
+    /// Reads keys from the terminal.
     pub(super) fn keys() -> Self {
         Self::new(read_keys)
     }
 
-    /// Lines from standard input. Its end is not told: a script that is over does not end the cluster.
+    /// Reads lines from standard input. End of file is not reported, so the cluster outlives a piped script.
     pub(super) fn lines() -> Self {
         Self::new(read_lines)
     }
 
-    fn new(read: impl FnOnce(&mpsc::Sender<Typed>, &AtomicBool) + Send + 'static) -> Self {
+    fn new(read: impl FnOnce(&mpsc::Sender<UserInput>, &AtomicBool) + Send + 'static) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let ends = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&ends);
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&should_stop);
         let thread = std::thread::spawn(move || read(&sender, &flag));
         Self {
             receiver,
-            ends,
+            should_stop,
             thread: Some(thread),
         }
     }
 
-    /// The next one. Pends for ever once there is no more. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Typed {
+    /// Waits for the next input, forever once the input has ended. Cancel-safe.
+    pub(super) async fn next(&mut self) -> UserInput {
         match self.receiver.recv().await {
-            Some(typed) => typed,
+            Some(input) => input,
             None => std::future::pending().await,
         }
     }
 
-    /// Ends and joins the thread.
+    /// Stops and joins the thread.
     pub(super) fn finish(mut self) {
-        self.ends.store(true, Ordering::Release);
+        self.should_stop.store(true, Ordering::Release);
         self.receiver.close();
         if let Some(thread) = self.thread.take() {
-            // Its panic was told by the hook.
+            // The panic hook has already reported any panic.
             let _ = thread.join();
         }
     }
 }
 
-fn read_keys(sender: &mpsc::Sender<Typed>, ends: &AtomicBool) {
-    while !ends.load(Ordering::Acquire) {
-        let typed = match crossterm::event::poll(LOOK_EVERY) {
+fn read_keys(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
+    while !should_stop.load(Ordering::Acquire) {
+        let input = match crossterm::event::poll(POLL_INTERVAL) {
             Ok(false) => continue,
             Ok(true) => match crossterm::event::read() {
                 Ok(Terminal::Key(key)) if key.kind != KeyEventKind::Release => {
-                    verbs::key(key.code, key.modifiers).map(Typed::Verb)
+                    verbs::key(key.code, key.modifiers).map(UserInput::Command)
                 }
-                Ok(Terminal::Resize(..)) => Some(Typed::Resized),
+                Ok(Terminal::Resize(..)) => Some(UserInput::Resized),
                 Ok(_) => None,
                 Err(_) => return,
             },
             Err(_) => return,
         };
-        if let Some(typed) = typed {
-            // Keys that pile up are those of someone who pressed too often.
-            let _ = sender.try_send(typed);
+        if let Some(input) = input {
+            // Drop the key if the queue is full.
+            let _ = sender.try_send(input);
         }
     }
 }
 
-fn read_lines(sender: &mpsc::Sender<Typed>, ends: &AtomicBool) {
+fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
     let stdin = std::io::stdin();
     let mut lines = Lines::default();
     let mut bytes = [0; 4_096];
     let wait = Timespec {
         tv_sec: 0,
-        tv_nsec: i64::from(LOOK_EVERY.subsec_nanos()),
+        tv_nsec: i64::from(POLL_INTERVAL.subsec_nanos()),
     };
-    while !ends.load(Ordering::Acquire) {
-        // A read that blocks could not be ended; so it is asked first.
+    while !should_stop.load(Ordering::Acquire) {
+        // Poll first, because a blocking read could not be interrupted.
         match poll(&mut [PollFd::new(&stdin.as_fd(), PollFlags::IN)], Some(&wait)) {
             Ok(0) | Err(rustix::io::Errno::INTR) => continue,
             Ok(_) => {}
             Err(_) => return,
         }
-        // Not through the standard library's buffer: what it holds, poll does not see.
+        // Bypass the standard library's buffer, whose contents `poll` cannot see.
         let read = match rustix::io::read(&stdin, &mut bytes) {
             Ok(read) => read,
             Err(rustix::io::Errno::INTR) => continue,
             Err(_) => return,
         };
-        let whole = if read == 0 {
+        let complete = if read == 0 {
             lines.rest()
         } else {
             lines.take(&bytes[..read])
         };
-        for line in whole {
-            let typed = match verbs::line(&line) {
+        for line in complete {
+            let input = match verbs::line(&line) {
                 Ok(None) => continue,
-                Ok(Some(verb)) => Typed::Verb(verb),
-                Err(help) => Typed::Wrong(help),
+                Ok(Some(command)) => UserInput::Command(command),
+                Err(help) => UserInput::Invalid(help),
             };
-            if sender.blocking_send(typed).is_err() {
+            if sender.blocking_send(input).is_err() {
                 return;
             }
         }
@@ -146,27 +144,27 @@ fn read_lines(sender: &mpsc::Sender<Typed>, ends: &AtomicBool) {
     }
 }
 
-/// Bytes to lines. Pure.
+/// Splits a byte stream into lines.
 #[derive(Debug, Default)]
 struct Lines {
-    begun: Vec<u8>,
+    partial: Vec<u8>,
 }
 
 impl Lines {
     fn take(&mut self, bytes: &[u8]) -> Vec<String> {
-        let mut whole = Vec::new();
+        let mut complete = Vec::new();
         for byte in bytes {
             if *byte == b'\n' {
-                whole.push(String::from_utf8_lossy(&self.begun).into_owned());
-                self.begun.clear();
-            } else if self.begun.len() < LINE_BYTES_MAX {
-                self.begun.push(*byte);
+                complete.push(String::from_utf8_lossy(&self.partial).into_owned());
+                self.partial.clear();
+            } else if self.partial.len() < LINE_BYTES_MAX {
+                self.partial.push(*byte);
             }
         }
-        whole
+        complete
     }
 
-    /// The last line, when nothing ended it.
+    /// Returns the last line, which has no newline.
     fn rest(&mut self) -> Vec<String> {
         self.take(b"\n")
     }
@@ -178,9 +176,9 @@ mod tests {
 
     #[test]
     fn bytes_become_lines() {
-        let mut unended = Lines::default();
-        assert!(unended.take(b"quit").is_empty());
-        assert_eq!(unended.rest(), ["quit"]);
+        let mut unterminated = Lines::default();
+        assert!(unterminated.take(b"quit").is_empty());
+        assert_eq!(unterminated.rest(), ["quit"]);
 
         let mut lines = Lines::default();
         assert_eq!(lines.take(b"kill a\npau"), ["kill a"]);

@@ -1,9 +1,8 @@
-//! `quorate dev`: a whole cluster on this machine, with workers and load, to look at and to break.
+//! `quorate dev`: runs a local cluster with workers and load, so that a user can watch it and make it fail.
 //!
-//! Promises: one command brings it up and one key ends it, and nothing is left behind: no process, no temporary directory,
-//! no strange terminal. What is shown is what clients and replicas say; nothing is guessed. The pure parts (verbs, state,
-//! screen) know neither clock nor IO. Left out on purpose: anything that a real cluster has and a laptop has not: other
-//! machines, networks that fail, measurements (see `quorate bench`).
+//! On exit it stops every process, removes its temporary directory and restores the terminal. It displays
+//! only what clients and replicas report. The `verbs`, `state` and `screen` modules read no clock and do no
+//! I/O. It does not simulate network faults; for measurements, see `quorate bench`.
 
 mod arguments;
 mod event;
@@ -28,10 +27,10 @@ use tokio::runtime::Builder;
 
 use crate::exit::Failure;
 
-/// Threads of the runtime: watching must not wait for the load.
+/// Two runtime threads, so that the load does not delay the display.
 const THREADS: usize = 2;
 
-/// Runs until the user ends it.
+/// Runs until the user quits.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(THREADS)

@@ -1,6 +1,6 @@
-//! Moments of the clock that all processes of this machine share.
+//! Readings of the monotonic clock that all processes on this machine share.
 //!
-//! Promises: a moment here and a phase in a replica's status can be subtracted. Left out on purpose: the time of day.
+//! They are comparable with the times of the failover phases in a replica's status.
 
 use std::time::Duration;
 
@@ -8,26 +8,23 @@ use quorate_host::{Clock, SystemClock};
 
 /// Nanoseconds of `CLOCK_MONOTONIC`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Moment(pub(super) u64);
+pub(super) struct MonotonicTime(pub(super) u64);
 
-impl Moment {
-    /// The present one.
+impl MonotonicTime {
     pub(super) fn now() -> Self {
         Self(SystemClock.monotonic_ns())
     }
 
-    /// How long after `earlier`; zero when it was not after it.
+    /// The time since `earlier`, or zero if `earlier` is later.
     pub(super) fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// The moment that long after this one.
     pub(super) fn after(self, by: Duration) -> Self {
         let by = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(by))
     }
 
-    /// The moment that long before this one.
     pub(super) fn before(self, by: Duration) -> Self {
         let by = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_sub(by))

@@ -1,7 +1,7 @@
-//! Standard output on a thread of its own, so that a terminal or a pipe that takes nothing holds up nobody.
+//! Writes standard output on its own thread, so that a blocked terminal or pipe blocks nothing else.
 //!
-//! Promises: what was accepted is written in order; a closed output is told by [`Output::is_closed`]. What does not fit
-//! the queue is dropped: the next frame repeats a screen anyway, and [`Output::text`] says how many lines it lost.
+//! Queued output is written in order. When the queue is full, new output is dropped: the next frame redraws
+//! the whole screen anyway, and [`Output::text`] reports how many lines were lost.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-/// Pieces that wait to be written.
+/// The capacity of the queue in line mode.
 const QUEUE: usize = 1_024;
-/// Screens are not queued: one is being written, one waits.
+/// The capacity of the queue in screen mode: one frame waits while another is written.
 const FRAMES: usize = 1;
-/// At the end, this long is waited for an output that takes nothing.
-const FLUSH_WITHIN: Duration = Duration::from_secs(2);
+/// How long to wait at exit for a blocked output.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The output thread and its queue.
 #[derive(Debug)]
 pub(super) struct Output {
     sender: SyncSender<Vec<u8>>,
@@ -26,12 +26,10 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// For lines.
     pub(super) fn lines() -> Self {
         Self::new(QUEUE)
     }
 
-    /// For screens.
     pub(super) fn frames() -> Self {
         Self::new(FRAMES)
     }
@@ -41,7 +39,7 @@ impl Output {
         let (finished, done) = sync_channel(1);
         let closed = Arc::new(AtomicBool::new(false));
         let writer_closed = Arc::clone(&closed);
-        // Owned through `done`. It is not joined when it hangs in a write that nobody will ever take.
+        // The thread signals its exit through `done`. It is never joined, because a write may block forever.
         std::thread::spawn(move || {
             for piece in receiver {
                 let mut stdout = std::io::stdout().lock();
@@ -61,7 +59,7 @@ impl Output {
         }
     }
 
-    /// Nobody reads any more.
+    /// Whether a write has failed, as it does when the reader closes the pipe.
     pub(super) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
@@ -78,17 +76,16 @@ impl Output {
         }
     }
 
-    /// Writes a screen, unless the one before it is still being written.
+    /// Queues a frame, or drops it if another is already waiting.
     pub(super) fn frame(&self, frame: Vec<u8>) {
-        // Dropped on purpose: see the module.
         let _ = self.sender.try_send(frame);
     }
 
-    /// Waits until all is written.
+    /// Waits until the queue has been written.
     pub(super) fn finish(self) {
         let Self { sender, done, .. } = self;
         drop(sender);
-        // An output that hangs is given up; the thread ends with the process.
-        let _ = done.recv_timeout(FLUSH_WITHIN);
+        // If the output is blocked, give up; the thread ends with the process.
+        let _ = done.recv_timeout(FLUSH_TIMEOUT);
     }
 }

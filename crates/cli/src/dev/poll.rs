@@ -1,7 +1,6 @@
-//! What the replicas say: their status four times a second, and the leader at once.
+//! Polls each replica's status four times a second, and reports leader changes as they happen.
 //!
-//! Promises: one question per replica under way at a time, each with a deadline, so that a paused replica costs nothing
-//! but its own row.
+//! Each replica has its own poller, with one request in flight, so a paused replica delays only its own row.
 
 use std::time::Duration;
 
@@ -11,23 +10,22 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::event::{Event, Leading};
-use super::moment::Moment;
+use super::event::{Event, LeaderTerm};
+use super::moment::MonotonicTime;
 
-/// Between two questions to a replica.
-const EVERY: Duration = Duration::from_millis(250);
-/// An answer that takes longer is none.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The interval between status requests to one replica.
+const INTERVAL: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where events go. The queue is bounded: whoever is too fast waits.
-pub(super) type Events = mpsc::Sender<(Moment, Event)>;
+/// The event queue. It is bounded, and senders wait when it is full.
+pub(super) type Events = mpsc::Sender<(MonotonicTime, Event)>;
 
-/// Tells an event that happens now. False when nobody listens any more.
-pub(super) async fn tell(events: &Events, event: Event) -> bool {
-    events.send((Moment::now(), event)).await.is_ok()
+/// Sends an event with the current time. Returns false if the receiver is gone.
+pub(super) async fn emit(events: &Events, event: Event) -> bool {
+    events.send((MonotonicTime::now(), event)).await.is_ok()
 }
 
-/// Starts the pollers of these replicas, in the order of their places.
+/// Starts the pollers. `nodes` must be in the order of the replicas' indexes.
 pub(super) fn start(
     tasks: &mut JoinSet<()>,
     client: &Client,
@@ -35,38 +33,38 @@ pub(super) fn start(
     events: &Events,
 ) {
     for (replica, node) in nodes.enumerate() {
-        tasks.spawn(statuses(
-            client.with_deadline(PATIENCE),
+        tasks.spawn(poll_status(
+            client.with_deadline(REQUEST_TIMEOUT),
             replica,
             node,
             events.clone(),
         ));
     }
-    tasks.spawn(leaders(client.clone(), events.clone()));
+    tasks.spawn(watch_leader(client.clone(), events.clone()));
 }
 
-async fn statuses(client: Client, replica: usize, node: NodeId, events: Events) {
-    let mut turns = interval(EVERY);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+async fn poll_status(client: Client, replica: usize, node: NodeId, events: Events) {
+    let mut ticker = interval(INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        turns.tick().await;
-        let answer = client.cluster().status(node).await;
-        let answer = answer.map(Box::new).map_err(|error| error.to_string());
-        if !tell(&events, Event::Status { replica, answer }).await {
+        ticker.tick().await;
+        let response = client.cluster().status(node).await;
+        let response = response.map(Box::new).map_err(|error| error.to_string());
+        if !emit(&events, Event::Status { replica, response }).await {
             return;
         }
     }
 }
 
-async fn leaders(client: Client, events: Events) {
+async fn watch_leader(client: Client, events: Events) {
     let mut leaders = client.leader();
     loop {
         let leader = leaders.borrow_and_update().clone();
-        let leader = leader.map(|leader| Leading {
+        let leader = leader.map(|leader| LeaderTerm {
             node: leader.node.0,
             term: leader.term.0,
         });
-        if !tell(&events, Event::Leader(leader)).await || leaders.changed().await.is_err() {
+        if !emit(&events, Event::Leader(leader)).await || leaders.changed().await.is_err() {
             return;
         }
     }

@@ -1,6 +1,7 @@
 //! Starts the local cluster and its load, runs the user's commands, and cleans up.
 //!
-//! However the command ends, it stops the processes, then removes the temporary directory, then restores the terminal.
+//! However the command ends, it stops the processes, then removes the temporary directory, then restores the
+//! terminal.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -13,66 +14,65 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::arguments::Arguments;
-use super::event::{Deed, Event, Stage, Tone};
-use super::face::{self, Face};
-use super::hands::Hands;
-use super::input::Typed;
-use super::moment::Moment;
-use super::place::{Place, PlaceError};
-use super::poll::{self, Events, tell};
-use super::state::{self, Setting, State};
-use super::verbs::{HELP, Target, Verb};
+use super::event::{Action, Event, Stage, Tone};
+use super::face::{self, Ui};
+use super::hands::ProcessControl;
+use super::input::UserInput;
+use super::moment::MonotonicTime;
+use super::place::{ClusterDir, ClusterDirError};
+use super::poll::{self, Events, emit};
+use super::state::{self, Settings, State};
+use super::verbs::{Command, HELP, Target};
 use super::workload::{catalog, reads, rows, workers, writes};
 use crate::exit::{Failure, chain};
 use crate::input::address::CLIENT_PORT;
 use crate::signals::Signals;
 
-/// The cluster comes up within this, or something is wrong.
-const START_WITHIN: Duration = Duration::from_secs(90);
-/// Leadership is handed over within this.
-const TRANSFER_WITHIN: Duration = Duration::from_secs(10);
-/// Replicas whose data is kept end in order within this.
-const STOP_WITHIN: Duration = Duration::from_secs(15);
-/// Workers close their sessions within this.
-const CLOSE_WITHIN: Duration = Duration::from_millis(1_500);
-/// Between two looks at processes and clock, and two screens.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Events that wait for the model; whoever tells more waits.
+/// How long the cluster may take to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the replicas may take to shut down gracefully.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the workers may take to close their sessions.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How often the processes are checked and the screen is redrawn.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The capacity of the event queue. Senders wait when it is full.
 const EVENTS: usize = 1_024;
-/// Events that the model takes at once.
+/// The most events that are applied in one batch.
 const BATCH: usize = 256;
 
-/// Everything from the first to the last moment.
+/// Runs the command from setup to cleanup.
 pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
-    // Before anything is there to be left behind.
+    // Handle signals before creating anything that needs cleanup.
     let mut signals = Signals::new()?;
     let port = client_port(arguments.port, CLIENT_PORT)?;
-    let mut place = match &arguments.dir {
-        Some(path) => Place::given(path, arguments.replicas).map_err(place_failure)?,
-        None => Place::temporary().map_err(place_failure)?,
+    let mut dir = match &arguments.dir {
+        Some(path) => ClusterDir::open(path, arguments.replicas).map_err(dir_failure)?,
+        None => ClusterDir::temporary().map_err(dir_failure)?,
     };
     if arguments.keep {
-        place.keep();
+        dir.keep();
     }
-    let mut face = Face::new(arguments.plain)
+    let mut ui = Ui::new(arguments.plain)
         .map_err(|error| Failure::Failed(format!("cannot use the terminal: {error}")))?;
-    let mut state = State::new(Setting {
-        began: Moment::now(),
+    let mut state = State::new(Settings {
+        started_at: MonotonicTime::now(),
         profile: arguments.profile.to_string(),
-        directory: place.path().display().to_string(),
+        directory: dir.path().display().to_string(),
         workers: usize::from(arguments.workers),
     });
-    let lived = live(arguments, port, &place, &mut face, &mut state, &mut signals).await;
-    let kept = (!place.is_temporary()).then(|| place.path().display().to_string());
-    let left = place.leave().map_err(place_failure);
-    let words: Vec<String> = match &kept {
+    let result = run_cluster(arguments, port, &dir, &mut ui, &mut state, &mut signals).await;
+    let kept = (!dir.is_temporary()).then(|| dir.path().display().to_string());
+    let removed = dir.close().map_err(dir_failure);
+    let last_lines: Vec<String> = match &kept {
         Some(path) => vec![format!(
             "data and logs are kept; resume with: quorate dev --dir {path}"
         )],
         None => Vec::new(),
     };
-    face.leave(if lived.is_ok() { &words } else { &[] });
-    lived.and(left)
+    ui.close(if result.is_ok() { &last_lines } else { &[] });
+    result.and(removed)
 }
 
 /// The client port of the first replica; `None` for a random one.
@@ -89,12 +89,12 @@ fn client_port(given: Option<u16>, default: u16) -> Result<Option<u16>, Failure>
     }
 }
 
-/// From the start of the processes to their end.
-async fn live(
+/// Starts the replicas, runs until the user quits, and stops them.
+async fn run_cluster(
     arguments: &Arguments,
     port: Option<u16>,
-    place: &Place,
-    face: &mut Face,
+    dir: &ClusterDir,
+    ui: &mut Ui,
     state: &mut State,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
@@ -104,41 +104,41 @@ async fn live(
     } else {
         format!("{replicas} replicas")
     };
-    stage(
-        face,
+    set_stage(
+        ui,
         state,
-        Stage::Starting(format!("starting {what} in {}", place.path().display())),
+        Stage::Starting(format!("starting {what} in {}", dir.path().display())),
     );
     let program = std::env::current_exe()
         .map_err(|error| Failure::Failed(format!("cannot find this program's executable: {error}")))?;
-    let plan = Plan::new(program, place.path())
+    let plan = Plan::new(program, dir.path())
         .replicas(replicas)
         .client_port(port)
         .profile(&arguments.profile.to_string());
     let cluster = Cluster::start(plan)
         .await
         .map_err(|error| local_failure(&error))?;
-    let ended = Show::new(&cluster, usize::from(arguments.workers), face, state)
+    let result = Runner::new(&cluster, usize::from(arguments.workers), ui, state)
         .map_err(|error| local_failure(&error));
-    let ended = match ended {
-        Ok(show) => show.run(signals, !place.is_temporary()).await,
+    let result = match result {
+        Ok(runner) => runner.run(signals, !dir.is_temporary()).await,
         Err(failure) => Err(failure),
     };
-    stop(cluster, place.is_temporary(), signals).await;
-    ended
+    stop(cluster, dir.is_temporary(), signals).await;
+    result
 }
 
 /// Ends all processes.
 async fn stop(cluster: Cluster, at_once: bool, signals: &mut Signals) {
     if at_once {
-        // Nothing of theirs is needed any more.
+        // Their data is about to be deleted.
         kill(&cluster);
-        cluster.stop(STOP_WITHIN).await;
+        cluster.stop(STOP_TIMEOUT).await;
         return;
     }
-    let ordered = cluster.stop(STOP_WITHIN);
+    let graceful = cluster.stop(STOP_TIMEOUT);
     tokio::select! {
-        () = ordered => {}
+        () = graceful => {}
         // A second signal: dropping the cluster kills what still runs.
         () = signals.next() => {}
     }
@@ -146,58 +146,58 @@ async fn stop(cluster: Cluster, at_once: bool, signals: &mut Signals) {
 
 fn kill(cluster: &Cluster) {
     for process in cluster.processes() {
-        // One that has ended needs nothing.
+        // This fails if the process has already exited.
         let _ = process.kill();
     }
 }
 
-/// A cluster that runs, and the user at it.
-struct Show<'a> {
+/// Drives a running cluster: its pollers, its load and the user's commands.
+struct Runner<'a> {
     cluster: &'a Cluster,
     client: Client,
     load: Client,
-    face: &'a mut Face,
+    ui: &'a mut Ui,
     state: &'a mut State,
-    hands: Hands,
+    processes: ProcessControl,
     events: Events,
-    arriving: mpsc::Receiver<(Moment, Event)>,
+    event_receiver: mpsc::Receiver<(MonotonicTime, Event)>,
     tasks: JoinSet<()>,
     workers: JoinSet<()>,
-    workers_wanted: usize,
-    fate: watch::Sender<workers::Fate>,
+    worker_count: usize,
+    control: watch::Sender<workers::Control>,
 }
 
-impl<'a> Show<'a> {
+impl<'a> Runner<'a> {
     fn new(
         cluster: &'a Cluster,
-        workers_wanted: usize,
-        face: &'a mut Face,
+        worker_count: usize,
+        ui: &'a mut Ui,
         state: &'a mut State,
     ) -> Result<Self, LocalError> {
-        let (events, arriving) = mpsc::channel(EVENTS);
+        let (events, event_receiver) = mpsc::channel(EVENTS);
         Ok(Self {
             client: cluster.client()?,
-            // Apart from the one that looks, as users are apart from operators.
+            // The load has its own client, as an application would.
             load: cluster.client()?,
             cluster,
-            face,
+            ui,
             state,
-            hands: Hands::default(),
+            processes: ProcessControl::default(),
             events,
-            arriving,
+            event_receiver,
             tasks: JoinSet::new(),
             workers: JoinSet::new(),
-            workers_wanted,
-            fate: watch::Sender::new(workers::Fate {
-                ends: false,
-                kills: vec![0; workers_wanted],
+            worker_count,
+            control: watch::Sender::new(workers::Control {
+                is_shutting_down: false,
+                kills: vec![0; worker_count],
             }),
         })
     }
 
-    /// Until the user or a signal ends it. With `orderly`, workers close their sessions.
-    async fn run(mut self, signals: &mut Signals, orderly: bool) -> Result<(), Failure> {
-        self.introduce();
+    /// Runs until the user quits or a signal arrives. If `graceful`, the workers then close their sessions.
+    async fn run(mut self, signals: &mut Signals, graceful: bool) -> Result<(), Failure> {
+        self.announce_replicas();
         let nodes: Vec<NodeId> = self
             .cluster
             .processes()
@@ -205,31 +205,32 @@ impl<'a> Show<'a> {
             .map(|process| process.node())
             .collect();
         poll::start(&mut self.tasks, &self.client, nodes.into_iter(), &self.events);
-        let ended = Box::pin(self.attend(signals)).await;
-        stage(self.face, self.state, Stage::Stopping);
-        if orderly && self.state.leader.is_some() {
-            self.fate.send_modify(|fate| fate.ends = true);
+        let result = Box::pin(self.event_loop(signals)).await;
+        set_stage(self.ui, self.state, Stage::Stopping);
+        if graceful && self.state.leader.is_some() {
+            self.control
+                .send_modify(|control| control.is_shutting_down = true);
             let closed = async { while self.workers.join_next().await.is_some() {} };
             // Sessions that could not be closed expire by themselves.
-            let _ = timeout(CLOSE_WITHIN, closed).await;
+            let _ = timeout(CLOSE_TIMEOUT, closed).await;
         }
         self.workers.shutdown().await;
         self.tasks.shutdown().await;
         self.client.close().await;
         self.load.close().await;
-        ended
+        result
     }
 
-    /// Says who is where.
-    fn introduce(&mut self) {
-        let places = self.cluster.processes().iter().map(|process| state::Place {
+    /// Records the replicas in the state, and reports their addresses.
+    fn announce_replicas(&mut self) {
+        let replicas = self.cluster.processes().iter().map(|process| state::ReplicaInfo {
             node: process.node().0,
             name: process.name().to_owned(),
             client_address: process.client_address(),
             http_address: process.http_address(),
             log: process.log_path().display().to_string(),
         });
-        self.state.settled_in(places);
+        self.state.set_replicas(replicas);
         for process in self.cluster.processes() {
             let text = format!(
                 "replica {}: clients {}, console http://{}/, log {}",
@@ -238,154 +239,158 @@ impl<'a> Show<'a> {
                 process.http_address(),
                 process.log_path().display()
             );
-            self.say(Tone::Dim, text);
+            self.add_message(Tone::Dim, text);
         }
-        self.hands.look(self.cluster, self.state);
-        stage(
-            self.face,
+        self.processes.poll(self.cluster, self.state);
+        set_stage(
+            self.ui,
             self.state,
             Stage::Starting("waiting for a leader".to_owned()),
         );
     }
 
-    fn say(&mut self, tone: Tone, text: String) {
-        self.state.apply(Moment::now(), Event::Said(tone, text));
+    fn add_message(&mut self, tone: Tone, text: String) {
+        self.state.apply(MonotonicTime::now(), Event::Message(tone, text));
     }
 
-    async fn attend(&mut self, signals: &mut Signals) -> Result<(), Failure> {
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    async fn event_loop(&mut self, signals: &mut Signals) -> Result<(), Failure> {
+        let mut ticker = interval(POLL_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
-        let mut begin = Box::pin(begin(self.cluster, self.client.clone(), self.events.clone()));
-        let mut has_begun = false;
-        while !self.face.is_closed() {
+        let mut prepare = Box::pin(prepare(self.cluster, self.client.clone(), self.events.clone()));
+        let mut is_ready = false;
+        while !self.ui.is_closed() {
             tokio::select! {
                 () = signals.next() => return Ok(()),
-                typed = self.face.typed() => {
-                    if self.wish(typed, has_begun) {
+                input = self.ui.next_input() => {
+                    if self.handle_input(input, is_ready) {
                         return Ok(());
                     }
-                    face::now(self.face, self.state);
+                    face::refresh(self.ui, self.state);
                 }
-                taken = self.arriving.recv_many(&mut batch, BATCH) => {
+                taken = self.event_receiver.recv_many(&mut batch, BATCH) => {
                     debug_assert!(taken > 0, "this task keeps a sender");
                     for (at, event) in batch.drain(..) {
                         self.state.apply(at, event);
                     }
-                    self.face.tell(self.state);
+                    self.ui.print_messages(self.state);
                 }
-                begun = &mut begin, if !has_begun => {
-                    self.begun(begun?);
-                    has_begun = true;
+                prepared = &mut prepare, if !is_ready => {
+                    self.start_load(prepared?);
+                    is_ready = true;
                 }
-                _ = looks.tick() => {
-                    self.hands.look(self.cluster, self.state);
-                    face::now(self.face, self.state);
+                _ = ticker.tick() => {
+                    self.processes.poll(self.cluster, self.state);
+                    face::refresh(self.ui, self.state);
                 }
-                Some(Err(error)) = self.tasks.join_next() => return Err(broken(&error)),
-                Some(Err(error)) = self.workers.join_next() => return Err(broken(&error)),
+                Some(Err(error)) = self.tasks.join_next() => return Err(task_failure(&error)),
+                Some(Err(error)) = self.workers.join_next() => return Err(task_failure(&error)),
             }
         }
-        // Nobody reads what is printed: there is nobody to show a cluster to.
+        // Standard output was closed.
         Ok(())
     }
 
-    /// The cluster is ready and has its catalog: workers and load begin.
-    fn begun(&mut self, catalog: String) {
-        self.say(Tone::Dim, catalog);
-        for number in 0..self.workers_wanted {
-            let fate = self.fate.subscribe();
-            self.workers
-                .spawn(workers::run(self.load.clone(), number, self.events.clone(), fate));
+    /// Starts the workers and the load, once the cluster is ready and has its catalog.
+    fn start_load(&mut self, catalog: String) {
+        self.add_message(Tone::Dim, catalog);
+        for number in 0..self.worker_count {
+            let control = self.control.subscribe();
+            self.workers.spawn(workers::run(
+                self.load.clone(),
+                number,
+                self.events.clone(),
+                control,
+            ));
         }
         self.tasks
             .spawn(writes::run(self.load.clone(), self.events.clone()));
         self.tasks
             .spawn(reads::run(self.load.clone(), self.events.clone()));
-        if self.workers_wanted > 0 {
+        if self.worker_count > 0 {
             self.tasks
                 .spawn(rows::run(self.load.clone(), self.events.clone()));
         }
         let seeds = self.cluster.seeds().join(",");
         if let Some(first) = self.cluster.processes().first() {
-            self.say(Tone::Plain, format!("console http://{}/", first.http_address()));
+            self.add_message(Tone::Plain, format!("console http://{}/", first.http_address()));
         }
-        self.say(Tone::Plain, format!("etcd endpoints {seeds}"));
-        self.say(Tone::Plain, format!("seeds {seeds}"));
-        self.say(
+        self.add_message(Tone::Plain, format!("etcd endpoints {seeds}"));
+        self.add_message(Tone::Plain, format!("seeds {seeds}"));
+        self.add_message(
             Tone::Plain,
             format!("in another terminal: quorate status --seeds {seeds}"),
         );
-        stage(self.face, self.state, Stage::Running);
-        self.say(Tone::Good, "running; try: kill leader".to_owned());
+        set_stage(self.ui, self.state, Stage::Running);
+        self.add_message(Tone::Good, "running; try: kill leader".to_owned());
     }
 
-    /// Does what the user wants; true when that is the end.
-    fn wish(&mut self, typed: Typed, has_begun: bool) -> bool {
-        let verb = match typed {
-            Typed::Verb(verb) => verb,
-            Typed::Wrong(help) => {
-                self.say(Tone::Bad, help);
+    /// Returns true if the user wants to quit.
+    fn handle_input(&mut self, input: UserInput, is_ready: bool) -> bool {
+        let command = match input {
+            UserInput::Command(command) => command,
+            UserInput::Invalid(help) => {
+                self.add_message(Tone::Bad, help);
                 return false;
             }
-            Typed::Resized => return false,
+            UserInput::Resized => return false,
         };
-        match verb {
-            Verb::Quit => return true,
-            Verb::Select(place) => self.state.select(place),
-            Verb::Step(by) => self.state.step(by),
-            Verb::Help => self.say(Tone::Plain, HELP.to_owned()),
-            Verb::Status => {
-                self.face.tell(self.state);
-                self.face.report(self.state);
+        match command {
+            Command::Quit => return true,
+            Command::Select(index) => self.state.select(index),
+            Command::Step(by) => self.state.step(by),
+            Command::Help => self.add_message(Tone::Plain, HELP.to_owned()),
+            Command::Status => {
+                self.ui.print_messages(self.state);
+                self.ui.report(self.state);
             }
-            Verb::Do(..) | Verb::Transfer(_) if !has_begun => {
-                self.say(Tone::Bad, "not yet: the cluster is still starting".to_owned());
+            Command::Do(..) | Command::Transfer(_) if !is_ready => {
+                self.add_message(Tone::Bad, "not yet: the cluster is still starting".to_owned());
             }
-            Verb::KillWorker => match self.state.workers.busiest() {
+            Command::KillWorker => match self.state.workers.busiest() {
                 Some(number) => self.kill_worker(number),
-                None => self.say(Tone::Bad, "no worker has an assignment".to_owned()),
+                None => self.add_message(Tone::Bad, "no worker has an assignment".to_owned()),
             },
-            Verb::Do(Deed::Kill, Target::Named(name)) if self.state.workers.named(&name).is_some() => {
+            Command::Do(Action::Kill, Target::Named(name)) if self.state.workers.named(&name).is_some() => {
                 let number = self.state.workers.named(&name);
                 number.into_iter().for_each(|number| self.kill_worker(number));
             }
-            Verb::Do(deed, target) => match self.state.place_of(&target) {
-                Ok(place) => self.hands.act(self.cluster, self.state, deed, place),
-                Err(why) => self.say(Tone::Bad, why),
+            Command::Do(action, target) => match self.state.index_of(&target) {
+                Ok(index) => self.processes.act(self.cluster, self.state, action, index),
+                Err(why) => self.add_message(Tone::Bad, why),
             },
-            Verb::Transfer(target) => self.transfer(target),
+            Command::Transfer(target) => self.transfer(target),
         }
         false
     }
 
     fn kill_worker(&mut self, number: usize) {
-        self.say(Tone::Bold, format!("kill -9 worker {}", workers::name(number)));
-        self.fate.send_modify(|fate| {
-            if let Some(kills) = fate.kills.get_mut(number) {
+        self.add_message(Tone::Bold, format!("kill -9 worker {}", workers::name(number)));
+        self.control.send_modify(|control| {
+            if let Some(kills) = control.kills.get_mut(number) {
                 *kills += 1;
             }
         });
     }
 
     fn transfer(&mut self, target: Option<Target>) {
-        let leader = self.state.place_of(&Target::Leader);
-        let to = match target.map(|target| (self.state.place_of(&target), target)) {
+        let leader = self.state.index_of(&Target::Leader);
+        let to = match target.map(|target| (self.state.index_of(&target), target)) {
             None => None,
-            // The key, with the leader selected: to anybody else.
-            Some((place, Target::Selected)) if place == leader => None,
-            Some((Ok(place), _)) => self.cluster.processes().get(place),
-            Some((Err(why), _)) => return self.say(Tone::Bad, why),
+            // The key was pressed with the leader selected, so any other replica will do.
+            Some((index, Target::Selected)) if index == leader => None,
+            Some((Ok(index), _)) => self.cluster.processes().get(index),
+            Some((Err(why), _)) => return self.add_message(Tone::Bad, why),
         };
         let replica = match leader {
             Ok(leader) => leader,
-            Err(why) => return self.say(Tone::Bad, why),
+            Err(why) => return self.add_message(Tone::Bad, why),
         };
         self.state.apply(
-            Moment::now(),
-            Event::Deed {
+            MonotonicTime::now(),
+            Event::Action {
                 replica,
-                deed: Deed::Transfer,
+                action: Action::Transfer,
             },
         );
         let (to, client, events) = (
@@ -394,16 +399,16 @@ impl<'a> Show<'a> {
             self.events.clone(),
         );
         self.tasks.spawn(async move {
-            let answer = client
-                .with_deadline(TRANSFER_WITHIN)
+            let response = client
+                .with_deadline(TRANSFER_TIMEOUT)
                 .cluster()
                 .transfer_leadership(to)
                 .await;
-            if let Err(error) = answer {
-                // Nobody listens when the end has begun.
-                tell(
+            if let Err(error) = response {
+                // This fails only during shutdown.
+                emit(
                     &events,
-                    Event::Said(Tone::Bad, format!("the leadership transfer failed: {error}")),
+                    Event::Message(Tone::Bad, format!("the leadership transfer failed: {error}")),
                 )
                 .await;
             }
@@ -411,35 +416,35 @@ impl<'a> Show<'a> {
     }
 }
 
-/// Waits until the cluster is ready and makes the catalog.
-async fn begin(cluster: &Cluster, client: Client, events: Events) -> Result<String, Failure> {
+/// Waits until the cluster is ready, and creates the demo catalog.
+async fn prepare(cluster: &Cluster, client: Client, events: Events) -> Result<String, Failure> {
     cluster
-        .ready(START_WITHIN)
+        .ready(START_TIMEOUT)
         .await
         .map_err(|error| local_failure(&error))?;
-    tell(
+    emit(
         &events,
         Event::Stage(Stage::Starting("creating the demo catalog".to_owned())),
     )
     .await;
-    let client = client.with_deadline(START_WITHIN);
+    let client = client.with_deadline(START_TIMEOUT);
     let created = catalog::create(&client).await;
     created.map_err(|error| Failure::Failed(format!("cannot create the demo catalog: {error}")))
 }
 
-fn stage(face: &mut Face, state: &mut State, stage: Stage) {
-    state.apply(Moment::now(), Event::Stage(stage));
-    face::now(face, state);
+fn set_stage(ui: &mut Ui, state: &mut State, stage: Stage) {
+    state.apply(MonotonicTime::now(), Event::Stage(stage));
+    face::refresh(ui, state);
 }
 
-fn broken(error: &tokio::task::JoinError) -> Failure {
+fn task_failure(error: &tokio::task::JoinError) -> Failure {
     Failure::Failed(format!("internal error; please report this bug: {error}"))
 }
 
-fn place_failure(error: PlaceError) -> Failure {
+fn dir_failure(error: ClusterDirError) -> Failure {
     match error {
-        PlaceError::Foreign(_) | PlaceError::Size { .. } => Failure::Usage(error.to_string()),
-        PlaceError::Used(_) | PlaceError::System { .. } => Failure::Failed(error.to_string()),
+        ClusterDirError::Foreign(_) | ClusterDirError::Size { .. } => Failure::Usage(error.to_string()),
+        ClusterDirError::InUse(_) | ClusterDirError::Io { .. } => Failure::Failed(error.to_string()),
     }
 }
 
@@ -455,7 +460,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_port_is_taken_only_if_it_is_free() {
+    fn default_port_is_used_only_if_it_is_free() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let busy = listener.local_addr().unwrap().port();
         // Binding port 0 always succeeds, so it stands for a free default.

@@ -1,7 +1,7 @@
-//! The terminal: raw while the screen is shown, as before afterwards.
+//! Puts the terminal in raw mode for the live screen, and encodes frames.
 //!
-//! Promises: it is restored when the guard goes, and at a panic of any thread before the panic's message is written.
-//! Left out on purpose: what is shown.
+//! The terminal is restored when the guard is dropped, and on a panic in any thread, before its message is
+//! printed.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,14 +17,14 @@ use crossterm::{execute, queue};
 use super::event::Tone;
 use super::screen::Line;
 
-/// What is assumed when the terminal does not say.
+/// Used if the terminal does not report its size.
 const SIZE_DEFAULT: (u16, u16) = (80, 24);
 
-/// It is raw now; only one can be.
+/// Whether the terminal is in raw mode.
 static RAW: AtomicBool = AtomicBool::new(false);
 
-/// Whether there is a terminal to show a screen on and to take keys from.
-pub(super) fn is_there() -> bool {
+/// Whether both standard input and standard output are terminals.
+pub(super) fn is_attached() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal()
 }
 
@@ -34,11 +34,11 @@ pub(super) fn size() -> (usize, usize) {
     (usize::from(columns), usize::from(lines))
 }
 
-/// Keeps the terminal raw.
+/// A guard that keeps the terminal in raw mode.
 #[derive(Debug)]
-pub(super) struct Raw(());
+pub(super) struct RawMode(());
 
-impl Raw {
+impl RawMode {
     /// Makes the terminal raw and shows an empty screen.
     pub(super) fn enter() -> io::Result<Self> {
         enable_raw_mode()?;
@@ -54,7 +54,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawMode {
     fn drop(&mut self) {
         restore();
     }
@@ -62,7 +62,7 @@ impl Drop for Raw {
 
 fn restore() {
     if RAW.swap(false, Ordering::AcqRel) {
-        // A terminal that is gone needs nothing.
+        // Ignore errors: the terminal may be gone.
         let _ = execute!(
             io::stdout(),
             ResetColor,
@@ -74,7 +74,7 @@ fn restore() {
     }
 }
 
-/// The bytes that show these lines. Tones become colours unless `NO_COLOR` is set.
+/// Encodes the lines as one frame. Tones become colours if `colours` is set.
 pub(super) fn frame(lines: &[Line], colours: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     // Writing to memory does not fail.
@@ -82,7 +82,7 @@ pub(super) fn frame(lines: &[Line], colours: bool) -> Vec<u8> {
     bytes
 }
 
-/// Whether the user wants colours.
+/// False if `NO_COLOR` is set.
 pub(super) fn wants_colours() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
@@ -90,7 +90,8 @@ pub(super) fn wants_colours() -> bool {
 fn draw(bytes: &mut Vec<u8>, lines: &[Line], colours: bool) -> io::Result<()> {
     queue!(bytes, BeginSynchronizedUpdate)?;
     for (row, line) in (0..).zip(lines) {
-        // Before the text: behind a line that fills the row, the cursor still stands on its last character.
+        // Clear before printing. After a full row the cursor is still on its last character, which would be
+        // erased.
         queue!(bytes, MoveTo(0, row), Clear(ClearType::UntilNewLine))?;
         for (tone, text) in &line.pieces {
             if let Some(attribute) = attribute(*tone) {
@@ -128,11 +129,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_cleared_behind_a_text() {
+    fn nothing_is_cleared_after_the_text() {
         let lines = [Line::of(Tone::Plain, "x".repeat(80))];
         let frame = String::from_utf8(frame(&lines, true)).expect("text");
-        let (_, behind) = frame.rsplit_once('x').expect("the text");
-        assert!(!behind.contains('K') && !behind.contains('J'), "{behind:?}");
+        let (_, after) = frame.rsplit_once('x').expect("the text");
+        assert!(!after.contains('K') && !after.contains('J'), "{after:?}");
     }
 
     #[test]

@@ -1,93 +1,90 @@
-//! What a user can ask for: as keys on the screen, as lines on stdin. Pure.
+//! Parses the user's commands: keys on the live screen, or lines on standard input.
 
 use crossterm::event::{KeyCode, KeyModifiers};
 
-use super::event::Deed;
+use super::event::Action;
 
-/// Longest piece of a wrong line that is repeated in the answer, characters.
-const SHOWN_MAX: usize = 40;
+/// The most characters of invalid input that an error repeats.
+const ECHO_CHARS_MAX: usize = 40;
 
-/// The verbs as a line of help.
+/// The commands, as one line of help.
 pub(super) const HELP: &str = "kill|pause|resume|stop|start NAME|leader, kill worker|WORKER, transfer [NAME], status, help, quit (stop is SIGTERM, pause SIGSTOP)";
 
-/// Something to do.
+/// A command from the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verb {
-    /// To a replica; never [`Deed::Transfer`].
-    Do(Deed, Target),
-    /// Kill the worker that holds the most.
+pub(super) enum Command {
+    /// Act on a replica. Never holds [`Action::Transfer`].
+    Do(Action, Target),
+    /// Kill the worker with the most assignments.
     KillWorker,
-    /// Leadership to this replica, or to the most advanced one.
+    /// Transfer leadership to this replica, or else to the most up-to-date one.
     Transfer(Option<Target>),
-    /// Select the replica in this place.
+    /// Select the replica at this index.
     Select(usize),
-    /// Select the one so many places further.
+    /// Move the selection by this many rows.
     Step(isize),
-    /// Show everything now.
+    /// Print a status report.
     Status,
-    /// Show the verbs.
+    /// List the commands.
     Help,
-    /// End.
     Quit,
 }
 
-/// Which replica.
+/// The replica that a command refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
-    /// Who leads.
     Leader,
-    /// The one that is selected on the screen.
+    /// The replica that is selected on the screen.
     Selected,
-    /// The one of this name.
     Named(String),
 }
 
-/// Reads a line. An empty one asks for nothing.
-pub(super) fn line(text: &str) -> Result<Option<Verb>, String> {
+/// Parses a line. Returns `None` for an empty one.
+pub(super) fn line(text: &str) -> Result<Option<Command>, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
-    let deed = |deed, name: &str| Ok(Some(Verb::Do(deed, target(name))));
+    let action = |action, name: &str| Ok(Some(Command::Do(action, target(name))));
     match words.as_slice() {
         [] => Ok(None),
-        ["kill", "worker"] => Ok(Some(Verb::KillWorker)),
-        ["kill", name] => deed(Deed::Kill, name),
-        ["pause", name] => deed(Deed::Pause, name),
-        ["resume", name] => deed(Deed::Resume, name),
-        ["stop", name] => deed(Deed::Terminate, name),
-        ["start", name] => deed(Deed::Start, name),
-        ["transfer"] => Ok(Some(Verb::Transfer(None))),
-        ["transfer", name] => Ok(Some(Verb::Transfer(Some(target(name))))),
-        ["status"] => Ok(Some(Verb::Status)),
-        ["help"] => Ok(Some(Verb::Help)),
-        ["quit" | "exit"] => Ok(Some(Verb::Quit)),
-        [verb @ ("kill" | "pause" | "resume" | "stop" | "start")] => Err(format!(
-            "{verb} needs a target, for example: {verb} a, or: {verb} leader"
+        ["kill", "worker"] => Ok(Some(Command::KillWorker)),
+        ["kill", name] => action(Action::Kill, name),
+        ["pause", name] => action(Action::Pause, name),
+        ["resume", name] => action(Action::Resume, name),
+        ["stop", name] => action(Action::Terminate, name),
+        ["start", name] => action(Action::Start, name),
+        ["transfer"] => Ok(Some(Command::Transfer(None))),
+        ["transfer", name] => Ok(Some(Command::Transfer(Some(target(name))))),
+        ["status"] => Ok(Some(Command::Status)),
+        ["help"] => Ok(Some(Command::Help)),
+        ["quit" | "exit"] => Ok(Some(Command::Quit)),
+        [command @ ("kill" | "pause" | "resume" | "stop" | "start")] => Err(format!(
+            "{command} needs a target, for example: {command} a, or: {command} leader"
         )),
         _ => Err(format!(
             "unknown command {:?}; the commands are: {HELP}",
-            shown(text)
+            printable_prefix(text)
         )),
     }
 }
 
-/// Reads a key. One that means nothing asks for nothing.
-pub(super) fn key(code: KeyCode, modifiers: KeyModifiers) -> Option<Verb> {
+/// Returns the command that a key is bound to, if any.
+pub(super) fn key(code: KeyCode, modifiers: KeyModifiers) -> Option<Command> {
     if modifiers.contains(KeyModifiers::CONTROL) {
-        return (code == KeyCode::Char('c')).then_some(Verb::Quit);
+        return (code == KeyCode::Char('c')).then_some(Command::Quit);
     }
-    let deed = |deed| Some(Verb::Do(deed, Target::Selected));
+    let action = |action| Some(Command::Do(action, Target::Selected));
     match code {
-        KeyCode::Char(digit @ '1'..='5') => Some(Verb::Select(usize::from(digit as u8 - b'1'))),
-        KeyCode::Up => Some(Verb::Step(-1)),
-        KeyCode::Down => Some(Verb::Step(1)),
-        KeyCode::Char('k') => deed(Deed::Kill),
-        KeyCode::Char('K') => Some(Verb::Do(Deed::Kill, Target::Leader)),
-        KeyCode::Char('w') => Some(Verb::KillWorker),
-        KeyCode::Char('s') => deed(Deed::Pause),
-        KeyCode::Char('c') => deed(Deed::Resume),
-        KeyCode::Char('t') => deed(Deed::Terminate),
-        KeyCode::Char('r') => deed(Deed::Start),
-        KeyCode::Char('l') => Some(Verb::Transfer(Some(Target::Selected))),
-        KeyCode::Char('q') => Some(Verb::Quit),
+        KeyCode::Char(digit @ '1'..='5') => Some(Command::Select(usize::from(digit as u8 - b'1'))),
+        KeyCode::Up => Some(Command::Step(-1)),
+        KeyCode::Down => Some(Command::Step(1)),
+        KeyCode::Char('k') => action(Action::Kill),
+        KeyCode::Char('K') => Some(Command::Do(Action::Kill, Target::Leader)),
+        KeyCode::Char('w') => Some(Command::KillWorker),
+        KeyCode::Char('s') => action(Action::Pause),
+        KeyCode::Char('c') => action(Action::Resume),
+        KeyCode::Char('t') => action(Action::Terminate),
+        KeyCode::Char('r') => action(Action::Start),
+        KeyCode::Char('l') => Some(Command::Transfer(Some(Target::Selected))),
+        KeyCode::Char('q') => Some(Command::Quit),
         _ => None,
     }
 }
@@ -99,10 +96,10 @@ fn target(name: &str) -> Target {
     }
 }
 
-/// The beginning of what a user wrote, with nothing in it that could steer a terminal.
-pub(super) fn shown(text: &str) -> String {
+/// Truncates the user's input and replaces its control characters, for use in an error.
+pub(super) fn printable_prefix(text: &str) -> String {
     let printable = text.chars().map(|c| if c.is_control() { '?' } else { c });
-    printable.take(SHOWN_MAX).collect()
+    printable.take(ECHO_CHARS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -110,23 +107,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read() {
+    fn lines_are_parsed() {
         let named = |name: &str| Target::Named(name.to_owned());
         let cases = [
             ("", None),
             ("   ", None),
-            ("kill a", Some(Verb::Do(Deed::Kill, named("a")))),
-            ("  kill   leader ", Some(Verb::Do(Deed::Kill, Target::Leader))),
-            ("kill worker", Some(Verb::KillWorker)),
-            ("pause b", Some(Verb::Do(Deed::Pause, named("b")))),
-            ("resume b", Some(Verb::Do(Deed::Resume, named("b")))),
-            ("stop c", Some(Verb::Do(Deed::Terminate, named("c")))),
-            ("start c", Some(Verb::Do(Deed::Start, named("c")))),
-            ("transfer", Some(Verb::Transfer(None))),
-            ("transfer b", Some(Verb::Transfer(Some(named("b"))))),
-            ("status", Some(Verb::Status)),
-            ("help", Some(Verb::Help)),
-            ("quit", Some(Verb::Quit)),
+            ("kill a", Some(Command::Do(Action::Kill, named("a")))),
+            (
+                "  kill   leader ",
+                Some(Command::Do(Action::Kill, Target::Leader)),
+            ),
+            ("kill worker", Some(Command::KillWorker)),
+            ("pause b", Some(Command::Do(Action::Pause, named("b")))),
+            ("resume b", Some(Command::Do(Action::Resume, named("b")))),
+            ("stop c", Some(Command::Do(Action::Terminate, named("c")))),
+            ("start c", Some(Command::Do(Action::Start, named("c")))),
+            ("transfer", Some(Command::Transfer(None))),
+            ("transfer b", Some(Command::Transfer(Some(named("b"))))),
+            ("status", Some(Command::Status)),
+            ("help", Some(Command::Help)),
+            ("quit", Some(Command::Quit)),
         ];
         for (text, want) in cases {
             assert_eq!(line(text), Ok(want), "{text:?}");
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_lines_say_what_is_right() {
+    fn invalid_lines_get_a_short_helpful_error() {
         let long = "x".repeat(5_000);
         let cases = [
             ("kill", "kill needs a target"),
@@ -154,22 +154,22 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_read() {
-        let selected = |deed| Some(Verb::Do(deed, Target::Selected));
+    fn keys_map_to_commands() {
+        let selected = |action| Some(Command::Do(action, Target::Selected));
         let cases = [
-            ('1', Some(Verb::Select(0))),
-            ('5', Some(Verb::Select(4))),
+            ('1', Some(Command::Select(0))),
+            ('5', Some(Command::Select(4))),
             ('6', None),
             ('0', None),
-            ('k', selected(Deed::Kill)),
-            ('K', Some(Verb::Do(Deed::Kill, Target::Leader))),
-            ('w', Some(Verb::KillWorker)),
-            ('s', selected(Deed::Pause)),
-            ('c', selected(Deed::Resume)),
-            ('t', selected(Deed::Terminate)),
-            ('r', selected(Deed::Start)),
-            ('l', Some(Verb::Transfer(Some(Target::Selected)))),
-            ('q', Some(Verb::Quit)),
+            ('k', selected(Action::Kill)),
+            ('K', Some(Command::Do(Action::Kill, Target::Leader))),
+            ('w', Some(Command::KillWorker)),
+            ('s', selected(Action::Pause)),
+            ('c', selected(Action::Resume)),
+            ('t', selected(Action::Terminate)),
+            ('r', selected(Action::Start)),
+            ('l', Some(Command::Transfer(Some(Target::Selected)))),
+            ('q', Some(Command::Quit)),
             ('x', None),
         ];
         for (character, want) in cases {
@@ -179,8 +179,11 @@ mod tests {
                 "{character}"
             );
         }
-        assert_eq!(key(KeyCode::Char('c'), KeyModifiers::CONTROL), Some(Verb::Quit));
+        assert_eq!(
+            key(KeyCode::Char('c'), KeyModifiers::CONTROL),
+            Some(Command::Quit)
+        );
         assert_eq!(key(KeyCode::Char('k'), KeyModifiers::CONTROL), None);
-        assert_eq!(key(KeyCode::Up, KeyModifiers::NONE), Some(Verb::Step(-1)));
+        assert_eq!(key(KeyCode::Up, KeyModifiers::NONE), Some(Command::Step(-1)));
     }
 }

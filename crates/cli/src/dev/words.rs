@@ -1,4 +1,4 @@
-//! Numbers and durations as people read them. Pure.
+//! Formats numbers and durations for display.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ pub(super) fn clock(duration: Duration) -> String {
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);

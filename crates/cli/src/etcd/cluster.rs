@@ -9,12 +9,15 @@ use std::net::IpAddr;
 use quorate::{Listed, MemberName};
 
 use super::given::{Given, SHOWN_CHARS_MAX};
+use super::name::member_name;
 use crate::input::address::{Address, CLIENT_PORT, entries};
 use crate::input::value::is_second;
 use crate::output::text::cut;
 
 const PEER_PORT: u16 = 2380;
 const LOCALHOST: &str = "localhost";
+/// The most members that can form a cluster.
+const FOUNDERS_MAX: usize = 5;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Url {
@@ -29,6 +32,8 @@ pub(super) struct Cluster {
     pub(super) replicas: Vec<Listed>,
     pub(super) joins: bool,
     pub(super) peers_use_https: bool,
+    /// Only this host can connect to the peer port.
+    pub(super) peers_are_local: bool,
     pub(super) peers: Vec<String>,
     pub(super) https_clients: Vec<String>,
     pub(super) http_clients: Vec<String>,
@@ -115,23 +120,19 @@ fn initial_cluster(text: &str) -> Result<BTreeMap<MemberName, Vec<Url>>, String>
     let mut members = BTreeMap::<_, Vec<_>>::new();
     for entry in entries(text)? {
         let (name, url) = entry.split_once('=').ok_or("expected NAME=URL,...")?;
-        let name = MemberName::new(name).map_err(|error| error.to_string())?;
-        members.entry(name).or_default().push(Url::parse(url)?);
+        let url = Url::parse(url)?;
+        // `etcdctl member add` prints other members that have not started without a name.
+        if !name.is_empty() {
+            members.entry(member_name(name)).or_default().push(url);
+        }
     }
     Ok(members)
 }
 
-/// The peer URLs of every member, including this one.
-fn members(
-    given: &Given,
-    name: &MemberName,
-    listen: &[Url],
-) -> Result<BTreeMap<MemberName, Vec<Url>>, String> {
-    let advertised = given.parse("initial-advertise-peer-urls", urls)?;
-    let Some(members) = given.parse("initial-cluster", initial_cluster)? else {
-        let own = advertised.unwrap_or_else(|| listen.iter().map(|url| url.advertised(LOCALHOST)).collect());
-        return Ok(BTreeMap::from([(name.clone(), own)]));
-    };
+type Members = BTreeMap<MemberName, Vec<Url>>;
+
+/// Checks that `members` has this one at its `advertised` URLs.
+fn check_listed(members: &Members, name: &MemberName, advertised: Option<&[Url]>) -> Result<(), String> {
     let own = members.get(name);
     let own =
         own.ok_or_else(|| format!("--initial-cluster has no member named {name}; add it, or set --name"))?;
@@ -140,8 +141,78 @@ fn members(
         Some(urls) if !urls.iter().any(|url| own.iter().any(|own| own.port == url.port)) => Err(format!(
             "--initial-advertise-peer-urls differs from the URL of {name} in --initial-cluster"
         )),
-        _ => Ok(members),
+        _ => Ok(()),
     }
+}
+
+fn check_scheme<'a>(mut urls: impl Iterator<Item = &'a Url>, is_https: bool) -> Result<(), String> {
+    match urls.all(|url| url.is_https == is_https) {
+        true => Ok(()),
+        false => Err(
+            "the peer URLs mix http and https; use one scheme in --listen-peer-urls, \
+                      --initial-advertise-peer-urls and --initial-cluster"
+                .to_owned(),
+        ),
+    }
+}
+
+/// The peer URLs of every member, including this one, and whether they can be used to form a cluster.
+fn members(
+    given: &Given,
+    name: &MemberName,
+    listen: &[Url],
+    has_data: bool,
+    warnings: &mut Vec<String>,
+) -> Result<(Members, bool), String> {
+    let advertised = given.parse("initial-advertise-peer-urls", urls)?;
+    let own = advertised.clone();
+    let own = own.unwrap_or_else(|| listen.iter().map(|url| url.advertised(LOCALHOST)).collect());
+    let alone = Members::from([(name.clone(), own)]);
+    let members = given
+        .parse("initial-cluster", initial_cluster)?
+        .unwrap_or_else(|| alone.clone());
+    let checked = check_listed(&members, name, advertised.as_deref())
+        .and_then(|()| check_scheme(members.values().flatten(), listen[0].is_https));
+    match checked {
+        Ok(()) => Ok((members, true)),
+        // As in etcd, a restart takes the members from the data directory.
+        Err(why) if has_data => {
+            warnings.push(format!("using the members in the data directory, because {why}"));
+            Ok((alone, false))
+        }
+        Err(why) => Err(why),
+    }
+}
+
+/// Converts etcdutl's flags to this member's name and a list for `--replicas`.
+///
+/// The client ports are placeholders that differ on each host. A member publishes its client URL when it starts.
+pub(crate) fn restored_cluster(
+    name: &str,
+    list: Option<&str>,
+    advertised: Option<&str>,
+) -> Result<(String, String), String> {
+    let name = member_name(name);
+    let members = initial_cluster(list.unwrap_or("default=http://localhost:2380"));
+    let members = members.map_err(|why| format!("--initial-cluster: {why}"))?;
+    if list.is_none() && !members.contains_key(&name) {
+        return Err("list the members of the new cluster with --replicas or --initial-cluster".to_owned());
+    }
+    let advertised = advertised.map(urls).transpose();
+    let advertised = advertised.map_err(|why| format!("--initial-advertise-peer-urls: {why}"))?;
+    check_listed(&members, &name, advertised.as_deref())?;
+
+    let peers = || {
+        members
+            .iter()
+            .filter_map(|(name, urls)| Some((name, preferred(urls)?)))
+    };
+    let mut taken: BTreeSet<_> = peers().map(|(_, url)| (&url.host, url.port)).collect();
+    let entries = peers().map(|(name, Url { host, port, .. })| {
+        let clients = (1..=CLIENT_PORT).rev().find(|port| taken.insert((host, *port)));
+        format!("{name}={host}:{}/{port}/{port}", clients.unwrap_or(CLIENT_PORT))
+    });
+    Ok((name.to_string(), entries.collect::<Vec<_>>().join(",")))
 }
 
 /// The URL at which clients reach this member: an https one if it has TLS, because a cluster has one scheme.
@@ -179,20 +250,9 @@ impl Cluster {
             listen("listen-peer-urls", PEER_PORT)?,
             listen("listen-client-urls", CLIENT_PORT)?,
         );
-        let members = members(given, name, &peers)?;
         let peers_use_https = peers[0].is_https;
-        if !members
-            .values()
-            .flatten()
-            .chain(&peers)
-            .all(|url| url.is_https == peers_use_https)
-        {
-            return Err(
-                "the peer URLs mix http and https; use one scheme in --listen-peer-urls, \
-                        --initial-advertise-peer-urls and --initial-cluster"
-                    .to_owned(),
-            );
-        }
+        check_scheme(peers.iter(), peers_use_https)?;
+        let (members, can_form) = members(given, name, &peers, has_data, warnings)?;
         let mut replicas = Vec::new();
         for (member, urls) in &members {
             let peer = preferred(urls).expect("a member has a URL");
@@ -223,7 +283,14 @@ impl Cluster {
             );
         }
         // A restart forms no cluster, so its list may have any length, as that of a joining member may.
-        let joins = replicas.len() > 1 && (is_existing || has_data && ![3, 5].contains(&replicas.len()));
+        let joins = is_existing || !can_form || has_data && replicas.len() > FOUNDERS_MAX;
+        if !joins && !has_data && replicas.len().is_multiple_of(2) {
+            let count = replicas.len();
+            warnings.push(format!(
+                "{count} members tolerate no more failures than {}",
+                count - 1
+            ));
+        }
 
         let has_https = clients.iter().any(|url| url.is_https);
         let more_clients = given.parse("listen-client-http-urls", urls)?.unwrap_or_default();
@@ -243,6 +310,7 @@ impl Cluster {
             replicas,
             joins,
             peers_use_https,
+            peers_are_local: peers.iter().all(|url| url.is_local() && !url.is_wildcard()),
             peers: listen_addresses(&peers),
             https_clients: listen_addresses(clients.iter().filter(|url| url.is_https)),
             http_clients: listen_addresses(clients.iter().filter(|url| !url.is_https)),

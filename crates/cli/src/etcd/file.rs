@@ -6,6 +6,11 @@ use super::given::{Given, SHOWN_CHARS_MAX};
 use super::table::{self, Flag};
 use crate::output::text::cut;
 
+const DURATIONS: [&str; 3] = [
+    "watch-progress-notify-interval",
+    "grpc-keepalive-interval",
+    "grpc-keepalive-timeout",
+];
 const CLIENT_TLS: &str = "client-transport-security";
 const PEER_TLS: &str = "peer-transport-security";
 
@@ -70,7 +75,7 @@ impl Reader<'_> {
             };
             let text = match value {
                 // Go writes a duration as a number of nanoseconds.
-                Yaml::Integer(nanos @ 1..) if flag.name == "watch-progress-notify-interval" => {
+                Yaml::Integer(nanos @ 1..) if DURATIONS.contains(&flag.name) => {
                     Some(format!("{}us", nanos / 1_000))
                 }
                 value => as_text(value),

@@ -1,6 +1,6 @@
 //! The output of `etcd --help` and `etcd --version`.
 
-use super::table::{GENERAL, Handling, SECURITY};
+use super::table::{GENERAL, Handling, SATISFIED, SECURITY};
 
 const INTRODUCTION: &str = "\
 Usage: etcd [flags]
@@ -13,7 +13,7 @@ of --data-dir is ETCD_DATA_DIR, and so on. QUORATE_* variables set what etcd has
 pub(super) fn help() -> String {
     let mut sections =
         ["Supported", "Ignored, with a line in the log", "Refused"].map(|title| format!("\n{title}:\n"));
-    for row in GENERAL.iter().chain(SECURITY) {
+    for row in GENERAL.iter().chain(SECURITY).chain(SATISFIED) {
         let (section, text) = match row.handling {
             Handling::Setting(setting, _) => (0, format!("sets --{setting} of `quorate serve`")),
             Handling::Mapped(meaning) => (0, meaning.to_owned()),

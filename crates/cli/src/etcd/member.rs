@@ -6,8 +6,9 @@ use quorate::{Builder, ClientPortTls, MemberName, TlsFiles};
 
 use super::cluster::Cluster;
 use super::given::{self, Given};
+use super::name::member_name;
 use super::table::Handling;
-use super::{file, tls};
+use super::{bounds, file, tls};
 use crate::input::environment::Environment;
 use crate::serve::{self, Settings, Values};
 
@@ -33,10 +34,13 @@ impl Member {
         let mut warnings = Vec::new();
         let variables = given::variables(etcd, &mut warnings)?;
         let given = merge(flags, variables, &mut warnings)?;
-        let name = given.parse("name", |name| {
-            MemberName::new(name).map_err(|error| error.to_string())
-        })?;
-        let name = name.unwrap_or_else(|| MemberName::new("default").expect("a valid name"));
+        let given_name = given.value("name").unwrap_or("default");
+        let name = member_name(given_name);
+        if name.as_str() != given_name {
+            warnings.push(format!(
+                "a member's name has at most 63 letters, digits, '-', '.' and '_'; this member is listed as {name}"
+            ));
+        }
 
         let mut own = Values::from_environment(quorate);
         warnings.extend(
@@ -57,7 +61,11 @@ impl Member {
             }
             warnings.push(format!("ignoring {variable}: etcd's flags take its place"));
         }
-        let values = apply_table(&given, &mut warnings)?.or(own).or(defaults(&name));
+        let values = bounds::nearest(&given, &mut warnings).or(apply_table(&given, &mut warnings)?);
+        let values = tokens(&given, &mut warnings)?
+            .or(values)
+            .or(own)
+            .or(defaults(given_name));
         let settings = Settings::without_cluster(values)?;
 
         let has_data = settings.data_dir().read_dir().is_ok_and(|mut entries| {
@@ -66,7 +74,7 @@ impl Member {
         let cluster = Cluster::read(&given, &name, has_data, &mut warnings)?;
         Ok(Self {
             client_tls: tls::clients(&given, &cluster, &mut warnings)?,
-            peer_tls: tls::peers(&given, &cluster)?,
+            peer_tls: tls::peers(&given, &cluster, &mut warnings)?,
             is_certificate_user: given.is_on("client-cert-auth"),
             name,
             settings,
@@ -83,6 +91,7 @@ impl Member {
             .name(self.name.as_str())
             .replicas(cluster.replicas.clone())
             .joins(cluster.joins)
+            .etcd_membership(true)
             .listen_peers(cluster.peers.clone())
             .listen_clients(cluster.https_clients.clone())
             .listen_clients_without_tls(cluster.http_clients.clone());
@@ -112,7 +121,7 @@ fn merge(flags: Given, variables: Given, warnings: &mut Vec<String>) -> Result<G
         let (name, value) = (entry.flag.name, entry.value.as_str());
         let is_default = match entry.flag.handling {
             Handling::Refused(_, accepted) => accepted.contains(&value),
-            _ => entry.flag.is_security && value == "false",
+            _ => entry.flag.is_security && value == "false" || (name, value) == ("auth-token", "simple"),
         };
         if name == "config-file" || file.value(name).map_or(is_default, |in_file| in_file == value) {
             continue;
@@ -150,8 +159,31 @@ fn apply_table(given: &Given, warnings: &mut Vec<String>) -> Result<Values, Stri
     Ok(values)
 }
 
+/// Quorate's own tokens are signed and valid at every member, which is what JWT is chosen for. Only its `ttl` is used.
+fn tokens(given: &Given, warnings: &mut Vec<String>) -> Result<Values, String> {
+    let mut values = Values::default();
+    let Some(entry) = given.get("auth-token") else {
+        return Ok(values);
+    };
+    let mut options = entry.value.split(',');
+    match options.next() {
+        Some("simple") => {}
+        Some("jwt") => {
+            warnings.push(format!(
+                "{} asks for JWT; the cluster signs tokens in its own format, and does not read the key files",
+                entry.origin
+            ));
+            if let Some(ttl) = options.find_map(|option| option.strip_prefix("ttl=")) {
+                values.set("auth-token-ttl", ttl, entry.origin.clone());
+            }
+        }
+        _ => return Err(entry.invalid("choose simple or jwt")),
+    }
+    Ok(values)
+}
+
 /// Where etcd's defaults differ from those of `serve`.
-fn defaults(name: &MemberName) -> Values {
+fn defaults(name: &str) -> Values {
     let mut values = Values::default();
     for (setting, value) in [
         ("data-dir", format!("{name}.etcd").as_str()),

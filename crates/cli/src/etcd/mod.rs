@@ -1,10 +1,12 @@
 //! `quorate etcd`, and the binary under the name `etcd`: runs one replica with etcd's flags, variables and file.
 
+mod bounds;
 mod cluster;
 mod file;
 mod given;
 mod help;
 mod member;
+mod name;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -17,6 +19,7 @@ use crate::exit::Failure;
 use crate::input::environment::Environment;
 use crate::output::write;
 use crate::serve;
+pub(crate) use cluster::restored_cluster;
 use given::{CommandLine, VARIABLE_PREFIX};
 use member::Member;
 

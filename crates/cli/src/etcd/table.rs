@@ -1,6 +1,8 @@
 //! What each flag of etcd 3.4 to 3.7 means here. Flags, variables, file keys and the help all come from this table.
 
-use crate::input::value::{boolean, is_second, whole};
+use std::time::Duration;
+
+use crate::input::value::{boolean, duration, is_second, whole};
 use Handling::{Ignored, Mapped, Refused, Setting};
 
 /// etcd renames flags by adding or removing this, so every flag is accepted with it and without.
@@ -47,7 +49,7 @@ impl Row {
 }
 
 pub(super) fn flags() -> impl Iterator<Item = Flag> {
-    let rows = GENERAL.iter().map(|row| (row, false));
+    let rows = GENERAL.iter().chain(SATISFIED).map(|row| (row, false));
     let rows = rows.chain(SECURITY.iter().map(|row| (row, true)));
     rows.flat_map(|(row, is_security)| {
         row.names.split_whitespace().map(move |name| Flag {
@@ -79,14 +81,16 @@ pub(super) static GENERAL: &[Row] = &[
     row("listen-peer-urls", Mapped("where to accept peers")),
     row("listen-metrics-urls", Mapped("where to serve metrics, probes and the console, without TLS")),
     row("advertise-client-urls initial-advertise-peer-urls", Mapped("this member's addresses; one of each is used")),
-    row("initial-cluster", Mapped("the members: 1, 3 or 5 for a new cluster")),
-    row("initial-cluster-state", Mapped("`existing` only joins a running cluster")),
+    row("initial-cluster", Mapped("the members: up to 5 for a new cluster; a restart does not need it")),
+    row("initial-cluster-state", Mapped("`existing` joins a running cluster, after `etcdctl member add`")),
     row("auto-compaction-mode", Setting("auto-compaction-mode", same)),
     row("auto-compaction-retention", Setting("auto-compaction-retention", same)),
     row("quota-backend-bytes", Setting("quota-backend-bytes", quota)),
     row("max-txn-ops", Setting("max-txn-ops", unless_zero)),
     row("max-request-bytes", Setting("max-request-bytes", unless_zero)),
     row("watch-progress-notify-interval", Setting("watch-progress-notify-interval", unless_zero)),
+    row("grpc-keepalive-interval", Setting("grpc-keepalive-interval", keepalive)),
+    row("grpc-keepalive-timeout", Setting("grpc-keepalive-timeout", keepalive)),
     row("snapshot-count", Setting("snapshot-every", snapshot_count)),
     row("snapshot-catchup-entries", Setting("snapshot-keep", unless_zero)),
     row("election-timeout", Setting("profile", profile)),
@@ -109,15 +113,14 @@ pub(super) static GENERAL: &[Row] = &[
     row("initial-corrupt-check? corrupt-check-time compact-hash-check-enabled? compact-hash-check-time",
         Ignored("replicas always compare digests of their state")),
     row("enable-lease-checkpoint? enable-lease-checkpoint-persist?", Ignored("lease checkpoints are not configurable")),
-    row("grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout max-concurrent-streams \
-         socket-reuse-address? socket-reuse-port?",
-        Ignored("connections have fixed settings")),
+    row("grpc-keepalive-min-time", Ignored("clients may send pings at any rate")),
+    row("max-concurrent-streams socket-reuse-address? socket-reuse-port?", Ignored("connections have fixed settings")),
     row("logger log-outputs log-output log-package-levels enable-log-rotation? log-rotation-config-json",
         Ignored("the log goes to standard error")),
     row("warning-apply-duration warning-unary-request-duration", Ignored("slow requests are not logged")),
     row("metrics", Ignored("all metrics are always exported")),
     // Not refused, because the sample files of etcd 3.4 and 3.5 turn it on.
-    row("enable-v2?", Ignored("there is no v2 API, so its clients will fail")),
+    row("enable-v2? enable-v2v3", Ignored("there is no v2 API, so its clients will fail")),
     row("enable-pprof?", Ignored("there is no Go profiler")),
     row("enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
          distributed-tracing-instance-id distributed-tracing-sampling-rate",
@@ -132,7 +135,6 @@ pub(super) static GENERAL: &[Row] = &[
     row("discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints",
         Refused("there is no discovery; list the members in --initial-cluster", &[])),
     row("proxy", Refused("there is no proxy mode; connect clients to the members", &["off"])),
-    row("enable-v2v3", Refused("there is no v2 API", &[])),
     row("force-new-cluster?", Refused("run `quorate recover` on the data directory instead", OFF)),
 ];
 
@@ -146,26 +148,30 @@ pub(super) static SECURITY: &[Row] = &[
     row("tls-min-version cipher-suites", Mapped("restricts TLS 1.2, which only clients may use")),
     row("auth-token-ttl", Setting("auth-token-ttl", unless_zero)),
 
-    row("tls-max-version", Refused("TLS 1.3 cannot be turned off", &["TLS1.3"])),
-    row("auto-tls? peer-auto-tls?", Refused("Quorate does not generate certificates; provide the files", OFF)),
-    row("self-signed-cert-validity", Refused("Quorate does not generate certificates", &["0", "1"])),
+    row("auth-token", Mapped("`simple` or `jwt`: both get tokens that the cluster signs; JWT's `ttl` applies")),
+    row("auto-tls? peer-auto-tls?", Mapped("ignored beside certificate files; Quorate generates no certificates")),
+
     row("client-crl-file peer-crl-file", Refused("revocation lists are not supported; replace the CA instead", &[])),
     row("client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
         Refused("every certificate from the CA is accepted; use a CA that signs only the allowed ones", &[])),
     row("peer-skip-client-san-verification?",
         Refused("the certificate of a connecting peer is never compared with its IP address", &["true"])),
-    row("peer-client-cert-file peer-client-key-file",
-        Refused("a member uses --peer-cert-file in both directions", &[])),
-    row("client-cert-file client-key-file", Refused("a member never connects to a client port", &[])),
-    row("auth-token", Refused("tokens are always signed by the cluster and valid at every member", &["simple"])),
-    row("bcrypt-cost", Refused("the cost of password hashes is fixed", &["10"])),
-    row("cors", Refused("cross-origin requests are always rejected", &["*"])),
+    row("bcrypt-cost", Refused("the cost of password hashes is always 10", &["4", "5", "6", "7", "8", "9", "10"])),
     row("host-whitelist", Refused("the Host header is not checked; use TLS", &["*"])),
     row("enable-grpc-gateway?", Refused("the JSON gateway cannot be turned off", &["true"])),
-    row("discovery-cert discovery-key discovery-cacert discovery-user discovery-password",
-        Refused("there is no discovery", &[])),
-    row("discovery-insecure-transport?", Refused("there is no discovery", &["true"])),
-    row("discovery-insecure-skip-tls-verify?", Refused("there is no discovery", OFF)),
+];
+
+/// Flags about security whose every value asks for no more protection than Quorate gives.
+#[rustfmt::skip]
+pub(super) static SATISFIED: &[Row] = &[
+    row("tls-max-version", Ignored("TLS 1.3 is always allowed")),
+    row("self-signed-cert-validity", Ignored("Quorate generates no certificates")),
+    row("peer-client-cert-file peer-client-key-file", Ignored("a member uses --peer-cert-file in both directions")),
+    row("client-cert-file client-key-file", Ignored("a member never connects to a client port")),
+    row("cors", Ignored("cross-origin requests are always rejected")),
+    row("discovery-cert discovery-key discovery-cacert discovery-user discovery-password discovery-insecure-transport? \
+         discovery-insecure-skip-tls-verify?",
+        Ignored("there is no discovery")),
 ];
 
 fn same(value: &str) -> Result<Option<String>, String> {
@@ -183,6 +189,15 @@ fn quota(value: &str) -> Result<Option<String>, String> {
         Some(_) => Ok(None),
         None => same(value),
     }
+}
+
+/// etcd takes every duration: up to zero it selects the default, and gRPC raises a short interval to one second.
+fn keepalive(value: &str) -> Result<Option<String>, String> {
+    if value == "0" || value.starts_with('-') {
+        return Ok(None);
+    }
+    let time = duration(value, None)?;
+    Ok((!time.is_zero()).then(|| format!("{}ms", time.max(Duration::from_secs(1)).as_millis())))
 }
 
 fn snapshot_count(value: &str) -> Result<Option<String>, String> {
@@ -225,7 +240,14 @@ mod tests {
                 Ignored(_) => {
                     let words = ["tls", "cert", "key", "ca", "crl", "auth", "cipher", "password"];
                     let sounds_like_security = flag.name.split('-').any(|word| words.contains(&word));
-                    assert!(!flag.is_security && !sounds_like_security, "{flag:?}");
+                    let is_satisfied = SATISFIED
+                        .iter()
+                        .flat_map(Row::names)
+                        .any(|name| name == flag.name);
+                    assert!(
+                        !flag.is_security && (is_satisfied || !sounds_like_security),
+                        "{flag:?}"
+                    );
                 }
                 Mapped(_) | Refused(..) => {}
             }

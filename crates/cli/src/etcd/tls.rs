@@ -1,4 +1,5 @@
-//! Turns etcd's TLS flags into the settings of each port. Where etcd would ignore a flag, this fails.
+//! Turns etcd's TLS flags into the settings of each port. A flag that would leave an open port without the TLS that it
+//! asks for is an error.
 
 use quorate::{ClientPortTls, TlsFiles};
 
@@ -16,12 +17,22 @@ pub(super) fn clients(
     let needs_tls13 = given.parse("tls-min-version", |text| is_second(text, ["tls1.2", "tls1.3"]))?;
     let suites = given.parse("cipher-suites", cipher_suites)?;
     if cluster.https_clients.is_empty() {
-        let flags = ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth"];
-        return reject_unused(given, flags, "--listen-client-urls").map(|()| None);
+        let flags = [
+            "cert-file",
+            "key-file",
+            "trusted-ca-file",
+            "client-cert-auth",
+            "auto-tls",
+        ];
+        return reject_unused(given, &flags, "--listen-client-urls").map(|()| None);
     }
     let (Some(cert), Some(key)) = (given.value("cert-file"), given.value("key-file")) else {
-        return Err("an https client URL needs --cert-file and --key-file".to_owned());
+        return Err(
+            "an https client URL needs --cert-file and --key-file; Quorate generates no certificates"
+                .to_owned(),
+        );
     };
+    warnings.extend(unused_auto_tls(given, "auto-tls"));
     let mut tls = ClientPortTls::new(cert, key);
     match given.value("trusted-ca-file") {
         // As in etcd, this requires certificates even without --client-cert-auth.
@@ -45,31 +56,50 @@ pub(super) fn clients(
 }
 
 /// TLS between members, if their URLs are https.
-pub(super) fn peers(given: &Given, cluster: &Cluster) -> Result<Option<TlsFiles>, String> {
+pub(super) fn peers(
+    given: &Given,
+    cluster: &Cluster,
+    warnings: &mut Vec<String>,
+) -> Result<Option<TlsFiles>, String> {
     let flags = [
         "peer-cert-file",
         "peer-key-file",
         "peer-trusted-ca-file",
         "peer-client-cert-auth",
+        "peer-auto-tls",
     ];
     if !cluster.peers_use_https {
-        return reject_unused(given, flags, "--listen-peer-urls").map(|()| None);
+        return match reject_unused(given, &flags, "--listen-peer-urls") {
+            Err(why) if cluster.peers_are_local => {
+                warnings.push(format!("{why}; only this host can connect to the peer port"));
+                Ok(None)
+            }
+            checked => checked.map(|()| None),
+        };
     }
+    warnings.extend(unused_auto_tls(given, "peer-auto-tls"));
     match flags.map(|flag| given.value(flag)) {
-        [Some(cert), Some(key), Some(ca), _] => Ok(Some(TlsFiles {
+        [Some(cert), Some(key), Some(ca), ..] => Ok(Some(TlsFiles {
             cert: cert.into(),
             key: key.into(),
             ca: ca.into(),
             client_ca: None,
         })),
         _ => Err(
-            "an https peer URL needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file".to_owned(),
+            "an https peer URL needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file; Quorate generates \
+             no certificates".to_owned(),
         ),
     }
 }
 
-fn reject_unused(given: &Given, flags: [&str; 4], urls: &str) -> Result<(), String> {
-    let mut entries = flags.into_iter().filter_map(|flag| given.get(flag));
+/// As in etcd, certificate files take precedence.
+fn unused_auto_tls(given: &Given, flag: &str) -> Option<String> {
+    let entry = given.get(flag).filter(|entry| entry.value == "true")?;
+    Some(format!("ignoring {}: certificate files are given", entry.origin))
+}
+
+fn reject_unused(given: &Given, flags: &[&str], urls: &str) -> Result<(), String> {
+    let mut entries = flags.iter().filter_map(|flag| given.get(flag));
     match entries.find(|entry| entry.value != "false") {
         Some(entry) => Err(format!(
             "{} would have no effect, because {urls} has no https URL",

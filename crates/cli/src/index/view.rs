@@ -1,6 +1,4 @@
-//! Indexes as JSON and for people.
-//!
-//! Promises: the JSON's names and shapes do not change without a new major version; fields are only added.
+//! The JSON and table forms of indexes. Within a major version, JSON fields are only added.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +12,7 @@ use crate::output::text::cut;
 use crate::output::time::utc;
 use crate::output::words;
 
-/// Longest piece of free text in a table, characters. JSON has all of it.
+/// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
 
 /// An index.
@@ -32,7 +30,7 @@ pub(crate) struct Index {
     created_at_ms: u64,
 }
 
-/// How far an index is.
+/// The build progress of an index.
 #[derive(Debug, Serialize)]
 pub(super) struct Progress {
     #[serde(flatten)]
@@ -47,7 +45,7 @@ pub(super) struct Progress {
     failure: String,
 }
 
-/// How far an index is for a segment.
+/// The build state of an index on one segment.
 #[derive(Debug, Serialize)]
 pub(super) struct Segment {
     segment_id: u64,
@@ -210,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_for_people_and_as_json() {
+    fn index_as_text_and_json() {
         assert_eq!(
             tabled(&[Index::of(&index())]),
             "NAME  ID  FIELD  TYPE  METRIC  PARAMETERS\n\
@@ -229,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_for_people() {
+    fn progress_as_text() {
         let progress = v1::IndexProgress {
             index: Some(index()),
             state: v1::IndexState::InProgress.into(),

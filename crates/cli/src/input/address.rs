@@ -1,6 +1,7 @@
 //! Parses addresses and lists of them.
 //!
-//! A host keeps its spelling, including letter case: addresses are stored in the membership and compared as strings.
+//! A host keeps its spelling, including letter case: addresses are stored in the membership and compared as
+//! strings.
 
 use std::net::Ipv6Addr;
 
@@ -84,7 +85,8 @@ fn host_and_ports(text: &str) -> Result<(String, Option<&str>), String> {
 
 /// Splits a list at commas, semicolons and white space. A trailing comma is ignored.
 ///
-/// Any other empty entry is an error: it is usually an unset variable, and skipping it would shrink the cluster.
+/// Any other empty entry is an error: it is usually an unset variable, and skipping it would shrink the
+/// cluster.
 pub(crate) fn entries(text: &str) -> Result<Vec<&str>, String> {
     let text = text.trim();
     if text.is_empty() {

@@ -7,7 +7,8 @@ const PREFIX: &str = "QUORATE_";
 /// A name within this edit distance of a known one is taken for a typo.
 const TYPO_DISTANCE_MAX: usize = 2;
 
-/// The variables that are set. An empty one counts as unset: Helm and Compose write one for a value that is missing.
+/// The variables that are set. An empty one counts as unset: Helm and Compose write one for a value that is
+/// missing.
 #[derive(Debug, Default)]
 pub(crate) struct Environment(BTreeMap<String, OsString>);
 

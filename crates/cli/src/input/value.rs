@@ -1,4 +1,5 @@
-//! Parses booleans, numbers, sizes, durations and paths. An error says what was expected; the caller names the value.
+//! Parses booleans, numbers, sizes, durations and paths. An error says what was expected; the caller names
+//! the value.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -40,7 +41,7 @@ pub(crate) fn is_off(text: &str) -> bool {
             .any(|word| text.eq_ignore_ascii_case(word))
 }
 
-/// One of two words, in any letter case: true for the second.
+/// Parses one of two words, in any letter case. Returns true for the second.
 pub(crate) fn is_second(text: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
     match text.to_ascii_lowercase() {
         word if word == first => Ok(false),

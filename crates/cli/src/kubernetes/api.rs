@@ -1,4 +1,5 @@
-//! A minimal client of the Kubernetes API, with the pod's service account. Each request has a connection of its own.
+//! A minimal client of the Kubernetes API, with the pod's service account. Each request has a connection of
+//! its own.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -87,28 +88,35 @@ impl Api {
         self.call(Method::POST, &path, Some(eviction)).await.map(drop)
     }
 
-    /// Kubernetes keeps the claim until no pod uses it.
-    pub(super) async fn delete_claim(&self, name: &str) -> Result<(), Failure> {
+    /// Reads a volume claim. Also returns `None` if the Role is from an earlier chart, which forbids this.
+    pub(super) async fn claim(&self, name: &str) -> Result<Option<Value>, Failure> {
         let path = self.path("persistentvolumeclaims", name);
-        self.call(Method::DELETE, &path, None).await.map(drop)
+        self.call_unless(StatusCode::FORBIDDEN, Method::GET, &path, None)
+            .await
     }
 
-    /// One value of a ConfigMap.
-    pub(super) async fn config_value(&self, map: &str, key: &str) -> Result<Option<String>, Failure> {
-        let map = self
-            .call(Method::GET, &self.path("configmaps", map), None)
-            .await?;
-        Ok(map.and_then(|map| map["data"][key].as_str().map(str::to_owned)))
+    pub(super) async fn patch_claim(&self, name: &str, patch: Value) -> Result<(), Failure> {
+        let path = self.path("persistentvolumeclaims", name);
+        self.call(Method::PATCH, &path, Some(patch)).await.map(drop)
     }
 
-    pub(super) async fn set_config_value(&self, map: &str, key: &str, value: &str) -> Result<(), Failure> {
-        let patch = json!({"data": {key: value}});
-        let patched = self
-            .call(Method::PATCH, &self.path("configmaps", map), Some(patch))
-            .await?;
-        patched
-            .map(drop)
-            .ok_or_else(|| Failure::Unavailable(format!("the ConfigMap {map} does not exist")))
+    /// Returns whether the claim existed with this uid. Kubernetes keeps it until no pod uses it.
+    pub(super) async fn delete_claim(&self, name: &str, uid: Option<&str>) -> Result<bool, Failure> {
+        let path = self.path("persistentvolumeclaims", name);
+        let options = json!({"preconditions": {"uid": uid}});
+        let deleted = self.call_unless(StatusCode::CONFLICT, Method::DELETE, &path, Some(options));
+        Ok(deleted.await?.is_some())
+    }
+
+    pub(super) async fn config_map(&self, name: &str) -> Result<Option<Value>, Failure> {
+        self.call(Method::GET, &self.path("configmaps", name), None).await
+    }
+
+    /// Returns the changed ConfigMap.
+    pub(super) async fn patch_config_map(&self, name: &str, patch: Value) -> Result<Value, Failure> {
+        let path = self.path("configmaps", name);
+        let patched = self.call(Method::PATCH, &path, Some(patch)).await?;
+        patched.ok_or_else(|| Failure::Unavailable(format!("the ConfigMap {name} does not exist")))
     }
 
     fn path(&self, resource: &str, name: &str) -> String {
@@ -117,9 +125,20 @@ impl Api {
 
     /// Returns the response, or `None` if the object does not exist.
     async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Option<Value>, Failure> {
+        self.call_unless(StatusCode::NOT_FOUND, method, path, body).await
+    }
+
+    /// Like [`Self::call`], and also returns `None` for the status `expected`.
+    async fn call_unless(
+        &self,
+        expected: StatusCode,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Option<Value>, Failure> {
         let sent = self.send(method.clone(), path, body).boxed_local();
         let why = match timeout(REQUEST_TIMEOUT, sent).await {
-            Ok(Ok((StatusCode::NOT_FOUND, _))) => return Ok(None),
+            Ok(Ok((status, _))) if status == StatusCode::NOT_FOUND || status == expected => return Ok(None),
             Ok(Ok((status, body))) => match serde_json::from_slice::<Value>(&body) {
                 Ok(object) if status.is_success() => return Ok(Some(object)),
                 Ok(error) => format!("{status}: {}", error["message"].as_str().unwrap_or_default()),

@@ -18,7 +18,8 @@ use crate::output::note;
 
 const ROOT: &str = "root";
 
-/// Afterwards authentication is on, and root has the connection's password. If it was on already, nothing is changed.
+/// Afterwards authentication is on, and root has the connection's password. If it was on already, nothing is
+/// changed.
 pub(super) async fn enable(connection: &Connection, address: &str) -> Result<(), Failure> {
     let password = password(connection)?;
     let network: Arc<dyn Network> = match connection.tls()? {

@@ -4,10 +4,15 @@ use serde_json::Value;
 
 pub(super) const VOTERS_MAX: usize = 5;
 
-/// On the pod template while a restore or a recovery is configured: its key.
-const REBUILD_ANNOTATION: &str = "quorate/rebuild";
-/// With that, for a recovery: the pod whose data is kept.
+/// Annotations of the pod template that name the configured restore or recovery. The chart of 0.2.0 sets only
+/// the second.
+const REBUILD_ANNOTATIONS: [&str; 2] = ["quorate/rebuild-name", "quorate/rebuild"];
+/// For a recovery, this annotation names the pod whose data is kept.
 const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
+/// On the StatefulSet while a CronJob backs it up.
+const BACKUPS_ANNOTATION: &str = "quorate/backups";
+/// The exit code of an init container that waits for another pod.
+const POSTPONED: i64 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Set {
@@ -18,10 +23,17 @@ pub(super) struct Set {
     pub(super) is_observed: bool,
     /// Pods that have been ready for `minReadySeconds`.
     pub(super) available: usize,
-    pub(super) rebuild: Option<String>,
-    pub(super) survivor: Option<String>,
+    pub(super) rebuild: Option<Rebuild>,
+    pub(super) has_backups: bool,
     /// The pods that exist, by ordinal.
     pub(super) pods: Vec<Pod>,
+}
+
+/// A restore or a recovery that the pod template asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Rebuild {
+    pub(super) name: String,
+    pub(super) survivor: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,16 +42,30 @@ pub(super) struct Pod {
     pub(super) uid: String,
     /// It was made from an earlier template.
     pub(super) is_outdated: bool,
+    pub(super) is_scheduled: bool,
     pub(super) is_terminating: bool,
     /// The replica's process runs.
     pub(super) is_running: bool,
     pub(super) has_restarted: bool,
     /// False while it terminates.
     pub(super) is_ready: bool,
-    /// The key of the rebuild whose init container has succeeded.
-    pub(super) prepared: Option<String>,
-    /// The last output of an init container that has failed and not succeeded since.
-    pub(super) init_error: Option<String>,
+    pub(super) init: Init,
+    /// Why Kubernetes has not started the replica.
+    pub(super) obstacle: Option<String>,
+}
+
+/// The state of a pod's init container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) enum Init {
+    /// There is none, or it has not ended yet.
+    #[default]
+    Unfinished,
+    /// It ended because another pod must go first.
+    Postponed,
+    /// It has failed with this error, and not succeeded since.
+    Failed(String),
+    /// It has succeeded for the rebuild of this name.
+    Prepared(String),
 }
 
 impl Set {
@@ -54,8 +80,11 @@ impl Set {
             replicas: count(&set["spec"]["replicas"]),
             is_observed: revision.is_string() && status["observedGeneration"] == metadata["generation"],
             available: count(&status["availableReplicas"]),
-            rebuild: text(&annotations[REBUILD_ANNOTATION]),
-            survivor: text(&annotations[SURVIVOR_ANNOTATION]),
+            rebuild: rebuild_name(annotations).map(|name| Rebuild {
+                name,
+                survivor: text(&annotations[SURVIVOR_ANNOTATION]),
+            }),
+            has_backups: metadata["annotations"][BACKUPS_ANNOTATION].is_string(),
             pods: pods.iter().map(|pod| Pod::parse(pod, revision)).collect(),
         }
     }
@@ -79,9 +108,23 @@ impl Set {
     pub(super) fn is_ready(&self, name: &str) -> bool {
         self.pod(name).is_some_and(|pod| pod.is_ready)
     }
+
+    /// Prefixes a symptom, such as a name that does not resolve, with Kubernetes' reason why a pod does not
+    /// start.
+    pub(super) fn explain(&self, symptom: &str) -> String {
+        let obstacle = |pod: &Pod| Some(format!("{} {}", pod.name, pod.obstacle.as_ref()?));
+        match self.pods.iter().find_map(obstacle) {
+            Some(cause) => format!("{cause}; {symptom}"),
+            None => symptom.to_owned(),
+        }
+    }
 }
 
 impl Pod {
+    pub(super) fn is_prepared(&self, rebuild: &str) -> bool {
+        matches!(&self.init, Init::Prepared(name) if name == rebuild)
+    }
+
     fn parse(pod: &Value, revision: &Value) -> Self {
         let (metadata, status) = (&pod["metadata"], &pod["status"]);
         let holds = |condition: &str| {
@@ -89,23 +132,59 @@ impl Pod {
         };
         let replica = items(&status["containerStatuses"]).find(|each| each["name"] == "quorate");
         let is_terminating = metadata["deletionTimestamp"].is_string();
-        let init_error = items(&status["initContainerStatuses"])
-            .flat_map(|each| [&each["state"]["terminated"], &each["lastState"]["terminated"]])
-            .find(|end| end["exitCode"].as_i64().is_some_and(|code| code != 0))
-            .map(|end| text(&end["message"]).or(text(&end["reason"])).unwrap_or_default());
         Self {
             name: text(&metadata["name"]).unwrap_or_default(),
             uid: text(&metadata["uid"]).unwrap_or_default(),
             is_outdated: metadata["labels"]["controller-revision-hash"] != *revision,
+            is_scheduled: pod["spec"]["nodeName"].is_string(),
             is_terminating,
-            // A ready pod runs, whatever its container is called.
+            // A ready pod is running, even if its container has another name.
             is_running: holds("Ready") || replica.is_some_and(|each| each["state"]["running"].is_object()),
             has_restarted: replica.is_some_and(|each| each["restartCount"].as_u64() > Some(0)),
             is_ready: holds("Ready") && !is_terminating,
-            prepared: text(&metadata["annotations"][REBUILD_ANNOTATION]).filter(|_| holds("Initialized")),
-            init_error: init_error.filter(|_| !holds("Initialized")),
+            init: match holds("Initialized") {
+                true => rebuild_name(&metadata["annotations"]).map_or(Init::Unfinished, Init::Prepared),
+                false => unfinished_init(&status["initContainerStatuses"][0]),
+            },
+            obstacle: obstacle(status),
         }
     }
+}
+
+fn rebuild_name(annotations: &Value) -> Option<String> {
+    REBUILD_ANNOTATIONS.iter().find_map(|key| text(&annotations[key]))
+}
+
+fn unfinished_init(container: &Value) -> Init {
+    let ends = [
+        &container["state"]["terminated"],
+        &container["lastState"]["terminated"],
+    ];
+    let Some(end) = ends.into_iter().find(|end| end.is_object()) else {
+        return Init::Unfinished;
+    };
+    match end["exitCode"].as_i64() {
+        None | Some(0) => Init::Unfinished,
+        Some(POSTPONED) if container["state"]["running"].is_object() => Init::Unfinished,
+        Some(POSTPONED) => Init::Postponed,
+        Some(_) => {
+            let output = text(&end["message"]).or(text(&end["reason"])).unwrap_or_default();
+            let line = output.lines().last().unwrap_or_default();
+            Init::Failed(line.trim_start_matches("quorate: ").to_owned())
+        }
+    }
+}
+
+fn obstacle(status: &Value) -> Option<String> {
+    let unscheduled =
+        items(&status["conditions"]).find(|each| each["type"] == "PodScheduled" && each["status"] == "False");
+    if let Some(condition) = unscheduled {
+        let why = text(&condition["message"]).unwrap_or_default();
+        return Some(format!("is Pending, because it cannot be scheduled: {why}"));
+    }
+    let mut containers = items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"]));
+    let reason = containers.find_map(|each| text(&each["state"]["waiting"]["reason"]))?;
+    Some(format!("is not running ({reason})"))
 }
 
 fn text(value: &Value) -> Option<String> {
@@ -163,11 +242,29 @@ mod tests {
                     "initContainerStatuses": [{"lastState": {"terminated": {"exitCode": 1, "message": "no file\n"}}}],
                 },
             });
-            let pod = Pod::parse(&pod, &json!("new"));
-            (pod.prepared, pod.init_error)
+            Pod::parse(&pod, &json!("new")).init
         };
-        assert_eq!(parse("False"), (None, Some("no file".to_owned())));
-        assert_eq!(parse("True"), (Some("k".to_owned()), None));
+        assert_eq!(parse("False"), Init::Failed("no file".to_owned()));
+        assert_eq!(parse("True"), Init::Prepared("k".to_owned()));
+    }
+
+    #[test]
+    fn a_pod_that_does_not_start_is_named_as_the_cause() {
+        let explain = |status: Value| {
+            let pod = json!({"metadata": {"name": "q-1"}, "status": status});
+            Set::parse(&json!({}), &[pod]).explain("no leader")
+        };
+        let unscheduled =
+            json!({"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available"});
+        assert_eq!(
+            explain(json!({"conditions": [unscheduled]})),
+            "q-1 is Pending, because it cannot be scheduled: 0/1 nodes are available; no leader"
+        );
+        assert_eq!(
+            explain(json!({"containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]})),
+            "q-1 is not running (ErrImagePull); no leader"
+        );
+        assert_eq!(explain(json!({})), "no leader");
     }
 
     #[test]

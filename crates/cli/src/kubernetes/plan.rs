@@ -1,7 +1,7 @@
 //! Chooses the next step of a membership change or an update. No I/O.
 //!
-//! Kubernetes' own rolling update of a `Parallel` StatefulSet deletes the highest pod even while another is down. Here a
-//! pod is only replaced if the quorum does not depend on it.
+//! Kubernetes' own rolling update of a `Parallel` StatefulSet deletes the highest pod even while another is
+//! down. Here a pod is only replaced if the quorum does not depend on it.
 
 use super::objects::{Pod, Set};
 use crate::member::Member;
@@ -33,7 +33,7 @@ pub(super) fn next(set: &Set, members: Result<&[Member], String>) -> Step {
         Ok(members) => members,
         Err(why) => return Step::Wait(why),
     };
-    // Members first: while five vote and three pods exist, none can be spared.
+    // Change the membership first: with five voters and three pods, the quorum needs every pod.
     match membership(set, members) {
         Step::Done => update(set, members),
         step => step,

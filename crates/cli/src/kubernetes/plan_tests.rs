@@ -1,6 +1,7 @@
 use super::*;
 
-/// One letter for each member `q-N`: Leader, Voter, Disconnected voter, learner that has Caught up, Behind, or Unstarted.
+/// One letter for each member `q-N`: Leader, Voter, Disconnected voter, learner that has Caught up, Behind,
+/// or Unstarted.
 fn members(letters: &str) -> Vec<Member> {
     let member = |(ordinal, letter): (usize, char)| Member {
         name: format!("q-{ordinal}"),

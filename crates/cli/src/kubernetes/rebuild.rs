@@ -1,106 +1,74 @@
-//! The progress of a *rebuild*: a restore or a recovery, which replaces the data of every pod once. No I/O.
-//!
-//! The progress is kept in a ConfigMap, under the rebuild's key, and a pod's init container changes its data only while the
-//! pod is pending there. A marker on the volume alone would be lost with the volume, and the pod would then be restored
-//! a second time, into a running cluster whose writes it has acknowledged.
+//! Chooses the next step of a restore or a recovery that has been recorded. No I/O.
 
-use serde::{Deserialize, Serialize};
-
-use super::objects::{Pod, Set};
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Progress {
-    /// Makes the id of a restored cluster differ between installations.
-    pub(super) token: String,
-    /// The members of a restored cluster.
-    pub(super) pods: Vec<String>,
-    /// The pods whose data has not been replaced yet.
-    pub(super) pending: Vec<String>,
-}
+use super::objects::{Init, Pod, Rebuild, Set};
+use super::progress::Progress;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
+    /// The rebuild has finished, or failed.
     Done,
     Wait(String),
     /// Store this progress.
     Record(Progress),
     /// Delete these pods, so that their successors run the init container.
     Delete(Vec<Pod>),
-    /// The init container of the first pod has failed. No other pod has been deleted.
-    Failed(Pod),
-    /// The rebuild must not start, for this reason. Storing the progress keeps it from starting later, when the survivor
-    /// may be stale, and lets pods of the new template start.
-    Rejected(String, Progress),
 }
 
-impl Progress {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        serde_json::from_str(text)
-            .map_err(|error| format!("the progress of the restore or recovery is invalid: {error}"))
-    }
-}
-
-/// The name of the ConfigMap.
-pub(super) fn config_map(set: &Set) -> String {
-    format!("{}-rebuilds", set.name)
-}
-
-/// Why a recovery must not start, or resume after it failed. Beside a working majority, it would create a second cluster.
-pub(super) fn recovery_objection(set: &Set, key: &str, progress: Option<&Progress>) -> Option<String> {
-    if progress.is_some_and(|progress| progress.pending != progress.pods) {
-        return None;
-    }
-    let mut unchanged = set.pods.iter().filter(|pod| pod.prepared.as_deref() != Some(key));
+/// Why a recovery must not start. Beside a working majority, it would create a second cluster.
+pub(super) fn recovery_objection(set: &Set, rebuild: &str) -> Option<String> {
+    let mut unchanged = set.pods.iter().filter(|pod| !pod.is_prepared(rebuild));
     let ready = unchanged.find(|pod| pod.is_ready)?;
     Some(format!(
-        "{} is ready, so the cluster has a quorum and needs no recovery; clear recover.id, and use a new one for a later recovery",
+        "{} is ready, so the cluster has a quorum and needs no recovery",
         ready.name
     ))
 }
 
-pub(super) fn next(set: &Set, key: &str, progress: Option<Progress>) -> Step {
-    let wanted = set.wanted();
-    let with_pending = |pending| Progress {
-        token: set.uid.clone(),
-        pods: wanted.clone(),
-        pending,
-    };
-    if set.survivor.is_some()
-        && let Some(why) = recovery_objection(set, key, progress.as_ref())
+pub(super) fn next(set: &Set, rebuild: &Rebuild, progress: &Progress) -> Step {
+    if rebuild.survivor.is_some()
+        && progress.is_at_start()
+        && let Some(why) = recovery_objection(set, &rebuild.name)
     {
-        return Step::Rejected(why, with_pending(Vec::new()));
+        return Step::Record(progress.clone().failed(why));
     }
-    let Some(mut progress) = progress else {
-        return Step::Record(with_pending(wanted.clone()));
-    };
-    let is_prepared = |name: &str| {
-        set.pod(name)
-            .is_some_and(|pod| pod.prepared.as_deref() == Some(key))
-    };
-    let before = progress.pending.len();
-    progress
-        .pending
-        .retain(|name| wanted.contains(name) && !is_prepared(name));
-    if progress.pending.len() < before {
-        return Step::Record(progress);
+    let wanted = set.wanted();
+    let mut pending = progress.pending.clone();
+    pending.retain(|name| {
+        wanted.contains(name) && !set.pod(name).is_some_and(|pod| pod.is_prepared(&rebuild.name))
+    });
+    if pending != progress.pending {
+        return Step::Record(Progress {
+            pending,
+            ..progress.clone()
+        });
     }
-    // One pod goes first, so that a wrong file or survivor leaves the others untouched.
-    let first = set.survivor.as_ref().or(wanted.first());
-    let first = first.filter(|first| progress.pending.contains(first));
-    let due = first.map_or(&progress.pending[..], std::slice::from_ref);
+    // One pod goes first, so that its failure leaves the others untouched.
+    let first = rebuild.survivor.as_ref().or(wanted.first());
+    let first = first.filter(|first| pending.contains(first));
+    let due = first.map_or(&pending[..], std::slice::from_ref);
     let pods = || {
         due.iter()
             .filter_map(|name| set.pod(name))
             .filter(|pod| !pod.is_terminating)
     };
-    let outdated: Vec<Pod> = pods().filter(|pod| pod.is_outdated).cloned().collect();
-    if !outdated.is_empty() {
-        return Step::Delete(outdated);
+    // The kubelet would retry a pod that had to wait only after minutes.
+    let stale: Vec<Pod> = pods()
+        .filter(|pod| pod.is_outdated || pod.init == Init::Postponed)
+        .cloned()
+        .collect();
+    if !stale.is_empty() {
+        return Step::Delete(stale);
     }
-    match pods().find(|pod| pod.init_error.is_some()) {
-        Some(pod) if first.is_some() => Step::Failed(pod.clone()),
-        _ if due.is_empty() => Step::Done,
-        _ => Step::Wait(format!(
+    let failure = pods().find_map(|pod| match &pod.init {
+        Init::Failed(error) => Some(format!("the init container of {} failed: {error}", pod.name)),
+        _ => None,
+    });
+    match failure {
+        Some(why) if first.is_some() => Step::Record(progress.clone().failed(why)),
+        // The old cluster has stopped by now, so the kubelet's retries lose nothing.
+        Some(why) => Step::Wait(why),
+        None if due.is_empty() => Step::Done,
+        None => Step::Wait(format!(
             "the init container has not finished in {}",
             due.join(", ")
         )),
@@ -111,28 +79,37 @@ pub(super) fn next(set: &Set, key: &str, progress: Option<Progress>) -> Step {
 mod tests {
     use super::*;
 
-    fn outdated(survivor: Option<&str>) -> Set {
+    /// A rebuild that has just been recorded.
+    fn started(survivor: Option<&str>) -> (Set, Rebuild, Progress) {
         let mut set = Set::healthy(3);
-        set.survivor = survivor.map(str::to_owned);
         for pod in &mut set.pods {
             pod.is_outdated = true;
             pod.is_ready = survivor.is_none();
         }
-        set
+        let rebuild = Rebuild {
+            name: "k".to_owned(),
+            survivor: survivor.map(str::to_owned),
+        };
+        let progress = Progress {
+            pods: set.wanted(),
+            pending: set.wanted(),
+            ..Progress::default()
+        };
+        (set, rebuild, progress)
     }
 
     /// Runs a rebuild to its end, and returns the groups of pods that it deleted.
-    fn run(set: &mut Set, progress: &mut Option<Progress>) -> Vec<String> {
+    fn run(set: &mut Set, rebuild: &Rebuild, progress: &mut Progress) -> Vec<String> {
         let mut deleted = Vec::new();
         loop {
-            match next(set, "k", progress.clone()) {
+            match next(set, rebuild, progress) {
                 Step::Done => return deleted,
-                Step::Record(new) => *progress = Some(new),
+                Step::Record(new) => *progress = new,
                 Step::Delete(pods) => {
                     let names: Vec<String> = pods.into_iter().map(|pod| pod.name).collect();
                     for pod in set.pods.iter_mut().filter(|pod| names.contains(&pod.name)) {
                         pod.is_outdated = false;
-                        pod.prepared = Some("k".to_owned());
+                        pod.init = Init::Prepared("k".to_owned());
                     }
                     deleted.push(names.join(" "));
                 }
@@ -144,38 +121,41 @@ mod tests {
     #[test]
     fn one_pod_goes_first_and_a_finished_rebuild_never_runs_again() {
         for (survivor, want) in [(None, ["q-0", "q-1 q-2"]), (Some("q-2"), ["q-2", "q-0 q-1"])] {
-            let mut progress = None;
-            assert_eq!(run(&mut outdated(survivor), &mut progress), want);
-            assert_eq!(next(&outdated(survivor), "k", progress), Step::Done);
+            let (mut set, rebuild, mut progress) = started(survivor);
+            assert_eq!(run(&mut set, &rebuild, &mut progress), want);
+            assert_eq!(progress.failure, None);
+            assert_eq!(next(&started(survivor).0, &rebuild, &progress), Step::Done);
         }
     }
 
     #[test]
-    fn a_failure_of_the_first_pod_leaves_the_others_alone() {
-        let mut set = outdated(None);
-        let Step::Record(progress) = next(&set, "k", None) else {
-            panic!("the start is recorded first");
-        };
+    fn pods_that_had_to_wait_are_restarted_when_it_is_their_turn() {
+        let (mut set, rebuild, mut progress) = started(None);
+        for pod in &mut set.pods {
+            pod.is_outdated = false;
+            pod.init = Init::Postponed;
+        }
+        assert_eq!(run(&mut set, &rebuild, &mut progress), ["q-0", "q-1 q-2"]);
+    }
+
+    #[test]
+    fn a_failure_of_the_first_pod_ends_the_rebuild() {
+        let (mut set, rebuild, mut progress) = started(None);
         set.pods[0].is_outdated = false;
-        set.pods[0].prepared = Some("an earlier one".to_owned());
-        assert!(matches!(next(&set, "k", Some(progress.clone())), Step::Wait(_)));
-        set.pods[0].init_error = Some("no such file".to_owned());
-        assert_eq!(next(&set, "k", Some(progress)), Step::Failed(set.pods[0].clone()));
+        set.pods[0].init = Init::Prepared("an earlier one".to_owned());
+        assert!(matches!(next(&set, &rebuild, &progress), Step::Wait(_)));
+        set.pods[0].init = Init::Failed("no such file".to_owned());
+        assert!(run(&mut set, &rebuild, &mut progress).is_empty());
+        assert!(progress.failure.as_ref().unwrap().contains("no such file"));
+        assert_eq!(next(&started(None).0, &rebuild, &progress), Step::Done);
     }
 
     #[test]
     fn a_cluster_with_a_quorum_is_not_recovered_now_or_later() {
-        let mut set = outdated(Some("q-2"));
-        let Step::Record(started) = next(&set, "k", None) else {
-            panic!("the start is recorded first");
-        };
+        let (mut set, rebuild, mut progress) = started(Some("q-2"));
         set.pods[0].is_ready = true;
-        for progress in [None, Some(started)] {
-            let Step::Rejected(_, progress) = next(&set, "k", progress) else {
-                panic!("a pod is ready");
-            };
-            let without_quorum = outdated(Some("q-2"));
-            assert_eq!(next(&without_quorum, "k", Some(progress)), Step::Done);
-        }
+        assert!(run(&mut set, &rebuild, &mut progress).is_empty());
+        assert!(progress.failure.as_ref().unwrap().contains("needs no recovery"));
+        assert_eq!(next(&started(Some("q-2")).0, &rebuild, &progress), Step::Done);
     }
 }

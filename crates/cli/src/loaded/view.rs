@@ -1,4 +1,4 @@
-//! What is loaded, as JSON and for people.
+//! The JSON and table forms of loaded collections.
 
 use quorate_client::v1;
 use serde::Serialize;
@@ -8,7 +8,7 @@ use crate::output::table::{Column, left, right};
 use crate::output::time::utc;
 use crate::output::words;
 
-/// How far it is.
+/// The progress of a load.
 #[derive(Debug, Serialize)]
 pub(crate) struct Progress {
     state: String,
@@ -54,7 +54,7 @@ pub(crate) struct Replica {
     nodes: Vec<Node>,
 }
 
-/// Who leads a shard of a replica; nobody leads one without `replica_id`.
+/// The leader of a shard in one collection replica. `replica_id` is `None` if the shard has no leader.
 #[derive(Debug, Serialize)]
 pub(crate) struct Leader {
     channel: String,
@@ -71,7 +71,7 @@ pub(crate) struct Segment {
     failure: String,
 }
 
-/// A query node's word that it leads a shard, in a watch.
+/// A query node's report that it leads a shard, as a watch prints it.
 #[derive(Debug, Serialize)]
 pub(crate) struct Leadership {
     collection_id: u64,
@@ -82,11 +82,12 @@ pub(crate) struct Leadership {
     leaving: bool,
 }
 
-/// What of a collection is loaded, in a watch.
+/// The loaded part of a collection, as a watch prints it.
 #[derive(Debug, Serialize)]
 pub(crate) struct Load {
     collection_id: u64,
-    /// All partitions but those named, also those to come; otherwise those named alone.
+    /// If true, all partitions except `partition_ids` are loaded, including future ones. Otherwise only those
+    /// are.
     all_but: bool,
     partition_ids: Vec<u64>,
     replicas: Vec<LoadedReplica>,
@@ -100,14 +101,14 @@ struct LoadedReplica {
 }
 
 impl Leadership {
-    pub(crate) fn of(led: &v1::ShardLeadership) -> Self {
+    pub(crate) fn of(leadership: &v1::ShardLeadership) -> Self {
         Self {
-            collection_id: led.collection_id,
-            replica_id: led.replica_id,
-            shard: led.shard,
-            worker_id: led.worker_id,
-            epoch: led.epoch,
-            leaving: led.leaving,
+            collection_id: leadership.collection_id,
+            replica_id: leadership.replica_id,
+            shard: leadership.shard,
+            worker_id: leadership.worker_id,
+            epoch: leadership.epoch,
+            leaving: leadership.leaving,
         }
     }
 }
@@ -281,7 +282,7 @@ impl Listed for Replica {
 }
 
 impl Leader {
-    /// One for each replica, or one without a leader.
+    /// One row for each of the shard's leaders, or a single empty row if it has none.
     pub(crate) fn of(shard: &v1::ShardLeaders) -> Vec<Self> {
         let none = Self {
             channel: shard.channel.clone(),
@@ -373,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_for_people_and_as_json() {
+    fn progress_as_text_and_json() {
         let progress = v1::LoadProgress {
             state: v1::LoadState::Loading.into(),
             percent: 62,
@@ -412,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn who_serves_what() {
+    fn shard_leaders_and_segment_states() {
         let leader = v1::ShardLeader {
             replica_id: 7,
             node: node(),

@@ -1,4 +1,4 @@
-//! The members as the leader's status tells them. Pure.
+//! The list of members, built from the leader's status. No I/O.
 
 use quorate_client::v1;
 use serde::Serialize;
@@ -7,7 +7,7 @@ use crate::exit::Failure;
 use crate::output::Listed;
 use crate::output::table::{Column, left, right};
 
-/// A learner this many entries behind or fewer counts as caught up; the leader has the last word.
+/// A learner at most this many entries behind counts as caught up. The leader makes the final check.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// All members.
@@ -21,9 +21,9 @@ pub(crate) struct Member {
     pub(crate) node_id: u64,
     pub(crate) voter: bool,
     pub(crate) leader: bool,
-    /// The leader is connected to it, or is it.
+    /// The member is the leader, or is connected to it.
     pub(crate) connected: bool,
-    /// Entries of the leader's log that it is not known to have; null when nothing is known.
+    /// How many entries of the leader's log the member lacks; `null` if that is unknown.
     pub(crate) behind: Option<u64>,
     pub(crate) client_address: String,
     pub(crate) peer_address: String,
@@ -150,13 +150,13 @@ impl Roster {
         }
     }
 
-    /// The node ids of all these.
+    /// The node ids of the named members.
     pub(super) fn nodes(&self, names: &[String]) -> Result<Vec<u64>, Failure> {
         names.iter().map(|name| self.node(name)).collect()
     }
 
-    /// Why not all of `names` can vote yet; `None` when all can.
-    pub(super) fn waits_for(&self, names: &[String]) -> Result<Option<String>, Failure> {
+    /// Why one of `names` cannot be promoted yet, or `None` if all can.
+    pub(super) fn reason_to_wait(&self, names: &[String]) -> Result<Option<String>, Failure> {
         for name in names {
             let why = match self.find(name)[..] {
                 [] => format!("{name} has not joined yet"),
@@ -229,15 +229,15 @@ mod tests {
     }
 
     #[test]
-    fn members_and_what_is_known_of_them() {
+    fn members_show_their_role_connection_and_lag() {
         let roster = Roster::of(1, &status());
-        let shown: Vec<String> = roster
+        let rows: Vec<String> = roster
             .members()
             .iter()
             .map(|member| member.cells().join(" "))
             .collect();
         assert_eq!(
-            shown,
+            rows,
             [
                 "a 1 leader yes 0 ",
                 "b 2 voter yes 0 ",
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_meant() {
+    fn member_is_found_by_unique_name_or_node_id() {
         let roster = Roster::of(1, &status());
         let cases = [
             ("a", Ok(1)),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_waited_for() {
+    fn learners_that_have_not_caught_up_are_waited_for() {
         let roster = Roster::of(1, &status());
         let cases = [
             (&["40", "b"][..], None),
@@ -289,8 +289,12 @@ mod tests {
         ];
         for (names, want) in cases {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-            assert_eq!(roster.waits_for(&names), Ok(want.map(str::to_owned)), "{names:?}");
+            assert_eq!(
+                roster.reason_to_wait(&names),
+                Ok(want.map(str::to_owned)),
+                "{names:?}"
+            );
         }
-        assert!(roster.waits_for(&["c".to_owned()]).is_err());
+        assert!(roster.reason_to_wait(&["c".to_owned()]).is_err());
     }
 }

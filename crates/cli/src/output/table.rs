@@ -126,12 +126,12 @@ mod tests {
 
     #[test]
     fn pairs_are_aligned() {
-        let shown = pairs(&[
+        let text = pairs(&[
             ("id", "7".to_owned()),
             ("description", "a\rb".to_owned()),
             ("none", String::new()),
         ]);
-        assert_eq!(shown, "id           7\ndescription  a\\rb\nnone\n");
+        assert_eq!(text, "id           7\ndescription  a\\rb\nnone\n");
         assert_eq!(pairs(&[]), "");
     }
 }

@@ -1,10 +1,11 @@
-//! Escapes untrusted text for a terminal: control characters, line breaks, and characters that hide or reorder text.
+//! Escapes untrusted text for a terminal: control characters, line breaks, and characters that hide or
+//! reorder text.
 
 use std::fmt::Write;
 
-/// Whether a terminal may obey `c` instead of showing it: controls, marks that turn the direction of writing, and
-/// characters without a look of their own (Unicode's Cc, most of Cf, Zl and Zp).
-fn is_active(c: char) -> bool {
+/// Whether a terminal may interpret `c` instead of displaying it: control characters, bidirectional marks and
+/// invisible characters (Unicode's Cc, most of Cf, Zl and Zp).
+fn needs_escape(c: char) -> bool {
     c.is_control()
         || matches!(
             c,
@@ -23,32 +24,32 @@ fn is_active(c: char) -> bool {
         )
 }
 
-/// The text on one line, with `\n`, `\t`, `\u{1b}` and the like in place of characters that a terminal obeys.
+/// Escapes such characters as `\n`, `\t`, `\u{1b}` and so on. The result is one line.
 pub(crate) fn plain(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        if is_active(c) {
-            shown.extend(c.escape_debug().flat_map(unhidden));
+        if needs_escape(c) {
+            escaped.extend(c.escape_debug().flat_map(escape_remaining));
         } else {
-            shown.push(c);
+            escaped.push(c);
         }
     }
-    shown
+    escaped
 }
 
-/// `escape_debug` leaves some characters as they are that we do not want.
-fn unhidden(c: char) -> impl Iterator<Item = char> {
-    let escape = is_active(c);
+/// Escapes a character that `escape_debug` has left as it is.
+fn escape_remaining(c: char) -> impl Iterator<Item = char> {
+    let escape = needs_escape(c);
     let escaped = escape.then(|| c.escape_unicode());
     let same = (!escape).then_some(c);
     escaped.into_iter().flatten().chain(same)
 }
 
-/// JSON with the same meaning in which such characters, which stand in strings only, are escaped.
+/// Escapes such characters in JSON. They occur only inside strings, so the value does not change.
 pub(crate) fn json_safe(json: &str) -> String {
     let mut safe = String::with_capacity(json.len());
     for c in json.chars() {
-        if is_active(c) {
+        if needs_escape(c) {
             for unit in c.encode_utf16(&mut [0; 2]) {
                 // Writing to a string does not fail.
                 let _ = write!(safe, "\\u{unit:04x}");
@@ -69,28 +70,28 @@ pub(crate) fn cut(text: &str, max: usize) -> String {
     format!("{kept}…")
 }
 
-/// `text` in lines of at most `width` characters, broken at blanks where there are some; the lines after the first are
-/// indented by `indent`.
+/// Wraps `text` at `width` characters, at spaces where possible. Lines after the first are indented by
+/// `indent`.
 pub(crate) fn wrapped(text: &str, width: usize, indent: usize) -> String {
     let mut lines = String::new();
-    let mut room = width.max(1);
+    let mut line_width = width.max(1);
     let mut used = 0;
     for word in text.split_whitespace() {
         let mut rest: Vec<char> = word.chars().collect();
         loop {
             let blank = usize::from(used > 0);
-            if used + blank + rest.len() <= room {
+            if used + blank + rest.len() <= line_width {
                 lines.extend((blank == 1).then_some(' '));
                 used += blank + rest.len();
                 lines.extend(rest);
                 break;
             }
             if used == 0 {
-                lines.extend(rest.drain(..room));
+                lines.extend(rest.drain(..line_width));
             }
             lines.push('\n');
             lines.extend(std::iter::repeat_n(' ', indent));
-            room = width.saturating_sub(indent).max(1);
+            line_width = width.saturating_sub(indent).max(1);
             used = 0;
         }
     }
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_a_terminal_obeys_gets_through() {
+    fn control_and_invisible_characters_are_escaped() {
         let cases = [
             ("words", "books", "books"),
             ("umlauts and wide ones", "Bücher 本", "Bücher 本"),
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn json_keeps_its_meaning_and_loses_its_teeth() {
+    fn escaped_json_parses_to_the_same_value() {
         for text in [
             "books",
             "\u{1b}]0;x\u{7}",
@@ -135,7 +136,7 @@ mod tests {
         ] {
             let json = serde_json::to_string(text).unwrap();
             let safe = json_safe(&json);
-            assert!(!safe.chars().any(is_active), "{safe}");
+            assert!(!safe.chars().any(needs_escape), "{safe}");
             let back: String = serde_json::from_str(&safe).unwrap();
             assert_eq!(back, text);
         }

@@ -1,8 +1,7 @@
-//! The words for the protocol's enumerations, in tables and in JSON: the protos' names without their prefix, in lower
-//! case.
+//! The names of protobuf enum values in tables and JSON: without their prefix, and in lower case.
 //!
-//! Promises: a number that this version does not know is shown as a number, and never hides the rest of an answer.
-//! Left out on purpose: reading words; clap and the schema files do that where they need it.
+//! A value that this version does not know is printed as `unknown(N)`, so the rest of the response is still
+//! shown.
 
 use quorate_client::v1;
 

@@ -15,7 +15,8 @@ use crate::serve::parse_list;
 const INTRODUCTION: &str = "\
 # Metrics
 
-Each replica serves these metrics in the OpenMetrics text format at `/metrics` on its HTTP port and its client port.
+Each replica serves these metrics at `/metrics` on its HTTP port and its client port, in OpenMetrics or, by the `Accept`
+header, in Prometheus' classic text format.
 A histogram has the usual `_bucket`, `_sum` and `_count` series. The `node` label is the node ID of a peer.
 A gRPC method has series from its first call on, and a role while it has candidates.
 
@@ -49,7 +50,8 @@ pub(super) async fn page() -> String {
     INTRODUCTION.to_owned() + &table.expect("a leader has a sample of every metric")
 }
 
-/// Labels are known only from samples, and some metrics have samples only on a leader that has reached its peers.
+/// Labels are known only from samples, and some metrics have samples only on a leader that has reached its
+/// peers.
 async fn complete_table(replicas: &[Coordinator]) -> String {
     for replica in replicas {
         replica.ready().await.unwrap();
@@ -113,7 +115,8 @@ fn labels(samples: &[&str]) -> String {
     labels.remove("le");
     let describe = |(name, values)| match name {
         // Their values depend on the replica and on the calls that it has served.
-        "holder" | "node" | "role" | "server_id" | "server_version" | "version" => format!("`{name}`"),
+        "Local" | "Remote" | "cluster_version" | "holder" | "node" | "role" | "server_id"
+        | "server_version" | "version" => format!("`{name}`"),
         _ if str::starts_with(name, "grpc_") => format!("`{name}`"),
         _ => format!("`{name}`: {}", code(values)),
     };

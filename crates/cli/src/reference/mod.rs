@@ -1,4 +1,5 @@
-//! Generates the pages in docs/reference, and fails when one is out of date. `QUORATE_UPDATE_DOCS=1` rewrites them.
+//! Generates the pages in docs/reference, and fails when one is out of date. `QUORATE_UPDATE_DOCS=1` rewrites
+//! them.
 
 mod cli;
 mod configuration;

@@ -1,6 +1,4 @@
-//! Segments as JSON and for people.
-//!
-//! Promises: the JSON's names and shapes do not change without a new major version; fields are only added.
+//! The JSON and table forms of segments. Within a major version, JSON fields are only added.
 
 use quorate_client::v1;
 use serde::Serialize;
@@ -135,8 +133,8 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
         ("checkpoint", segment.checkpoint.to_string()),
     ];
     if segment.rows_max > 0 {
-        let promised = format!("{} of {}", segment.rows_assigned, segment.rows_max);
-        facts.push(("assigned rows", promised));
+        let assigned = format!("{} of {}", segment.rows_assigned, segment.rows_max);
+        facts.push(("assigned rows", assigned));
     }
     if !segment.compacted_from.is_empty() {
         let from: Vec<_> = segment.compacted_from.iter().map(u64::to_string).collect();
@@ -176,7 +174,7 @@ mod tests {
     use crate::output::{json_line, tabled};
 
     #[test]
-    fn a_segment_for_people_and_as_json() {
+    fn segment_as_text_and_json() {
         let mut segment = v1::Segment {
             id: 12,
             collection_id: 2,

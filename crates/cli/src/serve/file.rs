@@ -32,7 +32,8 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     Ok(decode(&bytes))
 }
 
-/// Decodes UTF-8, or the UTF-16 that Windows tools write. Invalid bytes are harmless in comments, and rejected elsewhere.
+/// Decodes UTF-8, or the UTF-16 that Windows tools write. Invalid bytes are harmless in comments, and
+/// rejected elsewhere.
 fn decode(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();

@@ -13,8 +13,8 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::exit::Failure;
 
-/// Levels for libraries that the user's filter does not name. openraft warns dozens of times a second while a replica is
-/// down, which Quorate reports once.
+/// Levels for libraries that the user's filter does not name. openraft warns dozens of times a second while a
+/// replica is down, which Quorate reports once.
 const QUIETED: [(&str, &str); 6] = [
     ("openraft", "off"),
     ("raft_log", "warn"),
@@ -29,7 +29,7 @@ const TARGETS: [&str; 6] = ["quorate", "tonic", "tower", "tokio", "rustls", "axu
 const TEXT_FIELDS: [&str; 4] = ["message", "name", "path", "voters"];
 
 /// Starts logging with a filter from [`filter`].
-pub(super) fn start(filter: &str, json: bool) -> Result<(), Failure> {
+pub(crate) fn start(filter: &str, json: bool) -> Result<(), Failure> {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr);
@@ -45,7 +45,7 @@ pub(super) fn start(filter: &str, json: bool) -> Result<(), Failure> {
 }
 
 /// Checks the user's filter and completes it. Targets that it does not mention log at `info`.
-pub(super) fn filter(text: &str) -> Result<String, String> {
+pub(crate) fn filter(text: &str) -> Result<String, String> {
     let invalid = || {
         "choose error, warn, info, debug, trace or off, or a list such as info,quorate_replica=debug"
             .to_owned()
@@ -94,7 +94,8 @@ fn level(text: &str) -> Option<LevelFilter> {
     }
 }
 
-/// Wraps the JSON format, which writes every `%field` as a string, so that terms, indexes and ids are numbers.
+/// Wraps the JSON format, which writes every `%field` as a string, so that terms, indexes and ids are
+/// numbers.
 struct Numbers<F>(F);
 
 impl<S, N, F> FormatEvent<S, N> for Numbers<F>

@@ -1,4 +1,4 @@
-//! What the process asks of the system for itself.
+//! Process-wide setup: the parent watch, the open file limit and the panic hook.
 
 use std::io;
 use std::os::unix::process::parent_id;
@@ -7,16 +7,16 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 use crate::exit::Failure;
 
-/// Open files that ten thousand watchers and the group need.
+/// Enough for ten thousand watchers and the peer connections.
 const OPEN_FILES_WANTED: u64 = 65_536;
 /// Below this, a replica accepts fewer connections than its limits allow (docs/limits.md).
 const OPEN_FILES_NEEDED: u64 = 17_664;
 
-/// Ends this process when `parent` ends, however it ends.
+/// Kills this process when `parent` exits for any reason.
 pub(crate) fn stop_with_parent(parent: u32) -> Result<(), Failure> {
     watch_parent(parent)
         .map_err(|error| Failure::Failed(format!("cannot watch the parent process: {error}")))?;
-    // It may have ended before the line above; then this process has another parent now.
+    // The parent may have exited before the watch began. This process then has another parent.
     if parent_id() == parent {
         Ok(())
     } else {
@@ -46,7 +46,8 @@ fn watch_parent(parent: u32) -> io::Result<()> {
     thread.spawn(watch).map(drop)
 }
 
-/// Raises the limit of open files as far as this user may; a lower one is told, not fatal.
+/// Raises the open file limit, as far as the hard limit allows. A limit that is too low only causes a
+/// warning.
 pub(crate) fn raise_open_files_limit() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = limit
@@ -72,9 +73,10 @@ pub(crate) fn raise_open_files_limit() {
     }
 }
 
-/// Ends the process at a panic of any task: a panic is a broken invariant, and peers take over when the process is gone,
-/// not when half of it hangs. The store's own threads are spared: it catches their panics and says what is wrong with the disk.
-pub(crate) fn end_on_panic() {
+/// Exits the process when any task panics. A panic is a broken invariant, and peers take over faster from a
+/// dead process than from one that hangs. The store's threads are exempt: the store catches their panics, and
+/// reports them as disk faults.
+pub(crate) fn exit_on_panic() {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if quorate::catches_panics() {

@@ -19,7 +19,8 @@ pub(crate) fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<Listed>, S
     entries(&text)?.into_iter().map(parse).collect()
 }
 
-/// The first `size` pods of the StatefulSet of `member`, and whether `member` joins them because its ordinal is higher.
+/// The first `size` pods of the StatefulSet of `member`, and whether `member` joins them because its ordinal
+/// is higher.
 pub(super) fn of_stateful_set(member: &str, domain: &str, size: u64) -> Result<(Vec<Listed>, bool), String> {
     let ordinal = |text: &str| {
         text.parse::<u64>()

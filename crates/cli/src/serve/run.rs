@@ -8,14 +8,14 @@ use super::notify;
 use super::runtimes::Runtimes;
 use crate::exit::Failure;
 
-/// Runs until told to stop.
+/// Runs the replica until a signal or a fault.
 pub(crate) fn run(builder: Builder) -> Result<(), Failure> {
     let Runtimes { consensus, clients } = Runtimes::start()?;
     consensus.block_on(serve(builder, clients.handle()))
 }
 
 async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
-    // Before anything is opened: a stop that comes during the start is not lost.
+    // Handle signals before anything is opened, so that a signal during startup is not lost.
     let mut signals = Signals::new()?;
     let coordinator = tokio::select! {
         started = builder.clients_on(clients.clone()).start() => started.map_err(|error| failure(&error))?,
@@ -32,11 +32,12 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
                 break;
             }
             fault = coordinator.fault() => {
-                // At once: whatever this process still holds, its peers wait for its end.
+                // Exit at once, because the peers take over only when this process is gone.
                 return Err(Failure::Fault(chain(&*fault)));
             }
-            ready = coordinator.ready(), if !is_ready => {
-                // A fault is told by its own branch.
+            // Also on a learner: systemd must finish the start before the operator can promote it.
+            ready = coordinator.replica().started(), if !is_ready => {
+                // The branch above reports a fault.
                 if ready.is_ok() {
                     tracing::info!("ready: this replica is a member, has caught up, and knows the leader");
                     notify::ready();
@@ -45,8 +46,8 @@ async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
             }
         }
     }
-    // This process ends right after that, and the kernel takes its memory back in one piece. To free the state row by row takes a core for a
-    // tenth of a second, just when another replica takes over.
+    // Leak the state: the process is about to exit, and the kernel frees its memory at once. Dropping it row
+    // by row would occupy a core for 0.1 s, just when another replica takes over.
     std::mem::forget(coordinator.replica().clone());
     tokio::select! {
         () = coordinator.shutdown() => Ok(()),
@@ -68,7 +69,7 @@ pub(crate) fn failure(error: &StartError) -> Failure {
     }
 }
 
-/// The signals that ask a process to end.
+/// SIGTERM and SIGINT.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,

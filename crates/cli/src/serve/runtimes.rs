@@ -1,14 +1,13 @@
-//! The threads of a served replica: some for consensus, others for clients.
+//! A replica's two Tokio runtimes: one for consensus, and one for clients. The store has its own threads.
 //!
-//! Promises: consensus does not wait for clients, however many come at once. On shared threads it did: heartbeats stood behind a hundred thousand
-//! sessions that came back after a change of leader, so there was another one, and they came again. Left out on purpose: the storage's
-//! threads, which are its own.
+//! On a shared runtime, heartbeats would queue behind the sessions that reconnect after a leader change. With
+//! a hundred thousand sessions, that causes another election, and they all reconnect again.
 
 use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::Failure;
 
-/// Threads of each kind: neither consensus nor clients must wait for one long task, even on one core.
+/// The fewest threads of each runtime, so that one long task cannot block it, even on a single core.
 const THREADS_MIN: usize = 2;
 const THREADS_MAX: usize = 8;
 
@@ -24,7 +23,7 @@ impl Runtimes {
             runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))
         };
         let mut clients = builder("clients");
-        clients.on_thread_start(give_way);
+        clients.on_thread_start(lower_priority);
         Ok(Self {
             consensus: started(builder("consensus").build())?,
             clients: started(clients.build())?,
@@ -42,7 +41,7 @@ fn builder(threads: &str) -> Builder {
     builder
 }
 
-fn give_way() {
+fn lower_priority() {
     if let Err(error) = quorate_host::give_way() {
         tracing::debug!(%error, "cannot lower the priority of the client threads");
     }

@@ -1,4 +1,5 @@
-//! Merges flags, environment and file into the checked settings of a replica. `serve` and `config --check` share this.
+//! Merges flags, environment and file into the checked settings of a replica. `serve` and `config --check`
+//! share this.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,7 +23,7 @@ const MS_MAX: u64 = 3_600_000;
 /// Most entries between snapshots, which a restart has to replay.
 const ENTRIES_MAX: u64 = 10_000_000;
 /// Largest `max_txn_ops`: other requests wait while a transaction is applied.
-const TXN_OPS_CEILING: u64 = 65_536;
+pub(crate) const TXN_OPS_CEILING: u64 = 65_536;
 
 /// The settings of a replica.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,6 +40,7 @@ pub(crate) struct Settings {
     tls: Option<TlsFiles>,
     require_login: bool,
     client_cert_user: bool,
+    open_member_list: bool,
     token_ttl: Duration,
     profile: Profile,
     session_grace: Duration,
@@ -47,6 +49,8 @@ pub(crate) struct Settings {
     txn_ops_max: usize,
     request_bytes_max: usize,
     watch_progress_interval: Duration,
+    keepalive_interval: Duration,
+    keepalive_timeout: Duration,
     leases: LeasePolicy,
     snapshot: SnapshotEvery,
     drain: Duration,
@@ -68,7 +72,8 @@ impl Settings {
             .map_err(Failure::Usage)
     }
 
-    /// Settings to whose builder the caller adds the name, the replicas and the local addresses.
+    /// Settings without a cluster. The caller adds the name, the replicas and the local addresses to their
+    /// builder.
     pub(crate) fn without_cluster(values: Values) -> Result<Self, String> {
         let standalone = Self::merge(values, None, "")?;
         Ok(Self {
@@ -142,6 +147,7 @@ impl Settings {
             tls,
             require_login: values.parse("require-login", boolean)?,
             client_cert_user: values.parse("auth-client-cert-user", boolean)?,
+            open_member_list: values.parse("auth-open-member-list", boolean)?,
             token_ttl: values.parse("auth-token-ttl", |text| match value::seconds(text)? {
                 0 => Err("expected at least one second".to_owned()),
                 seconds => Ok(Duration::from_secs(seconds)),
@@ -168,6 +174,8 @@ impl Settings {
                     _ => Err("expected at least 100ms".to_owned()),
                 },
             )?,
+            keepalive_interval: values.parse("grpc-keepalive-interval", keepalive)?,
+            keepalive_timeout: values.parse("grpc-keepalive-timeout", keepalive)?,
             leases: LeasePolicy {
                 orphan_grace: values.parse("lease-orphan-grace", |text| {
                     (!is_off(text)).then(|| duration(text, None)).transpose()
@@ -194,6 +202,7 @@ impl Settings {
             .data_dir(&self.data_dir)
             .require_login(self.require_login)
             .client_cert_user(self.client_cert_user)
+            .open_member_list(self.open_member_list)
             .auth_token_ttl(self.token_ttl)
             .profile(self.profile)
             .snapshot(self.snapshot)
@@ -203,6 +212,7 @@ impl Settings {
             .txn_ops_max(self.txn_ops_max)
             .max_request_bytes(self.request_bytes_max)
             .watch_progress_notify_interval(self.watch_progress_interval)
+            .grpc_keepalive(self.keepalive_interval, self.keepalive_timeout)
             .leases(self.leases)
             .drain_timeout(self.drain);
         if let Some(domain) = &self.peers_dns {
@@ -243,6 +253,13 @@ fn members(values: &Values, name: &str, tls: bool) -> Result<(Vec<Listed>, bool)
         None => Err("no replicas are listed; set replicas (NAME=HOST,...) or, in a StatefulSet, peers_dns. For a \
                      single local replica, run `quorate serve` without --config, --name, --join and --group-size"
             .to_owned()),
+    }
+}
+
+fn keepalive(text: &str) -> Result<Duration, String> {
+    match duration(text, None)? {
+        time if time >= Duration::from_secs(1) => Ok(time),
+        _ => Err("expected at least 1s".to_owned()),
     }
 }
 
@@ -493,6 +510,7 @@ mod tests {
             ("--max-request-bytes 11MiB", "", "to 10MiB"),
             ("--max-request-bytes 0", "", "from 1 byte"),
             ("--watch-progress-notify-interval 5ms", "", "at least 100ms"),
+            ("--grpc-keepalive-timeout 5ms", "", "at least 1s"),
             ("--max-txn-ops 65537", "", "from 1 to 65536"),
             ("--quota-backend-bytes 18446744073709551615", "", "too large"),
             ("--lease-orphan-grace 1000", "", "expected a duration"),

@@ -1,4 +1,5 @@
-//! The settings of `serve`. Flags, environment variables, file keys and the reference page all come from this table.
+//! The settings of `serve`. Flags, environment variables, file keys and the reference page all come from this
+//! table.
 
 /// One setting.
 #[derive(Debug)]
@@ -18,6 +19,7 @@ impl Setting {
         self.flag
             .replace("lease-", "lease.")
             .replace("auth-client-", "auth.client-")
+            .replace("auth-open-", "auth.open-")
             .replace('-', "_")
     }
 
@@ -123,6 +125,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
                names. Needs a client CA",
     },
     Setting {
+        flag: "auth-open-member-list",
+        value: "BOOL",
+        default: Some("false"),
+        help: "List the members through the etcd API without a login. Patroni needs this if it uses a password",
+    },
+    Setting {
         flag: "auth-token-ttl",
         value: "SECONDS",
         default: Some("300"),
@@ -180,6 +188,19 @@ pub(crate) const SETTINGS: &[Setting] = &[
         value: "DURATION",
         default: Some("10m"),
         help: "How often an idle etcd watch that asks for progress notifications gets one; at least `100ms`",
+    },
+    Setting {
+        flag: "grpc-keepalive-interval",
+        value: "DURATION",
+        default: Some("2h"),
+        help: "Close the connection of a client that has been silent for this long plus the keepalive timeout; \
+               at least `1s`",
+    },
+    Setting {
+        flag: "grpc-keepalive-timeout",
+        value: "DURATION",
+        default: Some("20s"),
+        help: "How long a silent client has to respond to a ping after the keepalive interval; at least `1s`",
     },
     Setting {
         flag: "lease-orphan-grace",

@@ -54,11 +54,12 @@ fn warnings(snapshot: &EtcdSnapshot) -> Vec<String> {
     let EtcdSnapshot { image, summary, .. } = snapshot;
     let mut warnings = Vec::new();
     if let Some(version) = &summary.storage_version
-        && !version.starts_with("3.5.")
-        && !version.starts_with("3.6.")
+        && !["3.5.", "3.6.", "3.7."]
+            .iter()
+            .any(|known| version.starts_with(known))
     {
         warnings.push(format!(
-            "the file has etcd's storage version {version}; what was added after 3.6 is not imported"
+            "the file has etcd's storage version {version}; what was added after 3.7 is not imported"
         ));
     }
     if summary.alarms > 0 {

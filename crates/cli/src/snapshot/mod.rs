@@ -1,14 +1,16 @@
-//! `quorate snapshot`: saves, inspects and restores backups.
+//! `quorate snapshot`: saves, inspects, restores and exports backups.
 
 mod etcd;
+mod export;
 mod retention;
 mod save;
 mod source;
 mod target;
+mod temporary;
 mod view;
 
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate::backup::{LoadedBackup, inspect};
@@ -44,7 +46,7 @@ Examples:
     Save(Save),
     /// Verify a backup and show its contents, without a cluster
     #[command(after_help = "\
-This also reads a file that `etcdctl snapshot save` saved from a Quorate replica, or from etcd 3.4 to 3.6.
+This also reads a file that `etcdctl snapshot save` saved from a Quorate replica, or from etcd 3.4 to 3.7.
 
 Example:
   quorate snapshot inspect /backup/monday.snap --output json")]
@@ -54,11 +56,19 @@ Example:
 Example, on each of three hosts with its own --name and the same file and list:
   quorate snapshot restore monday.snap --data-dir /var/lib/quorate/data --name a \\
     --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3
-Then run `quorate serve` on each with the same list.
+Then run `quorate serve` on each with the same list. For members that start with etcd's flags, give etcdutl's
+--initial-cluster instead of --replicas.
 
 Restore each directory only once. If a replica loses its directory after the new cluster has run, do not restore that
 replica alone: it would lack writes that it acknowledged. Restore the whole cluster again, with another --token.")]
-    Restore(Restore),
+    Restore(RestoreArguments),
+    /// Convert a backup into a snapshot that etcd restores, with its keys, history, leases, users and roles
+    #[command(after_help = "\
+What has no place in etcd, such as the catalog, is named on standard error.
+
+Example:
+  quorate snapshot export monday.snap etcd.db")]
+    Export(export::Export),
 }
 
 #[derive(Debug, clap::Args)]
@@ -72,6 +82,15 @@ struct Save {
     /// Treat FILE as a directory: save quorate-TIME.snap in it, then delete all but the newest COUNT of such files
     #[arg(long, value_name = "COUNT", conflicts_with = "force")]
     keep: Option<NonZeroUsize>,
+    /// With --keep, name the files TEXT-TIME.snap. Give each cluster that shares the directory its own
+    #[arg(
+        long,
+        env = "QUORATE_BACKUP_PREFIX",
+        value_name = "TEXT",
+        default_value = "quorate",
+        value_parser = retention::prefix
+    )]
+    prefix: String,
     #[command(flatten)]
     connection: Connection,
 }
@@ -89,46 +108,105 @@ struct Inspect {
     output: Format,
 }
 
-#[derive(Debug, clap::Args)]
+/// What [`restore`] does. [`RestoreArguments`] describes the fields.
+#[derive(Debug)]
 pub(crate) struct Restore {
+    pub(crate) file: PathBuf,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) name: String,
+    pub(crate) replicas: String,
+    pub(crate) token: Option<String>,
+    pub(crate) bump_revision: Option<u64>,
+    /// The revision to bump to instead, if the backup's is lower.
+    pub(crate) target_revision: Option<u64>,
+    pub(crate) skip_hash_check: bool,
+    pub(crate) output: Format,
+}
+
+#[derive(Debug, clap::Args)]
+struct RestoreArguments {
     /// The backup, or - for standard input
     #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
-    /// The replica's data directory, which must be empty or missing
+    file: PathBuf,
+    /// The replica's data directory, which must be empty or missing. Without --replicas, the default is NAME.etcd
     #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: PathBuf,
-    /// The replica's name in the list
+    data_dir: Option<PathBuf>,
+    /// The replica's name in the list. Without --replicas, the default is `default`
     #[arg(long, value_name = "NAME")]
-    pub(crate) name: String,
+    name: Option<String>,
     /// All replicas of the new cluster, separated by commas, as for `serve`: NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS
-    #[arg(long, value_name = "LIST")]
-    pub(crate) replicas: String,
+    #[arg(long, value_name = "LIST", requires_all = ["name", "data_dir"])]
+    replicas: Option<String>,
+    /// Instead of --replicas, for members that start with etcd's flags: NAME=PEER_URL, separated by commas
+    #[arg(long, value_name = "LIST", conflicts_with = "replicas")]
+    initial_cluster: Option<String>,
+    /// This member's peer URL, which must match --initial-cluster
+    #[arg(long, value_name = "URLS", conflicts_with = "replicas")]
+    initial_advertise_peer_urls: Option<String>,
     /// Gives a repeated restore of the same file and list a different cluster ID; use the same text on each replica
-    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
-    pub(crate) token: Option<String>,
+    #[arg(long, visible_alias = "initial-cluster-token", value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    token: Option<String>,
+    /// Ignored: the log is always in the data directory
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<PathBuf>,
     /// Add this to the revision, so that it does not go back for clients; use the same amount on each replica
     #[arg(long, value_name = "AMOUNT", requires = "mark_compacted", value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) bump_revision: Option<u64>,
+    bump_revision: Option<u64>,
     /// Compact at the bumped revision, so that watchers read the keys again instead of missing writes
     #[arg(long, requires = "bump_revision")]
-    pub(crate) mark_compacted: bool,
+    mark_compacted: bool,
     /// Accept a file of etcd's without a valid checksum, such as a stopped member's member/snap/db
     #[arg(long)]
-    pub(crate) skip_hash_check: bool,
+    skip_hash_check: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    pub(crate) output: Format,
+    output: Format,
+}
+
+impl RestoreArguments {
+    /// Fills in etcdutl's defaults.
+    fn resolve(self) -> Result<Restore, Failure> {
+        let name = self.name.unwrap_or_else(|| "default".to_owned());
+        let data_dir = self.data_dir.unwrap_or_else(|| format!("{name}.etcd").into());
+        let (name, replicas) = match self.replicas {
+            Some(replicas) => (name, replicas),
+            None => {
+                let (list, own) = (
+                    self.initial_cluster.as_deref(),
+                    self.initial_advertise_peer_urls.as_deref(),
+                );
+                crate::etcd::restored_cluster(&name, list, own).map_err(Failure::Usage)?
+            }
+        };
+        if self.wal_dir.is_some() {
+            note("ignoring --wal-dir: the log is always in the data directory");
+        }
+        Ok(Restore {
+            file: self.file,
+            data_dir,
+            name,
+            replicas,
+            token: self.token,
+            bump_revision: self.bump_revision,
+            target_revision: None,
+            skip_hash_check: self.skip_hash_check,
+            output: self.output,
+        })
+    }
 }
 
 /// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::Save(save) => match save.keep {
-            Some(keep) => save::run_in_directory(&save.file, keep.get(), &save.connection).await,
+            Some(keep) => {
+                save::run_in_directory(&save.file, &save.prefix, keep.get(), &save.connection).await
+            }
             None => save::run(&save.file, save.force, &save.connection).await,
         },
         Command::Inspect(wanted) => inspected(&wanted),
-        Command::Restore(wanted) => restore(wanted).await,
+        Command::Restore(wanted) => restore(wanted.resolve()?).await,
+        Command::Export(wanted) => export::run(&wanted).await,
     }
 }
 
@@ -145,6 +223,15 @@ fn inspected(wanted: &Inspect) -> Result<(), Failure> {
     let contents = inspect(source.path()).map_err(|error| source.failure(&error))?;
     let view = View::of(&wanted.file, &contents);
     output.result(&view, || view.show())
+}
+
+/// Checks that a backup, or a snapshot of etcd, can be restored.
+pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
+    let source = Source::File(file);
+    match is_etcd_file(file) {
+        true => etcd::read(&source, false).map(drop),
+        false => inspect(file).map(drop).map_err(|error| source.failure(&error)),
+    }
 }
 
 /// Creates one replica's data directory.
@@ -168,7 +255,9 @@ pub(crate) async fn restore(wanted: Restore) -> Result<(), Failure> {
     } else {
         LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?
     };
-    if let Some(amount) = wanted.bump_revision {
+    let revision = backup.image().kv_revision().0;
+    let target = wanted.target_revision.filter(|target| *target > revision);
+    if let Some(amount) = target.map(|target| target - revision).or(wanted.bump_revision) {
         let too_large = || Failure::Usage(format!("--bump-revision: {amount} is too large; try 1000000000"));
         backup = backup.with_bumped_revisions(amount).ok_or_else(too_large)?;
     }

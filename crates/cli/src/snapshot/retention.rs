@@ -7,22 +7,34 @@ use std::path::Path;
 use crate::output::note;
 use crate::output::time::utc;
 
-/// The form of a name, in which 0 is any digit. Other files are never touched.
-const PATTERN: &str = "quorate-00000000T000000Z.snap";
+/// What follows the prefix in a name; 0 is any digit. Other files are never touched.
+const PATTERN: &str = "-00000000T000000Z.snap";
+
+pub(super) fn prefix(text: &str) -> Result<String, String> {
+    match !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+    {
+        true => Ok(text.to_owned()),
+        false => Err("use only letters, digits, hyphens, underscores and dots".to_owned()),
+    }
+}
 
 /// The name of a backup taken at this time.
-pub(super) fn file_name(unix_ms: u64) -> String {
+pub(super) fn file_name(prefix: &str, unix_ms: u64) -> String {
     let time = utc(unix_ms).replace(['-', ':'], "").replace(' ', "T");
-    format!("quorate-{time}.snap")
+    format!("{prefix}-{time}.snap")
 }
 
 /// Deletes all but `keep` backups, and what older, interrupted runs left. `saved` stays even if the clock went back.
-pub(super) fn prune(directory: &Path, saved: &str, keep: usize) -> io::Result<()> {
+pub(super) fn prune(directory: &Path, prefix: &str, saved: &str, keep: usize) -> io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         names.extend(entry?.file_name().into_string().ok());
     }
     names.sort();
+    let is_backup = |name: &str| name.strip_prefix(prefix).is_some_and(fits_pattern);
     let others = names
         .iter()
         .rev()
@@ -38,7 +50,7 @@ pub(super) fn prune(directory: &Path, saved: &str, keep: usize) -> io::Result<()
     Ok(())
 }
 
-fn is_backup(name: &str) -> bool {
+fn fits_pattern(name: &str) -> bool {
     let fits = |(got, want): (char, char)| got == want || (want == '0' && got.is_ascii_digit());
     name.len() == PATTERN.len() && name.chars().zip(PATTERN.chars()).all(fits)
 }
@@ -49,7 +61,7 @@ mod tests {
 
     #[test]
     fn the_newest_backups_the_saved_one_and_other_files_stay() {
-        let day = |day: u64| file_name(day * 86_400_000);
+        let day = |day: u64| file_name("quorate", day * 86_400_000);
         assert_eq!(day(1), "quorate-19700102T000000Z.snap");
         for (saved, keep, want) in [
             (4, 2, vec![3, 4]),
@@ -61,12 +73,14 @@ mod tests {
             let others = [
                 "etcd.db".to_owned(),
                 "quorate-monday.snap".to_owned(),
+                file_name("other", 0),
+                file_name("quorate-other", 0),
                 day(5) + ".tmp",
             ];
             for name in (1..=4).map(day).chain(others.clone()).chain([day(0) + ".tmp"]) {
                 fs::write(directory.path().join(name), "").unwrap();
             }
-            prune(directory.path(), &day(saved), keep).unwrap();
+            prune(directory.path(), "quorate", &day(saved), keep).unwrap();
             let entries = fs::read_dir(directory.path()).unwrap();
             let mut left: Vec<_> = entries
                 .map(|entry| entry.unwrap().file_name().into_string().unwrap())

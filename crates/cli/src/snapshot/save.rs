@@ -1,9 +1,7 @@
 //! `quorate snapshot save`: saves a backup from the leader. A file is either complete and durable, or absent.
 
-use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate::backup::{BackupContents, inspect};
@@ -11,6 +9,7 @@ use quorate_client::{Client, SnapshotDownload, v1};
 use tokio::time::Instant;
 
 use super::retention;
+use super::temporary::{Temporary, cannot, check_free};
 use super::view::{View, bytes};
 use crate::connect::Connection;
 use crate::exit::{Failure, chain};
@@ -38,6 +37,7 @@ pub(super) async fn run(path: &Path, force: bool, connection: &Connection) -> Re
 /// Saves a backup under the current time. Old ones are deleted only after it has been verified.
 pub(super) async fn run_in_directory(
     directory: &Path,
+    prefix: &str,
     keep: usize,
     connection: &Connection,
 ) -> Result<(), Failure> {
@@ -48,9 +48,9 @@ pub(super) async fn run_in_directory(
         )));
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let name = retention::file_name(now.as_secs() * 1000);
+    let name = retention::file_name(prefix, now.as_secs() * 1000);
     run(&directory.join(&name), false, connection).await?;
-    retention::prune(directory, &name, keep)
+    retention::prune(directory, prefix, &name, keep)
         .map_err(|error| cannot("delete old backups in", directory, &error))
 }
 
@@ -116,69 +116,4 @@ fn is_announced(contents: &BackupContents, summary: &v1::SnapshotSummary) -> boo
         && contents.last.index.0 == summary.index
         && contents.revision.0 == summary.revision
         && contents.digest.to_be_bytes() == *summary.state_digest
-}
-
-/// A file next to the target, removed on drop unless it was renamed.
-struct Temporary {
-    path: PathBuf,
-}
-
-impl Temporary {
-    fn at(path: &Path) -> Result<Self, Failure> {
-        let mut name = path.file_name().unwrap_or_default().to_owned();
-        name.push(".tmp");
-        let path = path.with_file_name(name);
-        if path.is_dir() {
-            let is_directory = io::ErrorKind::IsADirectory.into();
-            return Err(cannot("write", &path, &is_directory));
-        }
-        Ok(Self { path })
-    }
-
-    /// Creates the file for its owner alone. One left by an interrupted run is removed, because it would keep its mode.
-    fn create(&self) -> io::Result<File> {
-        let _ = fs::remove_file(&self.path);
-        File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&self.path)
-    }
-
-    fn install(&self, path: &Path) -> Result<(), Failure> {
-        let directory = match path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        fs::rename(&self.path, path)
-            .and_then(|()| File::open(directory)?.sync_all())
-            .map_err(|error| cannot("create", path, &error))
-    }
-}
-
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        // After a rename there is none; otherwise it is a half backup, which the next try overwrites.
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
-/// Refuses what must not or cannot be overwritten.
-fn check_free(path: &Path, force: bool) -> Result<(), Failure> {
-    let shown = path.display();
-    if path.file_name().is_none() || path.is_dir() {
-        return Err(Failure::Failed(format!(
-            "{shown} is not a file name; name a file in an existing directory"
-        )));
-    }
-    if !force && path.symlink_metadata().is_ok() {
-        return Err(Failure::Failed(format!(
-            "{shown} exists; name another file, or replace it with --force"
-        )));
-    }
-    Ok(())
-}
-
-fn cannot(what: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::Failed(format!("cannot {what} {}: {error}", path.display()))
 }

@@ -162,7 +162,7 @@ impl RestoredView {
 
     pub(super) fn show(&self) -> String {
         let line = format!(
-            "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd keys: {}); restore the other replicas, then start them all",
+            "{} is replica {} (node {}) of the new cluster {}, at revision {} (etcd revision {}); restore the other replicas, then start them all",
             self.data_dir, self.name, self.node_id, self.cluster_id, self.revision, self.etcd_revision
         );
         plain(&line) + "\n"

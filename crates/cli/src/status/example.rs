@@ -3,7 +3,7 @@
 use quorate::cluster_status::MemberStatus;
 use quorate_client::v1::{self, MemberInfo, Role, StatusResponse};
 
-/// A replica that answers.
+/// A replica that responds.
 pub(super) fn replica(node_id: u64, role: Role, applied: u64, digest: u8) -> MemberStatus {
     let name = ["a", "b", "c", "d", "e"][node_id as usize - 1].to_owned();
     let leader = v1::LeaderHint {
@@ -68,8 +68,8 @@ pub(super) fn replica(node_id: u64, role: Role, applied: u64, digest: u8) -> Mem
     }
 }
 
-/// A replica that does not.
-pub(super) fn silent(node_id: u64, why: &str) -> MemberStatus {
+/// A replica that does not respond.
+pub(super) fn unreachable_replica(node_id: u64, why: &str) -> MemberStatus {
     let name = ["a", "b", "c", "d", "e"][node_id as usize - 1];
     MemberStatus {
         member: member(node_id, name),

@@ -1,6 +1,4 @@
-//! The status for programs.
-//!
-//! Promises: names and shapes do not change without a new major version; fields are only added.
+//! The JSON form of the status. Within a major version, fields are only added.
 
 use quorate::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use quorate_client::v1;
@@ -12,7 +10,7 @@ use crate::output::words;
 #[derive(Debug, Serialize)]
 pub(super) struct View {
     cluster_id: String,
-    /// `null` when no leader answers.
+    /// `null` if no leader responds.
     leader: Option<LeaderView>,
     /// `equal`, `different`, or `unknown` while no two replicas show the same log index.
     digests: &'static str,
@@ -26,7 +24,7 @@ struct LeaderView {
     name: String,
     client_address: String,
     term: u64,
-    /// Without one, it cannot do anything, and may not have noticed.
+    /// A leader without a majority can commit nothing, and may not have noticed yet.
     has_majority: bool,
 }
 
@@ -54,9 +52,9 @@ struct ReplicaView {
     peer_address: String,
     liveness_address: String,
     voter: bool,
-    /// `null` when it did not answer.
+    /// `null` if the replica did not respond.
     status: Option<StatusView>,
-    /// Why it did not answer, or `null`.
+    /// Why the replica did not respond, or `null`.
     unreachable: Option<String>,
 }
 
@@ -87,7 +85,7 @@ struct StatusView {
     flush_p99_us: u64,
     peers: Vec<PeerView>,
     last_leader_change: Option<ChangeView>,
-    /// Why it has stopped, or empty.
+    /// The fault that stopped the replica, or empty.
     fault: String,
     warnings: Vec<String>,
 }
@@ -202,14 +200,17 @@ impl StatusView {
 mod tests {
     use quorate_client::v1::Role;
 
-    use super::super::example::{replica, silent};
+    use super::super::example::{replica, unreachable_replica};
     use super::*;
     use crate::output::json_line;
 
     #[test]
     fn the_json_is_stable() {
         let cluster = ClusterStatus {
-            replicas: vec![silent(1, "refused\u{9b}"), replica(2, Role::Leader, 57, 0x0c)],
+            replicas: vec![
+                unreachable_replica(1, "refused\u{9b}"),
+                replica(2, Role::Leader, 57, 0x0c),
+            ],
         };
         let change = concat!(
             r#"{"term":7,"node_id":2,"reason":"crash","at_unix_ms":1795244622123,"took_us":9149,"#,

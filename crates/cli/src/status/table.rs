@@ -1,7 +1,7 @@
-//! The status for people.
+//! The text form of the status. Partitions, watchers, timings and peers are only in the JSON.
 //!
-//! Promises: no line is longer than 80 characters, unless a single name or number is. Where the columns would be, each
-//! replica has a paragraph instead. Left out on purpose: partitions, watchers, timings and peers; JSON has them.
+//! Lines are at most 80 characters long, unless a single name or number is longer. If the tables would be
+//! wider, each replica gets a paragraph instead.
 
 use quorate::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use quorate_client::v1::StatusResponse;
@@ -12,10 +12,10 @@ use crate::output::time::{micros, millis, utc};
 use crate::output::words;
 
 const WIDTH: usize = 80;
-/// Where what follows a label stands.
+/// The column at which the text after a label starts.
 const INDENT: usize = 9;
 
-/// The whole page; `now_ms` is the present, to say how long ago something was.
+/// Renders the whole status. `now_ms` is the current Unix time, for the age of the last leader change.
 pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
     let mut page = String::new();
     let total = cluster.replicas.len();
@@ -43,10 +43,10 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
     page += &labelled("digests", &digests(&cluster.digests()));
     page.push('\n');
     page += &columns(cluster).unwrap_or_else(|| paragraphs(cluster));
-    let troubles = troubles(cluster);
-    if !troubles.is_empty() {
+    let problems = problems(cluster);
+    if !problems.is_empty() {
         page.push('\n');
-        page += &troubles;
+        page += &problems;
     }
     page
 }
@@ -54,13 +54,13 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
 fn leader(cluster: &ClusterStatus) -> String {
     if let Some(leading) = cluster.leading() {
         let member = &leading.member;
-        let powerless = if cluster.in_power().is_none() {
+        let majority_note = if cluster.in_power().is_none() {
             "; WITHOUT A MAJORITY"
         } else {
             ""
         };
         return format!(
-            "{} (node {}) at {}, term {}{powerless}",
+            "{} (node {}) at {}, term {}{majority_note}",
             leading.name(),
             member.node_id,
             member.client_address,
@@ -135,22 +135,22 @@ fn columns(cluster: &ClusterStatus) -> Option<String> {
             millis(status.uptime_ms),
         ]);
     }
-    let mut shown = log.take();
+    let mut text = log.take();
     if state.rows() > 0 {
-        shown.push('\n');
-        shown += &state.take();
+        text.push('\n');
+        text += &state.take();
     }
-    let fits = shown.lines().all(|line| line.chars().count() <= WIDTH);
-    fits.then_some(shown)
+    let fits = text.lines().all(|line| line.chars().count() <= WIDTH);
+    fits.then_some(text)
 }
 
 fn paragraphs(cluster: &ClusterStatus) -> String {
     let paragraph = |replica: &MemberStatus| {
-        let said = match replica.status() {
+        let summary = match replica.status() {
             None => "unreachable".to_owned(),
             Some(status) => sentence(replica, status),
         };
-        let text = plain(&format!("{}: {said}", replica.name()));
+        let text = plain(&format!("{}: {summary}", replica.name()));
         wrapped(&text, WIDTH, INDENT) + "\n"
     };
     cluster.replicas.iter().map(paragraph).collect()
@@ -180,7 +180,7 @@ fn flush(us: u64) -> String {
     if us == 0 { "-".to_owned() } else { micros(us) }
 }
 
-fn troubles(cluster: &ClusterStatus) -> String {
+fn problems(cluster: &ClusterStatus) -> String {
     let mut lines = String::new();
     for replica in &cluster.replicas {
         let name = replica.name();
@@ -212,7 +212,7 @@ fn labelled(label: &str, text: &str) -> String {
 mod tests {
     use quorate_client::v1::Role;
 
-    use super::super::example::{replica, silent};
+    use super::super::example::{replica, unreachable_replica};
     use super::*;
 
     const NOW_MS: u64 = 1_795_244_634_623;
@@ -233,7 +233,7 @@ mod tests {
             replicas: vec![
                 slow,
                 replica(2, Role::Leader, 57, 1),
-                silent(3, "connection refused"),
+                unreachable_replica(3, "connection refused"),
             ],
         };
         let want = "\
@@ -260,14 +260,14 @@ error    c at 10.0.0.3:2379: connection refused
     }
 
     #[test]
-    fn nobody_leads() {
+    fn no_leader_responds() {
         let mut stopped = replica(1, Role::Stopped, 57, 1);
         if let Ok(status) = &mut stopped.answer {
             status.fault = "the log cannot be written: no space left on device".to_owned();
             status.last_leader_change = None;
         }
         let cluster = ClusterStatus {
-            replicas: vec![stopped, silent(2, "timed out")],
+            replicas: vec![stopped, unreachable_replica(2, "timed out")],
         };
         let want = "\
 cluster  abababababababababababababababab, 2 replicas
@@ -287,7 +287,7 @@ error    b at 10.0.0.2:2379: timed out
         assert_eq!(show(&cluster, NOW_MS), want);
         let nothing = show(
             &ClusterStatus {
-                replicas: vec![silent(1, "")],
+                replicas: vec![unreachable_replica(1, "")],
             },
             0,
         );
@@ -295,12 +295,12 @@ error    b at 10.0.0.2:2379: timed out
     }
 
     #[test]
-    fn a_leader_that_lost_the_others() {
+    fn leader_without_a_majority_is_marked() {
         let mut alone = replica(2, Role::Leader, 57, 1);
         if let Ok(status) = &mut alone.answer {
             status.peers.clear();
         }
-        let replicas = vec![silent(1, ""), alone, silent(3, "")];
+        let replicas = vec![unreachable_replica(1, ""), alone, unreachable_replica(3, "")];
         let page = show(&ClusterStatus { replicas }, NOW_MS);
         let want = "\nleader   b (node 2) at 10.0.0.2:2379, term 7; WITHOUT A MAJORITY\n";
         assert!(page.contains(want), "{page}");
@@ -336,7 +336,7 @@ error    b at 10.0.0.2:2379: timed out
             page.contains("DIFFERENT at log index 18446744073709551615"),
             "{page}"
         );
-        // A billion entries, as a group has them after a long life.
+        // The tables still fit with a billion log entries.
         let large: Vec<MemberStatus> = (1..=3)
             .map(|node| replica(node, Role::Follower, 999_999_998, 1))
             .collect();

@@ -1,7 +1,7 @@
-//! The items of a watch as lines.
+//! Formats the items of a watch, with one line per event.
 //!
-//! Promises: one line for one event; the JSON's names and shapes do not change without a new major version. Left out
-//! on purpose: the parts of a thing that changed, for people; JSON has it before and after.
+//! The JSON is stable within a major version. It has the resource before and after each change, while the
+//! text only names the resource.
 
 use quorate_client::WatchItem;
 use quorate_client::v1::{self, resource};
@@ -24,29 +24,29 @@ use crate::sessions;
     reason = "made, printed and dropped one at a time"
 )]
 enum Line {
-    /// Something changed, or is there.
+    /// A change, or a resource of the initial state.
     Event {
         revision: u64,
-        /// `created`, `altered`, `dropped`, or `present` for what there was when the watch began.
+        /// `created`, `altered`, `dropped`, or `present` for the initial state.
         change: &'static str,
         kind: String,
-        /// `null` when it was created, or present.
-        before: Option<Thing>,
-        /// `null` when it was dropped.
-        after: Option<Thing>,
+        /// `null` for `created` and `present`.
+        before: Option<ResourceView>,
+        /// `null` for `dropped`.
+        after: Option<ResourceView>,
     },
-    /// What there was has been told; from here on events are news.
+    /// The initial state is complete. Later events are changes.
     Synced { revision: u64 },
-    /// Forget everything: the present state follows.
+    /// The reader must discard its state. The current state follows.
     Reset {},
-    /// The end: changes before this revision are no longer kept.
+    /// The watch ends, because changes before this revision have been compacted.
     Compacted { floor: u64 },
 }
 
-/// A thing of any kind; which one, the event says.
+/// A resource of any kind. The event's `kind` field tells them apart.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
-enum Thing {
+enum ResourceView {
     Database(view::Database),
     Collection(Box<view::Collection>),
     Partition(view::Partition),
@@ -55,72 +55,72 @@ enum Thing {
     ShardLeadership(Leadership),
     Load(Load),
     Index(Box<Index>),
-    /// Of a kind that this version does not know.
+    /// A kind that this version does not know.
     Unknown {},
 }
 
 /// Turns items into lines, and counts events.
 #[derive(Debug)]
-pub(super) struct Teller {
+pub(super) struct Formatter {
     json: bool,
-    /// What comes is the state at the beginning.
-    is_state: bool,
-    left: Option<u64>,
+    /// The next events belong to the initial state.
+    is_initial_state: bool,
+    events_left: Option<u64>,
 }
 
-impl Teller {
+impl Formatter {
     pub(super) fn new(json: bool, with_state: bool, limit: Option<u64>) -> Self {
         Self {
             json,
-            is_state: with_state,
-            left: limit,
+            is_initial_state: with_state,
+            events_left: limit,
         }
     }
 
-    /// As many events were told as were wanted.
-    pub(super) fn has_enough(&self) -> bool {
-        self.left == Some(0)
+    /// Whether `--limit` events have been formatted.
+    pub(super) fn is_limit_reached(&self) -> bool {
+        self.events_left == Some(0)
     }
 
     /// The lines for an item.
-    pub(super) fn tell(&mut self, item: &WatchItem) -> Result<String, Failure> {
+    pub(super) fn format_item(&mut self, item: &WatchItem) -> Result<String, Failure> {
         match item {
             WatchItem::Events { events, .. } => {
                 let mut lines = String::new();
                 for event in events {
-                    if self.has_enough() {
+                    if self.is_limit_reached() {
                         break;
                     }
-                    self.left = self.left.map(|left| left - 1);
+                    self.events_left = self.events_left.map(|events_left| events_left - 1);
                     lines += &self.event(event)?;
                 }
                 Ok(lines)
             }
             WatchItem::Synced { revision } => {
-                self.is_state = false;
+                self.is_initial_state = false;
                 let revision = *revision;
-                self.sign(&Line::Synced { revision }, || format!("{revision:>8}  synced\n"))
+                self.marker(&Line::Synced { revision }, || format!("{revision:>8}  synced\n"))
             }
             WatchItem::Reset => {
-                self.is_state = true;
-                self.sign(&Line::Reset {}, || {
+                self.is_initial_state = true;
+                self.marker(&Line::Reset {}, || {
                     format!("{:>8}  reset: the current state follows\n", "-")
                 })
             }
             WatchItem::Compacted { floor } => {
                 let floor = *floor;
-                self.sign(&Line::Compacted { floor }, || format!("{floor:>8}  compacted\n"))
+                self.marker(&Line::Compacted { floor }, || format!("{floor:>8}  compacted\n"))
             }
         }
     }
 
-    fn sign(&self, line: &Line, text: impl FnOnce() -> String) -> Result<String, Failure> {
+    fn marker(&self, line: &Line, text: impl FnOnce() -> String) -> Result<String, Failure> {
         if self.json { json_line(line) } else { Ok(text()) }
     }
 
     fn event(&self, event: &v1::Event) -> Result<String, Failure> {
         let change = match (&event.before, &event.after) {
-            (None, _) if self.is_state => "present",
+            (None, _) if self.is_initial_state => "present",
             (None, _) => "created",
             (Some(_), Some(_)) => "altered",
             (Some(_), None) => "dropped",
@@ -131,8 +131,8 @@ impl Teller {
                 revision: event.revision,
                 change,
                 kind,
-                before: event.before.as_ref().map(Thing::of),
-                after: event.after.as_ref().map(Thing::of),
+                before: event.before.as_ref().map(ResourceView::of),
+                after: event.after.as_ref().map(ResourceView::of),
             });
         }
         let before = event.before.as_ref().map(subject);
@@ -147,7 +147,7 @@ impl Teller {
     }
 }
 
-impl Thing {
+impl ResourceView {
     fn of(resource: &v1::Resource) -> Self {
         match &resource.kind {
             Some(resource::Kind::Database(database)) => Self::Database(view::Database::of(database)),
@@ -157,7 +157,9 @@ impl Thing {
             Some(resource::Kind::Partition(partition)) => Self::Partition(view::Partition::of(partition)),
             Some(resource::Kind::Alias(alias)) => Self::Alias(view::Alias::of(alias)),
             Some(resource::Kind::Session(session)) => Self::Session(sessions::View::of(session)),
-            Some(resource::Kind::ShardLeadership(led)) => Self::ShardLeadership(Leadership::of(led)),
+            Some(resource::Kind::ShardLeadership(leadership)) => {
+                Self::ShardLeadership(Leadership::of(leadership))
+            }
             Some(resource::Kind::Load(load)) => Self::Load(Load::of(load)),
             Some(resource::Kind::Index(index)) => Self::Index(Box::new(Index::of(index))),
             None => Self::Unknown {},
@@ -165,7 +167,7 @@ impl Thing {
     }
 }
 
-/// A thing in few words.
+/// A short description of a resource.
 fn subject(resource: &v1::Resource) -> String {
     match &resource.kind {
         Some(resource::Kind::Database(database)) => format!("{} (id {})", database.name, database.id),
@@ -191,14 +193,14 @@ fn subject(resource: &v1::Resource) -> String {
                 session.epoch
             )
         }
-        Some(resource::Kind::ShardLeadership(led)) => format!(
+        Some(resource::Kind::ShardLeadership(leadership)) => format!(
             "shard {} of collection {} in replica {}, by worker {} in epoch {}{}",
-            led.shard,
-            led.collection_id,
-            led.replica_id,
-            led.worker_id,
-            led.epoch,
-            if led.leaving { ", leaving" } else { "" }
+            leadership.shard,
+            leadership.collection_id,
+            leadership.replica_id,
+            leadership.worker_id,
+            leadership.epoch,
+            if leadership.leaving { ", leaving" } else { "" }
         ),
         Some(resource::Kind::Load(load)) => {
             let replicas = load.replicas.iter().map(|replica| replica.replica_id.to_string());
@@ -247,8 +249,8 @@ mod tests {
     }
 
     #[test]
-    fn items_for_people() {
-        let mut teller = Teller::new(false, true, None);
+    fn items_as_text() {
+        let mut formatter = Formatter::new(false, true, None);
         let cases = [
             (
                 events(vec![event(None, Some(alias("a")))]),
@@ -287,13 +289,13 @@ mod tests {
             ),
         ];
         for (item, want) in cases {
-            assert_eq!(teller.tell(&item).unwrap(), want);
+            assert_eq!(formatter.format_item(&item).unwrap(), want);
         }
     }
 
     #[test]
     fn items_as_json() {
-        let mut teller = Teller::new(true, false, None);
+        let mut formatter = Formatter::new(true, false, None);
         let a = r#"{"name":"a","database_id":1,"collection_id":446,"collection":"books"}"#;
         let cases = [
             (
@@ -319,7 +321,7 @@ mod tests {
             ),
         ];
         for (item, want) in cases {
-            assert_eq!(teller.tell(&item).unwrap(), want + "\n");
+            assert_eq!(formatter.format_item(&item).unwrap(), want + "\n");
         }
         let kinds = [
             (
@@ -354,17 +356,17 @@ mod tests {
         ];
         for (kind, want) in kinds {
             let after = Some(v1::Resource { kind });
-            let line = teller.tell(&events(vec![event(None, after)])).unwrap();
+            let line = formatter.format_item(&events(vec![event(None, after)])).unwrap();
             assert!(line.contains(want), "{line}");
         }
     }
 
     #[test]
-    fn enough_is_enough() {
-        let mut teller = Teller::new(false, false, Some(2));
-        assert!(!teller.has_enough());
+    fn output_stops_at_the_limit() {
+        let mut formatter = Formatter::new(false, false, Some(2));
+        assert!(!formatter.is_limit_reached());
         let three = vec![event(None, Some(alias("a"))); 3];
-        assert_eq!(teller.tell(&events(three)).unwrap().lines().count(), 2);
-        assert!(teller.has_enough());
+        assert_eq!(formatter.format_item(&events(three)).unwrap().lines().count(), 2);
+        assert!(formatter.is_limit_reached());
     }
 }

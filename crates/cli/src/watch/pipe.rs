@@ -1,7 +1,5 @@
-//! When the reader of a pipe goes away.
-//!
-//! Promises: noticed without writing, by the kernel's word (`EPOLLERR` on the writing end). Left out on purpose: files
-//! and terminals, which have no reader that could leave; for them this waits for ever.
+//! Detects that a pipe's reader has closed it, without writing: the kernel reports `EPOLLERR` on the write
+//! end.
 
 use std::future::pending;
 use std::os::fd::AsFd;
@@ -9,10 +7,10 @@ use std::os::fd::AsFd;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-/// Returns when whoever reads the pipe at the other end of `output` has closed it.
+/// Returns when the read end of the pipe `output` is closed. For a file or a terminal, it never returns.
 pub(super) async fn reader_gone(output: impl AsFd) {
-    // "Unchecked" leaves the mode of the pipe, which other processes may share, as it is: blocking. Nothing is written
-    // through this handle. What epoll does not take is not a pipe.
+    // The unchecked conversion leaves the pipe in blocking mode, which matters because other processes may
+    // share it. Nothing is written through this handle. If epoll rejects the descriptor, it is not a pipe.
     let own = output.as_fd().try_clone_to_owned();
     let Ok(pipe) = own.and_then(Sender::from_owned_fd_unchecked) else {
         return pending().await;
@@ -36,7 +34,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_reader_that_leaves_is_noticed_without_writing() {
+    async fn closed_pipe_is_detected_without_writing() {
         let (reader, writer) = std::io::pipe().unwrap();
         let gone = tokio::spawn(reader_gone(writer));
         tokio::task::yield_now().await;

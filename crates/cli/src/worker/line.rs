@@ -1,7 +1,6 @@
-//! What a simulated worker says: a line for people, or an object for programs.
+//! The events of a simulated worker, as text or JSON.
 //!
-//! Promises: programs are told when it happened by the clock that all processes of a machine share, so that the words of several workers
-//! can be put in order.
+//! The JSON includes the machine's monotonic time, so that the events of several processes can be ordered.
 
 use quorate_client::v1;
 use quorate_host::{Clock, SystemClock};
@@ -10,7 +9,7 @@ use serde::Serialize;
 
 use crate::output::words;
 
-/// What happened to a worker.
+/// One event of a worker.
 #[derive(Debug, Serialize)]
 pub(super) struct Line {
     worker: String,
@@ -19,12 +18,12 @@ pub(super) struct Line {
     epoch: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     work: Option<Work>,
-    /// Of the work's content.
+    /// The generation of the assignment's content.
     #[serde(skip_serializing_if = "Option::is_none")]
     generation: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     binlog: Option<Binlog>,
-    /// Works that were still there at the end.
+    /// How many assignments the worker still had when it stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     left: Option<usize>,
     monotonic_ns: u64,
@@ -41,7 +40,7 @@ struct Work {
     channel: String,
 }
 
-/// Rows that were written down.
+/// A batch of rows that a data node wrote.
 #[derive(Debug, Serialize)]
 struct Binlog {
     id: u64,
@@ -63,40 +62,40 @@ impl Line {
         }
     }
 
-    /// Of a session.
-    pub(super) fn under(self, epoch: u64) -> Self {
+    /// Adds the session's epoch.
+    pub(super) fn with_epoch(self, epoch: u64) -> Self {
         let epoch = Some(epoch);
         Self { epoch, ..self }
     }
 
-    /// With works that were still there.
-    pub(super) fn leaving(self, left: usize) -> Self {
+    /// Adds the number of assignments that were not handed over.
+    pub(super) fn with_remaining(self, left: usize) -> Self {
         let left = Some(left);
         Self { left, ..self }
     }
 
-    pub(super) fn of_work(name: &Name, deed: Deed, work: &v1::Assignment) -> Self {
-        let (event, written) = match deed {
+    pub(super) fn of_work(name: &Name, action: Deed, assignment: &v1::Assignment) -> Self {
+        let (event, written) = match action {
             Deed::Took => ("took", None),
             Deed::Wrote(written) => ("wrote", Some(written)),
             Deed::Built => ("built", None),
             Deed::Left => ("left", None),
             Deed::Failed => ("failed", None),
         };
-        let of = work.work.unwrap_or_default();
-        let channel = work.channel.clone().unwrap_or_default();
-        let told = Work {
-            kind: words::work_kind(of.kind),
-            collection_id: of.collection_id,
-            replica_id: of.replica_id,
-            shard: of.shard,
-            segment_id: of.segment_id,
-            index_id: of.index_id,
+        let work_id = assignment.work.unwrap_or_default();
+        let channel = assignment.channel.clone().unwrap_or_default();
+        let view = Work {
+            kind: words::work_kind(work_id.kind),
+            collection_id: work_id.collection_id,
+            replica_id: work_id.replica_id,
+            shard: work_id.shard,
+            segment_id: work_id.segment_id,
+            index_id: work_id.index_id,
             channel: channel.virtual_channel,
         };
         Self {
-            work: Some(told),
-            generation: Some(work.generation),
+            work: Some(view),
+            generation: Some(assignment.generation),
             binlog: written.map(|written| Binlog {
                 id: written.binlog_id,
                 segment_id: written.segment_id,
@@ -141,7 +140,7 @@ mod tests {
     use crate::output::json_line;
 
     #[test]
-    fn a_line_for_people_and_as_json() {
+    fn line_as_text_and_json() {
         let name = Name::usual(v1::WorkerKind::DataNode, 1);
         let work = v1::Assignment {
             work: Some(v1::Work {
@@ -174,7 +173,7 @@ mod tests {
         let json = json_line(&line).expect("JSON");
         let want = r#""generation":2,"binlog":{"id":12,"segment_id":9,"rows":500},"monotonic_ns":"#;
         assert!(json.contains(want), "{json}");
-        let ended = Line::of(&name, "ended").leaving(3);
+        let ended = Line::of(&name, "ended").with_remaining(3);
         assert_eq!(
             ended.text(),
             "data-1 ended with 3 assignments not yet handed over\n"

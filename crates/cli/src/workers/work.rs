@@ -1,11 +1,11 @@
-//! What a worker holds, as tables, sentences and JSON name it.
+//! Identifies a unit of work in tables, messages and JSON.
 
 use quorate_client::v1;
 use serde::Serialize;
 
 use crate::output::words;
 
-/// A channel, segment or index task, as JSON. What its kind does not have is left out.
+/// A channel, segment or index task, as JSON. Fields that do not apply to its kind are omitted.
 #[derive(Debug, Serialize)]
 pub(crate) struct Work {
     pub(super) kind: String,
@@ -23,36 +23,40 @@ pub(crate) struct Work {
 impl Work {
     pub(crate) fn of(work: &v1::Work) -> Self {
         let kind = work.kind();
-        let (written, led) = (v1::WorkKind::DataChannel, v1::WorkKind::QueryChannel);
-        let (served, built) = (v1::WorkKind::QuerySegment, v1::WorkKind::IndexTask);
+        let (data_channel, query_channel) = (v1::WorkKind::DataChannel, v1::WorkKind::QueryChannel);
+        let (query_segment, index_task) = (v1::WorkKind::QuerySegment, v1::WorkKind::IndexTask);
         Self {
             kind: words::work_kind(work.kind),
             collection_id: work.collection_id,
-            shard: [written, led].contains(&kind).then_some(work.shard),
+            shard: [data_channel, query_channel]
+                .contains(&kind)
+                .then_some(work.shard),
             // A segment that is not loaded is in no replica.
-            replica_id: [led, served]
+            replica_id: [query_channel, query_segment]
                 .contains(&kind)
                 .then_some(work.replica_id)
                 .filter(|id| *id != 0),
-            segment_id: [served, built].contains(&kind).then_some(work.segment_id),
-            index_id: (kind == built).then_some(work.index_id),
+            segment_id: [query_segment, index_task]
+                .contains(&kind)
+                .then_some(work.segment_id),
+            index_id: (kind == index_task).then_some(work.index_id),
         }
     }
 
-    /// What it is, for people: `query_segment 17 of replica 5`.
-    pub(crate) fn words(&self) -> String {
+    /// A short description, such as `query_segment 17 of replica 5`.
+    pub(crate) fn label(&self) -> String {
         let number = self.segment_id.or(self.shard.map(u64::from)).unwrap_or_default();
-        let mut words = format!("{} {number}", self.kind);
+        let mut label = format!("{} {number}", self.kind);
         if let Some(replica) = self.replica_id {
-            words.push_str(&format!(" of replica {replica}"));
+            label.push_str(&format!(" of replica {replica}"));
         }
         if let Some(index) = self.index_id {
-            words.push_str(&format!(" for index {index}"));
+            label.push_str(&format!(" for index {index}"));
         }
-        words
+        label
     }
 
-    /// What names it for `quorate explain`.
+    /// The flag that selects this work in `quorate explain`.
     pub(crate) fn flag(&self) -> String {
         match (self.segment_id, self.shard) {
             (Some(segment), _) => format!("--segment {segment}"),
@@ -66,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn works_have_what_their_kind_has() {
+    fn only_the_fields_of_its_kind_are_set() {
         let work = |kind: v1::WorkKind| v1::Work {
             kind: kind.into(),
             collection_id: 1,
@@ -75,7 +79,7 @@ mod tests {
             segment_id: 4,
             index_id: 5,
         };
-        let of_none = v1::Work {
+        let unloaded = v1::Work {
             replica_id: 0,
             ..work(v1::WorkKind::QuerySegment)
         };
@@ -98,7 +102,7 @@ mod tests {
                 "--segment 4",
                 "3  4 ",
             ),
-            (of_none, "query_segment 4", "--segment 4", "  4 "),
+            (unloaded, "query_segment 4", "--segment 4", "  4 "),
             (
                 work(v1::WorkKind::IndexTask),
                 "index_task 4 for index 5",
@@ -107,17 +111,17 @@ mod tests {
             ),
         ];
         for (work, words, flag, numbers) in cases {
-            let shown = Work::of(&work);
-            assert_eq!((shown.words().as_str(), shown.flag().as_str()), (words, flag));
-            let has = [
-                shown.replica_id,
-                shown.shard.map(u64::from),
-                shown.segment_id,
-                shown.index_id,
+            let view = Work::of(&work);
+            assert_eq!((view.label().as_str(), view.flag().as_str()), (words, flag));
+            let ids = [
+                view.replica_id,
+                view.shard.map(u64::from),
+                view.segment_id,
+                view.index_id,
             ];
-            let has = has.map(|number| number.map_or_else(String::new, |number| number.to_string()));
-            assert_eq!(has.join(" ").trim_end(), numbers.trim_end(), "{words}");
-            assert_eq!(shown.collection_id, 1);
+            let ids = ids.map(|number| number.map_or_else(String::new, |number| number.to_string()));
+            assert_eq!(ids.join(" ").trim_end(), numbers.trim_end(), "{words}");
+            assert_eq!(view.collection_id, 1);
         }
     }
 }

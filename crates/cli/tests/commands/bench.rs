@@ -1,5 +1,5 @@
-//! `quorate bench` through the binary: the figures are there, and nothing was lost. How fast it was is not asked here; a test that
-//! depends on the speed of the machine fails on another.
+//! Tests that `quorate bench` reports its figures and loses nothing. They assert no speeds, which depend on
+//! the machine.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -46,14 +46,14 @@ fn one_round_of_each_fault_loses_nothing() {
         "--json",
         &path,
     ]);
-    let said = format!("{}\n{}", text(&output.stdout), text(&output.stderr));
-    assert_eq!(output.status.code(), Some(0), "{said}");
+    let printed = format!("{}\n{}", text(&output.stdout), text(&output.stderr));
+    assert_eq!(output.status.code(), Some(0), "{printed}");
     let lines = lines(&json);
     let faults: Vec<&str> = lines.iter().filter_map(|line| line["fault"].as_str()).collect();
     assert_eq!(
         faults,
         ["kill", "term", "stop", "transfer", "none", "restart"],
-        "{said}"
+        "{printed}"
     );
     for line in &lines {
         assert_eq!(line["system"], "quorate");
@@ -99,8 +99,8 @@ fn one_round_of_each_fault_loses_nothing() {
 }
 
 #[test]
-fn timestamps_are_counted_and_their_leaders_death_is_survived() {
-    let line = measured(&["timestamps", "--seconds", "1", "--streams", "4", "--deaths", "1"]);
+fn timestamp_benchmark_reports_rates_and_the_failover_gap() {
+    let line = run_json(&["timestamps", "--seconds", "1", "--streams", "4", "--deaths", "1"]);
     for figure in ["batched_per_s", "requests_per_s"] {
         assert!(line[figure].as_u64().is_some_and(|per_s| per_s > 0), "{line}");
     }
@@ -110,8 +110,8 @@ fn timestamps_are_counted_and_their_leaders_death_is_survived() {
     );
 }
 
-/// Runs another bench; gives its line.
-fn measured(arguments: &[&str]) -> Value {
+/// Runs a benchmark, and returns its line of JSON.
+fn run_json(arguments: &[&str]) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.arg("bench").args(arguments).args(["--output", "json"]);
     let output = command.output().expect("the binary runs");
@@ -123,7 +123,7 @@ fn measured(arguments: &[&str]) -> Value {
 fn sessions_outlive_their_leader() {
     let size = ["--sessions", "60", "--connections", "6"];
     let time = ["--keep-alive-ms", "1000", "--seconds", "1"];
-    let line = measured(&[&["sessions"], &size[..], &time[..]].concat());
+    let line = run_json(&[&["sessions"], &size[..], &time[..]].concat());
     assert_eq!(
         (&line["sessions"], &line["lost"]),
         (&60.into(), &0.into()),
@@ -137,17 +137,17 @@ fn sessions_outlive_their_leader() {
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
-fn a_small_city_of_workers_is_filled_and_struck() {
+fn small_worker_benchmark_fills_the_cluster_and_fails_over() {
     let size = ["--collections", "6", "--segments", "60"];
-    let crew = ["--workers", "8", "--query-nodes", "3", "--rounds", "1"];
-    let line = measured(&[&["workers"], &size[..], &crew[..]].concat());
+    let workers = ["--workers", "8", "--query-nodes", "3", "--rounds", "1"];
+    let line = run_json(&[&["workers"], &size[..], &workers[..]].concat());
     assert_eq!(
         (&line["segments"], &line["wrong"]),
         (&60.into(), &0.into()),
         "{line}"
     );
     assert!(line["left"].as_u64().is_some_and(|left| left > 0), "{line}");
-    // So few segments take less than the memory moves by itself.
+    // So few segments use less memory than the measurement's noise.
     assert!(line["bytes_per_segment"].is_u64(), "{line}");
     for state in ["empty", "filled"] {
         let gap = &line["gap_ms"][state]["p50"];
@@ -156,7 +156,7 @@ fn a_small_city_of_workers_is_filled_and_struck() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_refused_in_one_line() {
+fn invalid_options_are_rejected_with_exit_code_2() {
     let directory = tempfile::tempdir().expect("a directory");
     let full = directory.path().display().to_string();
     std::fs::write(directory.path().join("something"), "").expect("a file");
@@ -172,8 +172,8 @@ fn what_cannot_be_measured_is_refused_in_one_line() {
     ];
     for (arguments, want) in cases {
         let output = bench(arguments);
-        let said = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {said}");
-        assert!(said.contains(want), "{arguments:?}: {said}");
+        let printed = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {printed}");
+        assert!(printed.contains(want), "{arguments:?}: {printed}");
     }
 }

@@ -19,7 +19,7 @@ fn lines(out: &str) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_life_of_a_collection() {
+async fn collection_is_created_altered_renamed_and_dropped() {
     let house = House::of(1).await;
     let create = collection(&[
         "create",
@@ -45,11 +45,11 @@ async fn the_life_of_a_collection() {
         "{created}"
     );
     assert!(created.ends_with(" and 2 shards\n"), "{created}");
-    // As in Milvus: the very same again is no error, another one of the same name is.
+    // As in Milvus, repeating the same create succeeds, and another schema under the same name fails.
     assert_eq!(house.works(&create), created);
     let other = [&create[..], &["--dynamic-fields"]].concat();
-    let refused = house.refused(&other);
-    assert!(refused.contains("REASON_COLLECTION_EXISTS"), "{refused}");
+    let rejected = house.refused(&other);
+    assert!(rejected.contains("REASON_COLLECTION_EXISTS"), "{rejected}");
 
     let described = house.json(&collection(&["describe", "books"]));
     let id = described["collection_id"].as_u64().unwrap();
@@ -68,7 +68,7 @@ async fn the_life_of_a_collection() {
         "{table}"
     );
 
-    // What describe shows can be given back.
+    // The schema that `describe` prints is accepted by `--schema`.
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("schema.json");
     fs::write(&file, described["schema"].to_string()).unwrap();
@@ -95,7 +95,7 @@ async fn the_life_of_a_collection() {
     let table = house.works(&collection(&["describe", "books"]));
     assert!(
         !raw.contains('\u{1b}') && !table.contains('\u{1b}'),
-        "nothing that a terminal obeys"
+        "control characters are escaped"
     );
     assert!(table.contains("x\\u{1b}[2J"), "{table}");
 
@@ -172,9 +172,9 @@ async fn databases_partitions_and_aliases() {
     for name in ["books", "novels"] {
         house.works(&[&collection(&["create", name])[..], &fields].concat());
     }
-    let refused = house.refused(&["catalog", "database", "drop", "library"]);
-    assert!(refused.contains("REASON_DATABASE_NOT_EMPTY"), "{refused}");
-    // It moves.
+    let rejected = house.refused(&["catalog", "database", "drop", "library"]);
+    assert!(rejected.contains("REASON_DATABASE_NOT_EMPTY"), "{rejected}");
+    // Move a collection to another database.
     house.works(&collection(&[
         "rename",
         "novels",

@@ -1,5 +1,8 @@
 //! The binary under the name `etcd`, with etcd's flags, variables and file.
 
+mod http;
+mod members;
+
 use std::fs::{self, File};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
@@ -40,11 +43,11 @@ impl Host {
         self.0.path().join(name)
     }
 
-    /// Words that start with `ETCD_` are variables.
+    /// Words that start with `ETCD_` or `QUORATE_` are variables.
     fn etcd(&self, line: &str) -> Command {
         let (variables, flags): (Vec<_>, Vec<_>) = line
             .split_whitespace()
-            .partition(|word| word.starts_with("ETCD_"));
+            .partition(|word| word.starts_with("ETCD_") || word.starts_with("QUORATE_"));
         let mut command = Command::new(self.path("etcd"));
         command
             .args(flags)
@@ -372,38 +375,12 @@ async fn a_yaml_file_replaces_flags_and_what_is_ignored_is_logged() {
     );
 }
 
-#[tokio::test]
-async fn a_directory_that_was_restored_with_a_liveness_port_opens_it() {
-    let host = Host::new();
-    let [clients, peers, liveness] = ports();
-    let old = host
-        .start(&format!("--name old {}", urls(clients, peers)))
-        .ready();
-    put(clients, "restored").await;
-    json(&host.quorate(&format!(
-        "snapshot save b.snap --seeds {} --deadline-ms 60000 -o json",
-        url(clients)
-    )));
-    drop(old);
-    json(&host.quorate(&format!(
-        "snapshot restore b.snap --data-dir new.etcd --name new --replicas new=127.0.0.1:{clients}/{peers}/{liveness} -o json"
-    )));
-    let _new = host
-        .start(&format!("--name new {}", urls(clients, peers)))
-        .ready();
-    assert_eq!(get(clients).await, "restored");
-    until("the liveness port", async || {
-        TcpStream::connect(("127.0.0.1", liveness)).is_ok()
-    })
-    .await;
-}
-
 #[test]
 fn a_refusal_is_one_line_and_creates_nothing() {
     let host = Host::new();
     let [clients, peers] = ports();
     let cases = [
-        ("--peer-auto-tls", "--peer-auto-tls is not supported"),
+        ("--auto-tls", "--auto-tls would have no effect"),
         (
             "ETCD_CLIENT_CRL_FILE=crl",
             "ETCD_CLIENT_CRL_FILE is not supported",

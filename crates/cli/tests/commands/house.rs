@@ -7,17 +7,17 @@ use quorate_local::{Cluster, Plan};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// How long anything may take before a test gives up; far more than it takes.
+/// The timeout of every wait in these tests. It is far longer than any step takes.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 const DEADLINE_MS: &str = "60000";
 
-/// A cluster, and where it lives.
+/// A test cluster and its directory.
 pub(crate) struct House {
     pub(crate) cluster: Cluster,
     _directory: TempDir,
 }
 
-/// What a command said.
+/// The exit code and the output of a command.
 #[derive(Debug)]
 pub(crate) struct Said {
     pub(crate) code: Option<i32>,
@@ -26,12 +26,12 @@ pub(crate) struct Said {
 }
 
 impl House {
-    /// A cluster of so many replicas, with a leader.
+    /// Starts a cluster of this size, and waits for a leader.
     pub(crate) async fn of(replicas: usize) -> Self {
         Self::with_flags(replicas, &[]).await
     }
 
-    /// The same, with further flags for `serve`.
+    /// Like [`Self::of`], with further flags for `serve`.
     pub(crate) async fn with_flags(replicas: usize, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path()).replicas(replicas);
@@ -44,23 +44,23 @@ impl House {
         }
     }
 
-    /// Runs a command against all replicas, with time enough for a slow machine.
+    /// Runs a command against the cluster, with a deadline that suits a slow machine.
     pub(crate) fn say(&self, arguments: &[&str]) -> Said {
         run(self.command(arguments))
     }
 
-    /// Runs a command that has to work without a word on standard error; gives its standard output.
+    /// Runs a command that must succeed with an empty standard error, and returns its standard output.
     pub(crate) fn works(&self, arguments: &[&str]) -> String {
-        let said = self.say(arguments);
+        let output = self.say(arguments);
         assert_eq!(
-            (said.code, said.err.as_str()),
+            (output.code, output.err.as_str()),
             (Some(0), ""),
-            "{arguments:?}: {said:?}"
+            "{arguments:?}: {output:?}"
         );
-        said.out
+        output.out
     }
 
-    /// The JSON that such a command prints.
+    /// Runs a command that must succeed, and parses its one line of JSON.
     pub(crate) fn json(&self, arguments: &[&str]) -> Value {
         let mut arguments = arguments.to_vec();
         arguments.extend(["--output", "json"]);
@@ -69,14 +69,14 @@ impl House {
         serde_json::from_str(&out).unwrap()
     }
 
-    /// Runs a command that has to be refused; gives its one line on standard error.
+    /// Runs a command that must fail with exit code 1, and returns its error line.
     pub(crate) fn refused(&self, arguments: &[&str]) -> String {
-        let said = self.say(arguments);
-        said.assert_failed(1, arguments);
-        said.err
+        let output = self.say(arguments);
+        output.assert_failed(1, arguments);
+        output.err
     }
 
-    /// A command against all replicas.
+    /// Builds a command with the cluster's seeds.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = quorate(arguments);
         let seeds = self.cluster.seeds().join(",");
@@ -89,7 +89,7 @@ impl House {
 }
 
 impl Said {
-    /// One line on standard error, this exit code, and nothing that a terminal obeys anywhere.
+    /// Asserts this exit code, one line on standard error, and no control characters in either output.
     pub(crate) fn assert_failed(&self, code: i32, arguments: &[&str]) {
         assert_eq!(self.code, Some(code), "{arguments:?}: {self:?}");
         assert_eq!(self.err.lines().count(), 1, "{arguments:?}: {self:?}");
@@ -102,7 +102,7 @@ impl Said {
     }
 }
 
-/// The binary with these arguments and without settings from outside.
+/// Builds a command that inherits no connection settings from the environment.
 pub(crate) fn quorate(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command

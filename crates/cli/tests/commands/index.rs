@@ -10,7 +10,7 @@ fn index<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_life_of_an_index() {
+async fn index_is_created_altered_and_dropped() {
     let house = House::of(1).await;
     let collection = [
         "catalog",
@@ -46,7 +46,7 @@ async fn the_life_of_an_index() {
     let segments = house.works(&index(&["progress", "vec", "--segments", "--output", "json"]));
     assert_eq!(segments, "");
 
-    let refused = [
+    let rejected = [
         (index(&["create", "--field", "vec"]), "REASON_INDEX_EXISTS"),
         (
             index(&["create", "--field", "vec", "--type", "FLAT"]),
@@ -65,9 +65,9 @@ async fn the_life_of_an_index() {
             "REASON_COLLECTION_NOT_FOUND",
         ),
     ];
-    for (arguments, want) in refused {
-        let refused = house.refused(&arguments);
-        assert!(refused.contains(want), "{arguments:?}: {refused}");
+    for (arguments, want) in rejected {
+        let rejected = house.refused(&arguments);
+        assert!(rejected.contains(want), "{arguments:?}: {rejected}");
     }
     assert_eq!(house.works(&index(&["drop", "vec"])), "index vec was dropped\n");
     assert_eq!(

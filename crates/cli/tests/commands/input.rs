@@ -39,12 +39,12 @@ async fn spellings_of_the_connection_flags_give_the_same_result() {
         ),
     ];
     for (flags, variables) in cases {
-        let said = with_variables(
+        let output = with_variables(
             &format!("catalog database list --deadline-ms 1m {flags}"),
             variables,
         );
         assert_eq!(
-            (said.out.as_str(), said.err.as_str()),
+            (output.out.as_str(), output.err.as_str()),
             (want.as_str(), ""),
             "{flags} {variables:?}"
         );
@@ -111,10 +111,10 @@ fn help_version_completions_and_man_pages() {
         ("man", ".TH quorate 1"),
     ];
     for (line, want) in cases {
-        let said = with_variables(line, &[]);
+        let output = with_variables(line, &[]);
         assert!(
-            said.code == Some(0) && said.out.contains(want),
-            "{line}: {said:?}"
+            output.code == Some(0) && output.out.contains(want),
+            "{line}: {output:?}"
         );
     }
     let version: Value = serde_json::from_str(&with_variables("version -o json", &[]).out).unwrap();

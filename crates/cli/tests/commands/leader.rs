@@ -1,11 +1,11 @@
-//! Who leads, and handing over, on three replicas.
+//! `quorate leader`, on three replicas.
 
 use serde_json::Value;
 
 use crate::house::House;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_shown_and_handed_over() {
+async fn leadership_is_shown_and_transferred() {
     let house = House::of(3).await;
     let names = ["a", "b", "c"];
     let first = house.json(&["leader", "show"]);
@@ -13,7 +13,7 @@ async fn leadership_is_shown_and_handed_over() {
     let line = house.works(&["leader", "show"]);
     assert!(line.starts_with(&format!("{name} (node ")), "{line}");
 
-    // To somebody, by name; again changes nothing; by id; to anybody.
+    // Transfer by name, repeat that to no effect, transfer by id, and then without a target.
     let other = names.iter().find(|other| **other != name).unwrap();
     let second = house.json(&["leader", "transfer", "--to", other]);
     assert_eq!(second["name"], **other);
@@ -27,16 +27,17 @@ async fn leadership_is_shown_and_handed_over() {
     assert_eq!(house.json(&["leader", "show"])["node_id"], fourth["node_id"]);
 
     let arguments = ["leader", "transfer", "--to", "nobody\u{7}"];
-    let said = house.say(&arguments);
-    said.assert_failed(2, &arguments);
+    let output = house.say(&arguments);
+    output.assert_failed(2, &arguments);
     assert!(
-        said.err
+        output
+            .err
             .contains("no replica has this name or node id; the replicas are a (1), b (2), c (3)"),
         "{}",
-        said.err
+        output.err
     );
 
-    // The status tells of the hand-over.
+    // The status reports the transfer.
     let status = house.json(&["status"]);
     assert_eq!(status["leader"]["name"], fourth["name"]);
     assert_eq!(status["last_leader_change"]["reason"], "transfer");

@@ -1,4 +1,4 @@
-//! Listings of several pages, to their end and cut off by their reader; stale reads; refusals of the cluster.
+//! Listings of several pages, closed pipes, stale reads, and requests that the cluster rejects.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -58,15 +58,15 @@ async fn listings_of_many_pages() {
 
     for stale in [&[][..], &["--stale"]] {
         let list = [&["catalog", "collection", "list"], stale].concat();
-        let said = house.say(&list);
-        assert_eq!(said.code, Some(0), "{said:?}");
+        let output = house.say(&list);
+        assert_eq!(output.code, Some(0), "{output:?}");
         assert_eq!(
-            said.err.contains("stale read: revision "),
+            output.err.contains("stale read: revision "),
             !stale.is_empty(),
             "{}",
-            said.err
+            output.err
         );
-        let names: Vec<&str> = said
+        let names: Vec<&str> = output
             .out
             .lines()
             .map(|line| line.split(' ').next().unwrap())
@@ -78,7 +78,7 @@ async fn listings_of_many_pages() {
     let json = house.works(&["catalog", "alias", "list", "--output", "json"]);
     assert_eq!(json.lines().count(), ALIASES);
 
-    // A reader that has enough is no failure, and ends the listing.
+    // Closing the pipe ends the listing without an error.
     let mut command = house.command(&["catalog", "collection", "list", "--output", "json"]);
     let mut child = command
         .stdout(Stdio::piped())
@@ -95,7 +95,7 @@ async fn listings_of_many_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_cluster_refuses_is_one_line_and_exit_code_1() {
+async fn rejected_request_prints_one_line_and_exits_with_1() {
     let house = House::of(1).await;
     let long = "x".repeat(100_000);
     let field = ["--field", "id:int64,primary", "--field", "vec:float_vector,dim=8"];
@@ -155,13 +155,13 @@ async fn what_the_cluster_refuses_is_one_line_and_exit_code_1() {
         (vec!["leader", "transfer"], "REASON_NO_SUCCESSOR"),
     ];
     for (arguments, want) in cases {
-        let said = house.say(&arguments);
-        said.assert_failed(1, &arguments);
-        assert!(said.err.contains(want), "{arguments:?}: {}", said.err);
+        let output = house.say(&arguments);
+        output.assert_failed(1, &arguments);
+        assert!(output.err.contains(want), "{arguments:?}: {}", output.err);
         assert!(
-            said.err.len() < 2_000,
+            output.err.len() < 2_000,
             "short, whatever was given: {}",
-            said.err.len()
+            output.err.len()
         );
     }
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Loading and releasing, resource groups, the balance.
+//! `quorate load`, `release`, `loaded`, `resource-group` and `balance`.
 
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -67,7 +67,7 @@ async fn collections_are_loaded_in_groups_and_released() {
         house.works(&["load", "books", "--replicas", "2", "--resource-group", "fast"]),
         "collection books is being loaded in 2 replicas\n"
     );
-    // The node says nothing of what it holds.
+    // The query node never reports its assignments as loaded.
     let state = house.json(&["loaded", "state", "books"]);
     assert_eq!(
         (&state["state"], &state["percent"], &state["shards"]),
@@ -140,7 +140,7 @@ impl Drop for Workers {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_flushed_is_served_by_the_nodes_of_each_replica() {
+async fn flushed_segment_is_served_in_each_collection_replica() {
     let house = House::of(1).await;
     let fields = ["--field", "id:int64,primary", "--field", "v:float_vector,dim=8"];
     let created = house.json(&[&["catalog", "collection", "create", "books"], &fields[..]].concat());
@@ -206,7 +206,7 @@ async fn what_is_flushed_is_served_by_the_nodes_of_each_replica() {
     };
     house.works(&["segment", "flush", "--collection", "books"]);
     let served = async {
-        // Until the channel is the writer's, and no row can come any more that was promised room.
+        // Retry until the channel is assigned to the writer, and the segment's row reservation has expired.
         while data.save_binlog_paths(save.clone()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

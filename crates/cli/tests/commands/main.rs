@@ -1,5 +1,4 @@
-//! The client commands through the real binary, against real replicas: what stands on standard output, what on standard
-//! error, and the exit code.
+//! Runs the real binary against real replicas, and checks its standard output, standard error and exit code.
 
 #![allow(clippy::unwrap_used)]
 

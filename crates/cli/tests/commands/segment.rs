@@ -1,4 +1,4 @@
-//! Segments and channels, from the first promise of room to the drop.
+//! `quorate segment` and `quorate channel`, from a segment's allocation to its drop.
 
 use std::time::Duration;
 
@@ -19,10 +19,11 @@ async fn segments_and_channels() {
         let arguments = format!("{arguments} --collection books");
         arguments.split(' ').map(str::to_owned).collect()
     };
-    let works = |arguments: &[String]| house.works(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
+    let stdout_of =
+        |arguments: &[String]| house.works(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
     let json = |arguments: &[String]| house.json(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
-    assert_eq!(works(&of("segment list --output json")), "");
-    let flushed = works(&of("segment flush --wait"));
+    assert_eq!(stdout_of(&of("segment list --output json")), "");
+    let flushed = stdout_of(&of("segment flush --wait"));
     assert_eq!(flushed, "the flush is complete\n");
 
     let client = house.cluster.client().unwrap();
@@ -46,7 +47,7 @@ async fn segments_and_channels() {
     client.close().await;
     let id = assigned[0].segment_id;
 
-    let listed = works(&of("segment list --state growing --shard 0 --output json"));
+    let listed = stdout_of(&of("segment list --state growing --shard 0 --output json"));
     let segment: Value = serde_json::from_str(&listed).unwrap();
     assert_eq!(
         (&segment["segment_id"], &segment["rows_assigned"]),
@@ -57,7 +58,7 @@ async fn segments_and_channels() {
         (&described["state"], &described["binlogs"]),
         (&json!("growing"), &json!([]))
     );
-    assert_eq!(works(&of("segment flush")), "the flush is in progress\n");
+    assert_eq!(stdout_of(&of("segment flush")), "the flush is in progress\n");
     // There is no data node.
     let waited = of("segment flush --wait --deadline-ms 900");
     let waited = house.refused(&waited.iter().map(String::as_str).collect::<Vec<_>>());
@@ -75,14 +76,17 @@ async fn segments_and_channels() {
              load` to load it."
         )
     );
-    let table = works(&of("segment list"));
+    let table = stdout_of(&of("segment list"));
     assert_eq!(table.matches(" sealed ").count(), 2, "{table}");
 
     let channels = house.works(&["channel", "list"]);
     assert_eq!(channels.lines().count(), 3, "{channels}");
     let described = json(&of("channel describe 1"));
     assert_eq!(described["open_segments"].as_array().unwrap().len(), 1);
-    assert_eq!(works(&of(&format!("segment drop {id}"))), "segments dropped: 1\n");
+    assert_eq!(
+        stdout_of(&of(&format!("segment drop {id}"))),
+        "segments dropped: 1\n"
+    );
     let all = house.json(&["segment", "flush", "--all"]);
     assert_eq!(all["flushed"], false);
 
@@ -101,14 +105,14 @@ async fn segments_and_channels() {
             "REASON_CHANNEL_NOT_FOUND",
         ),
     ] {
-        let refused = house.refused(&arguments.split(' ').collect::<Vec<_>>());
-        assert!(refused.contains(want), "{arguments}: {refused}");
+        let rejected = house.refused(&arguments.split(' ').collect::<Vec<_>>());
+        assert!(rejected.contains(want), "{arguments}: {rejected}");
     }
 }
 
-/// A data node as it would be, but for the writing.
+/// The test acts as the data node, but writes no files.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flush_ends_when_the_data_node_has_written() {
+async fn flush_completes_when_the_data_node_saves_its_binlogs() {
     let house = House::of(1).await;
     let create = "catalog collection create books --field id:int64,primary --field vec:float_vector,dim=8";
     let created = house.json(&create.split(' ').collect::<Vec<_>>());

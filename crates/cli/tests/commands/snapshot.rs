@@ -1,4 +1,4 @@
-//! `quorate snapshot` and `quorate recover`: what they refuse, and that they leave alone what they refuse.
+//! `quorate snapshot` and `quorate recover`, including that a rejected command changes nothing.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,7 @@ use crate::house::{House, Said, quorate, run};
 
 const LIST: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
 
-fn say(arguments: &[&str]) -> Said {
+fn run_quorate(arguments: &[&str]) -> Said {
     run(quorate(arguments))
 }
 
@@ -28,20 +28,20 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() {
+async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let house = House::of(1).await;
-    let room = tempfile::tempdir().unwrap();
-    let place = |name: &str| room.path().join(name);
-    let good = place("good.snap");
+    let scratch = tempfile::tempdir().unwrap();
+    let path_of = |name: &str| scratch.path().join(name);
+    let good = path_of("good.snap");
 
     // Saving.
     let saved = house.json(&["snapshot", "save", text(&good)]);
     assert_eq!(saved["bytes"], fs::metadata(&good).unwrap().len());
     let page = house.works(&["snapshot", "save", text(&good), "--force"]);
     assert!(page.contains("checksums") && page.contains("valid"), "{page}");
-    fs::create_dir(place("directory")).unwrap();
-    fs::create_dir(place("blocked.tmp")).unwrap();
-    let before = names(room.path());
+    fs::create_dir(path_of("directory")).unwrap();
+    fs::create_dir(path_of("blocked.tmp")).unwrap();
+    let before = names(scratch.path());
     let cases = [
         (
             "there is one",
@@ -53,26 +53,26 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
         ("its temporary name is taken", "blocked", "cannot write"),
     ];
     for (case, name, want) in cases {
-        let line = house.refused(&["snapshot", "save", text(&place(name))]);
+        let line = house.refused(&["snapshot", "save", text(&path_of(name))]);
         assert!(line.contains(want), "{case}: {line}");
-        assert_eq!(names(room.path()), before, "{case}");
+        assert_eq!(names(scratch.path()), before, "{case}");
     }
-    let nobody = [
+    let no_server = [
         "snapshot",
         "save",
-        text(&place("new")),
+        text(&path_of("new")),
         "--seeds",
         "127.0.0.1:1",
         "--deadline-ms",
         "200",
     ]
     .map(str::to_owned);
-    let nobody = nobody.each_ref().map(String::as_str);
-    say(&nobody).assert_failed(3, &nobody);
-    assert_eq!(names(room.path()), before);
+    let no_server = no_server.each_ref().map(String::as_str);
+    run_quorate(&no_server).assert_failed(3, &no_server);
+    assert_eq!(names(scratch.path()), before);
 
-    // Looking into it.
-    let found = say(&["snapshot", "inspect", text(&good), "--output", "json"]);
+    // Inspecting.
+    let found = run_quorate(&["snapshot", "inspect", text(&good), "--output", "json"]);
     let found: Value = serde_json::from_str(&found.out).unwrap();
     assert_eq!(found["cluster_id"], saved["cluster_id"]);
     let whole = fs::read(&good).unwrap();
@@ -87,23 +87,26 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
         ("longer", [&whole[..], b"x"].concat(), "has trailing bytes"),
         ("foreign", identity, "it is not a Quorate snapshot"),
     ];
-    let bad = place("bad.snap");
-    let target = place("target");
+    let bad = path_of("bad.snap");
+    let target = path_of("target");
     for (case, bytes, want) in cases {
         fs::write(&bad, bytes).unwrap();
         let inspect = ["snapshot", "inspect", text(&bad)];
         let restore = restore(text(&bad), text(&target), "a", LIST);
         for arguments in [&inspect[..], &restore] {
-            let said = say(arguments);
-            said.assert_failed(1, arguments);
-            assert!(said.err.contains(want) && said.out.is_empty(), "{case}: {said:?}");
+            let output = run_quorate(arguments);
+            output.assert_failed(1, arguments);
+            assert!(
+                output.err.contains(want) && output.out.is_empty(),
+                "{case}: {output:?}"
+            );
         }
         assert!(!target.exists(), "{case}");
     }
     for path in ["none.snap", "directory"] {
-        let path = place(path);
+        let path = path_of(path);
         let arguments = ["snapshot", "inspect", text(&path)];
-        say(&arguments).assert_failed(1, &arguments);
+        run_quorate(&arguments).assert_failed(1, &arguments);
     }
 
     // Restoring.
@@ -130,26 +133,26 @@ async fn backups_are_saved_inspected_and_restored_and_everything_else_is_told() 
         ),
     ];
     for (case, arguments, want) in usage {
-        let said = say(&arguments);
-        said.assert_failed(2, &arguments);
-        assert!(said.err.contains(want), "{case}: {said:?}");
+        let output = run_quorate(&arguments);
+        output.assert_failed(2, &arguments);
+        assert!(output.err.contains(want), "{case}: {output:?}");
         assert!(!target.exists(), "{case}");
     }
     let data = house.cluster.processes()[0].data_dir();
-    for (case, directory) in [("in use", data.as_path()), ("not empty", room.path())] {
+    for (case, directory) in [("in use", data.as_path()), ("not empty", scratch.path())] {
         let arguments = restore(text(&good), text(directory), "a", LIST);
-        let said = say(&arguments);
-        said.assert_failed(1, &arguments);
-        assert!(said.err.contains("is not empty"), "{case}: {said:?}");
+        let output = run_quorate(&arguments);
+        output.assert_failed(1, &arguments);
+        assert!(output.err.contains("is not empty"), "{case}: {output:?}");
     }
     let arguments = restore(text(&good), text(&target), "b", LIST);
-    let said = say(&arguments);
-    assert_eq!((said.code, said.err.as_str()), (Some(0), ""));
+    let output = run_quorate(&arguments);
+    assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
     assert!(
-        said.out.contains("is replica b (node 2) of the new cluster"),
-        "{said:?}"
+        output.out.contains("is replica b (node 2) of the new cluster"),
+        "{output:?}"
     );
-    say(&arguments).assert_failed(1, &arguments);
+    run_quorate(&arguments).assert_failed(1, &arguments);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -184,7 +187,7 @@ async fn a_dash_is_standard_input_or_output() {
         "no temporary file is left"
     );
 
-    let empty = say(&["snapshot", "inspect", "-"]);
+    let empty = run_quorate(&["snapshot", "inspect", "-"]);
     empty.assert_failed(1, &[]);
     assert!(empty.err.contains("standard input"), "{empty:?}");
 
@@ -210,12 +213,12 @@ fn restore<'a>(file: &'a str, data_dir: &'a str, name: &'a str, list: &'a str) -
 }
 
 #[test]
-fn what_cannot_be_recovered_is_told() {
-    let room = tempfile::tempdir().unwrap();
+fn invalid_recovery_is_rejected_and_changes_nothing() {
+    let scratch = tempfile::tempdir().unwrap();
     let (none, empty, file) = (
-        room.path().join("none"),
-        room.path().join("empty"),
-        room.path().join("file"),
+        scratch.path().join("none"),
+        scratch.path().join("empty"),
+        scratch.path().join("file"),
     );
     fs::create_dir(&empty).unwrap();
     fs::write(&file, b"mine").unwrap();
@@ -227,7 +230,7 @@ fn what_cannot_be_recovered_is_told() {
     let force = "--force-new-cluster";
     let cases = [
         (
-            "not said",
+            "not forced",
             recover(text(&none), &["--yes"]),
             2,
             "--force-new-cluster",
@@ -270,9 +273,9 @@ fn what_cannot_be_recovered_is_told() {
         ),
     ];
     for (case, arguments, code, want) in cases {
-        let said = say(&arguments);
-        said.assert_failed(code, &arguments);
-        assert!(said.err.contains(want), "{case}: {said:?}");
+        let output = run_quorate(&arguments);
+        output.assert_failed(code, &arguments);
+        assert!(output.err.contains(want), "{case}: {output:?}");
     }
     assert!(!none.exists());
     assert_eq!(names(&empty), Vec::<String>::new());
@@ -300,7 +303,7 @@ async fn backups_and_data_directories_are_closed_to_other_users() {
     fs::write(&leftover, "left by an interrupted run").unwrap();
     fs::set_permissions(&leftover, fs::Permissions::from_mode(0o644)).unwrap();
     house.works(&["snapshot", "save", text(&backup)]);
-    let output = say(&restore(text(&backup), text(&restored), "a", LIST));
+    let output = run_quorate(&restore(text(&backup), text(&restored), "a", LIST));
     assert_eq!(output.code, Some(0), "{output:?}");
     for path in [backup, restored, house.cluster.processes()[0].data_dir()] {
         assert_private(&path);
@@ -313,9 +316,9 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
     let directory = tempfile::tempdir().unwrap();
     let (file, target) = (directory.path().join("etcd.db"), directory.path().join("data"));
     let json = |arguments: &[&str]| {
-        let said = say(&[arguments, &["--output", "json"]].concat());
-        assert_eq!(said.code, Some(0), "{said:?}");
-        serde_json::from_str::<Value>(&said.out).unwrap()
+        let output = run_quorate(&[arguments, &["--output", "json"]].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+        serde_json::from_str::<Value>(&output.out).unwrap()
     };
     let plain = restore(text(&file), text(&target), "a", LIST);
     let with = |flags: &[&'static str]| [&plain[..], flags].concat();
@@ -328,15 +331,15 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
         (&whole[..whole.len() - 32], "add --skip-hash-check"),
     ] {
         fs::write(&file, bytes).unwrap();
-        let said = say(&plain);
-        said.assert_failed(1, &plain);
-        assert!(said.err.contains(want), "{said:?}");
+        let output = run_quorate(&plain);
+        output.assert_failed(1, &plain);
+        assert!(output.err.contains(want), "{output:?}");
         assert_eq!(names(directory.path()), ["etcd.db"]);
     }
     let running_etcd = fs::File::open(&file).unwrap();
     running_etcd.lock().unwrap();
     assert!(
-        say(&with(&["--skip-hash-check"]))
+        run_quorate(&with(&["--skip-hash-check"]))
             .err
             .contains("etcd is still using it")
     );
@@ -359,7 +362,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
         &["--bump-revision", "0", "--mark-compacted"],
         &["--bump-revision", "9223372036854775807", "--mark-compacted"],
     ] {
-        assert_eq!(say(&with(flags)).code, Some(2), "{flags:?}");
+        assert_eq!(run_quorate(&with(flags)).code, Some(2), "{flags:?}");
         assert!(!target.exists(), "{flags:?}");
     }
     let bumped = json(&with(&["--bump-revision", "1000", "--mark-compacted"]));
@@ -380,9 +383,9 @@ fn a_restore_into_the_wrong_directory_is_pointed_out() {
     let restore_to = |target: &Path| {
         let mut command = quorate(&restore(text(&file), text(target), "a", LIST));
         command.env("QUORATE_DATA_DIR", &data);
-        let said = run(command);
-        assert_eq!(said.code, Some(0), "{said:?}");
-        said.err
+        let output = run(command);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.err
     };
     let warnings = restore_to(&volume);
     assert!(
@@ -399,9 +402,9 @@ fn a_restore_into_the_wrong_directory_is_pointed_out() {
         "--data-dir",
         text(&data),
     ];
-    let said = say(&recover);
-    said.assert_failed(1, &recover);
-    assert!(said.err.contains("volume does; use"), "{said:?}");
+    let output = run_quorate(&recover);
+    output.assert_failed(1, &recover);
+    assert!(output.err.contains("volume does; use"), "{output:?}");
 
     let warnings = restore_to(&data);
     assert!(

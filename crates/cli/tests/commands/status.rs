@@ -39,7 +39,7 @@ async fn every_replica_is_shown_dead_or_alive() {
         "{page}"
     );
 
-    // One is down: it is shown with the reason, and the rest works.
+    // With one replica down, the status shows it with the reason.
     let dead: Vec<_> = house
         .cluster
         .processes()
@@ -49,11 +49,11 @@ async fn every_replica_is_shown_dead_or_alive() {
     dead[0].kill().unwrap();
     dead[0].exited().await;
     let status = house.json(&["status"]);
-    let shown = &replicas(&status)[dead[0].node().0 as usize - 1];
-    assert_eq!(shown["status"], Value::Null);
+    let dead_status = &replicas(&status)[dead[0].node().0 as usize - 1];
+    assert_eq!(dead_status["status"], Value::Null);
     assert!(
-        shown["unreachable"].as_str().unwrap().contains("refused"),
-        "{shown}"
+        dead_status["unreachable"].as_str().unwrap().contains("refused"),
+        "{dead_status}"
     );
     let page = house.works(&["status"]);
     assert_narrow(&page);
@@ -67,33 +67,34 @@ async fn every_replica_is_shown_dead_or_alive() {
         "{page}"
     );
 
-    // One seed of the living is enough to find all.
+    // One running seed is enough to discover all members.
     let mut alone = crate::house::quorate(&["status", "--output", "json", "--seeds"]);
-    let living = house
+    let survivor = house
         .cluster
         .processes()
         .iter()
         .find(|process| process.node().0 == leader)
         .unwrap();
-    alone.arg(living.client_address());
-    let said = crate::house::run(alone);
-    assert_eq!(said.code, Some(0), "{said:?}");
-    assert_eq!(replicas(&serde_json::from_str(&said.out).unwrap()).len(), 3);
+    alone.arg(survivor.client_address());
+    let output = crate::house::run(alone);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(replicas(&serde_json::from_str(&output.out).unwrap()).len(), 3);
 
-    // Two are down: nobody leads, which is told after all that is known. The survivor steps down when it notices.
+    // With two replicas down, the command prints the status and then fails, once the survivor notices that it
+    // has no majority.
     dead[1].kill().unwrap();
     dead[1].exited().await;
     let arguments = ["status", "--deadline-ms", "5000"];
-    let said = loop {
-        let said = house.say(&arguments);
-        if said.code != Some(0) {
-            break said;
+    let output = loop {
+        let output = house.say(&arguments);
+        if output.code != Some(0) {
+            break output;
         }
     };
-    said.assert_failed(3, &arguments);
-    assert!(said.err.contains("no leader"), "{}", said.err);
-    assert_narrow(&said.out);
-    assert_eq!(said.out.matches("unreachable").count(), 2, "{}", said.out);
+    output.assert_failed(3, &arguments);
+    assert!(output.err.contains("no leader"), "{}", output.err);
+    assert_narrow(&output.out);
+    assert_eq!(output.out.matches("unreachable").count(), 2, "{}", output.out);
     let arguments = ["leader", "show", "--deadline-ms", "500"];
     house.say(&arguments).assert_failed(3, &arguments);
     let stale = house.say(&["catalog", "collection", "has", "books", "--stale"]);

@@ -1,4 +1,4 @@
-//! TLS through the real binary: a cluster that speaks it, its commands, a crash, and every way to get the files wrong.
+//! TLS through the real binary: commands against a TLS cluster, a failover, and invalid certificate files.
 
 use std::fs;
 use std::path::Path;
@@ -12,28 +12,28 @@ use crate::house::{PATIENCE, Said, quorate, run};
 
 const LIST: &str = "a=127.0.0.1:1/2/3";
 
-fn shown(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-/// Asks again until it works.
-fn until_it_works(arguments: &[&str]) -> Said {
-    let began = Instant::now();
+/// Repeats a command until it succeeds.
+fn retry_until_success(arguments: &[&str]) -> Said {
+    let started_at = Instant::now();
     loop {
-        let said = run(quorate(arguments));
-        if said.code == Some(0) {
-            return said;
+        let output = run(quorate(arguments));
+        if output.code == Some(0) {
+            return output;
         }
-        assert!(began.elapsed() < PATIENCE, "{arguments:?}: {said:?}");
+        assert!(started_at.elapsed() < PATIENCE, "{arguments:?}: {output:?}");
     }
 }
 
 fn json(arguments: &[&str]) -> Value {
-    serde_json::from_str(&until_it_works(&[arguments, &["--output", "json"]].concat()).out).unwrap()
+    serde_json::from_str(&retry_until_success(&[arguments, &["--output", "json"]].concat()).out).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_over_tls_survives_its_leader_and_answers_those_who_are_known() {
+async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new("house");
     let Paths { cert, key, ca } = authority.write(&directory.path().join("tls"), &Wanted::LOOPBACK);
@@ -45,24 +45,24 @@ async fn a_cluster_over_tls_survives_its_leader_and_answers_those_who_are_known(
         ("--tls-client-ca", &ca),
     ];
     let plan = settings.iter().fold(plan, |plan, (flag, path)| {
-        plan.argument(*flag).argument(shown(path))
+        plan.argument(*flag).argument(path_str(path))
     });
     let cluster = Cluster::start(plan).await.unwrap();
     let seeds = cluster.seeds().join(",");
-    let known = [
+    let tls_flags = [
         "--seeds",
         &seeds,
         "--tls-ca",
-        shown(&ca),
+        path_str(&ca),
         "--tls-cert",
-        shown(&cert),
+        path_str(&cert),
         "--tls-key",
-        shown(&key),
+        path_str(&key),
     ];
-    let show = [&["leader", "show"][..], &known].concat();
+    let show = [&["leader", "show"][..], &tls_flags].concat();
     let first = json(&show);
-    let create = [&["catalog", "database", "create", "books"][..], &known].concat();
-    until_it_works(&create);
+    let create = [&["catalog", "database", "create", "books"][..], &tls_flags].concat();
+    retry_until_success(&create);
 
     // The same from the environment.
     let mut command = quorate(&["catalog", "database", "list"]);
@@ -71,21 +71,24 @@ async fn a_cluster_over_tls_survives_its_leader_and_answers_those_who_are_known(
         .env("QUORATE_TLS_CA", &ca)
         .env("QUORATE_TLS_CERT", &cert)
         .env("QUORATE_TLS_KEY", &key);
-    let said = run(command);
-    assert!(said.code == Some(0) && said.out.contains("books"), "{said:?}");
+    let output = run(command);
+    assert!(
+        output.code == Some(0) && output.out.contains("books"),
+        "{output:?}"
+    );
 
-    // Who is not known gets one line that says why.
+    // A client without TLS or without a certificate gets one line that explains the failure.
     let short = ["--seeds", &seeds, "--deadline-ms", "1000"];
-    let with_ca = ["--tls-ca", shown(&ca)];
+    let with_ca = ["--tls-ca", path_str(&ca)];
     let cases = [
         (vec![], "uses TLS but this client does not; give the CA"),
         (with_ca.to_vec(), "asks for a certificate, and none was given"),
     ];
     for (flags, want) in cases {
         let arguments = [&["status"][..], &short, &flags].concat();
-        let said = run(quorate(&arguments));
-        said.assert_failed(3, &arguments);
-        assert!(said.err.contains(want), "{}", said.err);
+        let output = run(quorate(&arguments));
+        output.assert_failed(3, &arguments);
+        assert!(output.err.contains(want), "{}", output.err);
     }
 
     let leader = first["node_id"].as_u64().unwrap();
@@ -96,9 +99,9 @@ async fn a_cluster_over_tls_survives_its_leader_and_answers_those_who_are_known(
         .unwrap();
     let second = json(&show);
     assert_ne!(second["node_id"], first["node_id"]);
-    let status = json(&[&["status"][..], &known].concat());
+    let status = json(&[&["status"][..], &tls_flags].concat());
     assert_eq!(status["last_leader_change"]["reason"], "crash", "{status}");
-    let list = until_it_works(&[&["catalog", "database", "list"][..], &known].concat());
+    let list = retry_until_success(&[&["catalog", "database", "list"][..], &tls_flags].concat());
     assert!(list.out.contains("books"), "{list:?}");
     cluster.stop(PATIENCE).await;
 }
@@ -109,11 +112,11 @@ fn wrong_files_are_one_line_and_exit_code_2() {
     let authority = Authority::new("house");
     let good = authority.write(&directory.path().join("good"), &Wanted::LOOPBACK);
     let other = Authority::new("other").write(&directory.path().join("other"), &Wanted::LOOPBACK);
-    let late = Wanted {
+    let expired = Wanted {
         until_s: -60,
         ..Wanted::LOOPBACK
     };
-    let late = authority.write(&directory.path().join("late"), &late);
+    let expired = authority.write(&directory.path().join("late"), &expired);
     let elsewhere = Wanted {
         hosts: &["elsewhere"],
         ..Wanted::LOOPBACK
@@ -125,7 +128,7 @@ fn wrong_files_are_one_line_and_exit_code_2() {
         path
     };
     let (empty, garbage) = (file("empty", b""), file("garbage", &[0xff; 10_000]));
-    let (cert, key, ca) = (shown(&good.cert), shown(&good.key), shown(&good.ca));
+    let (cert, key, ca) = (path_str(&good.cert), path_str(&good.key), path_str(&good.ca));
     let missing = "/nowhere/file.pem";
     let all = |cert, key, ca| vec!["--tls-cert", cert, "--tls-key", key, "--tls-ca", ca];
     let serve: Vec<(Vec<&str>, &str)> = vec![
@@ -147,20 +150,23 @@ fn wrong_files_are_one_line_and_exit_code_2() {
         ),
         (all(cert, key, missing), "CA /nowhere/file.pem cannot be read"),
         (all(cert, key, "/"), "CA / is not a file"),
-        (all(shown(&empty), key, ca), "empty is empty; use a PEM file"),
-        (all(shown(&garbage), key, ca), "garbage holds no certificate"),
-        (all(cert, shown(&garbage), ca), "garbage holds no private key"),
-        (all(cert, shown(&other.key), ca), "does not match the certificate"),
+        (all(path_str(&empty), key, ca), "empty is empty; use a PEM file"),
+        (all(path_str(&garbage), key, ca), "garbage holds no certificate"),
+        (all(cert, path_str(&garbage), ca), "garbage holds no private key"),
         (
-            all(cert, key, shown(&other.ca)),
+            all(cert, path_str(&other.key), ca),
+            "does not match the certificate",
+        ),
+        (
+            all(cert, key, path_str(&other.ca)),
             "would be rejected by the other replicas",
         ),
         (
-            all(shown(&late.cert), shown(&late.key), ca),
+            all(path_str(&expired.cert), path_str(&expired.key), ca),
             "(a test) expired at 2",
         ),
         (
-            all(shown(&elsewhere.cert), shown(&elsewhere.key), ca),
+            all(path_str(&elsewhere.cert), path_str(&elsewhere.key), ca),
             "for the host \"127.0.0.1\"; reissue it",
         ),
         (
@@ -176,13 +182,13 @@ fn wrong_files_are_one_line_and_exit_code_2() {
         "--replicas",
         LIST,
         "--data-dir",
-        shown(&data),
+        path_str(&data),
     ];
     for (flags, want) in serve {
         let arguments = [&base[..], &flags].concat();
-        let said = run(quorate(&arguments));
-        said.assert_failed(2, &arguments);
-        assert!(said.err.contains(want), "{arguments:?}: {}", said.err);
+        let output = run(quorate(&arguments));
+        output.assert_failed(2, &arguments);
+        assert!(output.err.contains(want), "{arguments:?}: {}", output.err);
         assert!(!data.exists(), "nothing was done");
     }
     let status: Vec<(Vec<&str>, &str)> = vec![
@@ -196,30 +202,35 @@ fn wrong_files_are_one_line_and_exit_code_2() {
             vec!["--tls-ca", missing],
             "--tls-ca: the TLS CA /nowhere/file.pem cannot be read",
         ),
-        (vec!["--tls-ca", shown(&garbage)], "--tls-ca: the TLS CA"),
-        (all(cert, shown(&other.key), ca), "--tls-key: the TLS private key"),
+        (vec!["--tls-ca", path_str(&garbage)], "--tls-ca: the TLS CA"),
         (
-            all(shown(&late.cert), shown(&late.key), ca),
+            all(cert, path_str(&other.key), ca),
+            "--tls-key: the TLS private key",
+        ),
+        (
+            all(path_str(&expired.cert), path_str(&expired.key), ca),
             "--tls-cert: the TLS certificate",
         ),
     ];
     for (flags, want) in status {
         let arguments = [&["status", "--seeds", "127.0.0.1:1"][..], &flags].concat();
-        let said = run(quorate(&arguments));
-        said.assert_failed(2, &arguments);
-        assert!(said.err.contains(want), "{arguments:?}: {}", said.err);
+        let output = run(quorate(&arguments));
+        output.assert_failed(2, &arguments);
+        assert!(output.err.contains(want), "{arguments:?}: {}", output.err);
     }
-    // A file that says so, checked without starting anything.
+    // `config --check` rejects the same mistake in a configuration file.
     let config = file(
         "quorate.toml",
         format!("replicas = [\"{LIST}\"]\nname = \"a\"\ntls_cert = {cert:?}\ntls_key = {missing:?}\ntls_ca = {ca:?}\n").as_bytes(),
     );
-    let arguments = ["config", "--check", shown(&config)];
-    let said = run(quorate(&arguments));
-    said.assert_failed(2, &arguments);
+    let arguments = ["config", "--check", path_str(&config)];
+    let output = run(quorate(&arguments));
+    output.assert_failed(2, &arguments);
     assert!(
-        said.err.contains("private key /nowhere/file.pem cannot be read"),
+        output
+            .err
+            .contains("private key /nowhere/file.pem cannot be read"),
         "{}",
-        said.err
+        output.err
     );
 }

@@ -1,4 +1,4 @@
-//! Watches through pipes: state, news, history, and every way to end.
+//! `quorate watch` through a pipe: the initial state, live changes, history, and every way to exit.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStdout, Stdio};
@@ -9,7 +9,7 @@ use crate::house::House;
 
 const FIELDS: [&str; 4] = ["--field", "id:int64,primary", "--field", "vec:float_vector,dim=8"];
 
-/// A watch that runs.
+/// A running `quorate watch`.
 struct Watching {
     child: Child,
     out: BufReader<ChildStdout>,
@@ -46,7 +46,7 @@ impl Watching {
         rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     }
 
-    /// Its exit code and what it said on standard error.
+    /// Waits for the exit, and returns the exit code and standard error.
     fn ended(self) -> (Option<i32>, String) {
         let ended = self.child.wait_with_output().unwrap();
         (ended.status.code(), String::from_utf8(ended.stderr).unwrap())
@@ -58,7 +58,7 @@ fn create(house: &House, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn state_then_news_until_ctrl_c() {
+async fn watch_prints_the_state_and_then_changes_until_ctrl_c() {
     let house = House::of(1).await;
     create(&house, "books");
     let mut watching = Watching::start(
@@ -101,7 +101,7 @@ async fn state_then_news_until_ctrl_c() {
     assert_eq!(watching.line(), "", "nothing half written");
     assert_eq!(watching.ended(), (Some(0), String::new()));
 
-    // The same again from history, for people.
+    // The same changes from history, as text.
     let from = revisions[0].to_string();
     let history = house.works(&[
         "watch",
@@ -125,7 +125,7 @@ async fn state_then_news_until_ctrl_c() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_pipe_ends_a_watch_also_while_nothing_happens() {
+async fn closed_pipe_ends_an_idle_watch() {
     let house = House::of(1).await;
     let mut watching = Watching::start(&house, &["--with-state"]);
     while !watching.line().ends_with("synced\n") {}
@@ -139,9 +139,9 @@ async fn a_closed_pipe_ends_a_watch_also_while_nothing_happens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_with_a_reader_that_sleeps_hears_ctrl_c() {
+async fn ctrl_c_ends_a_watch_whose_pipe_is_full() {
     let house = House::of(1).await;
-    // More than a pipe holds (64 KiB), and than the queue behind it.
+    // More output than the pipe (64 KiB) and the output queue can hold.
     let note = format!("note={}", "x".repeat(4_000));
     for index in 0..60 {
         let name = format!("c{index}");
@@ -155,7 +155,7 @@ async fn a_watch_with_a_reader_that_sleeps_hears_ctrl_c() {
     }
     let watching = Watching::start(&house, &["--with-state", "--output", "json"]);
     let mut first = [0; 1];
-    // It has begun to write; from here on nobody reads.
+    // Read one byte to know that the output has begun, and then stop reading.
     let mut watching = watching;
     std::io::Read::read_exact(watching.out.get_mut(), &mut first).unwrap();
     watching.interrupt();
@@ -164,7 +164,7 @@ async fn a_watch_with_a_reader_that_sleeps_hears_ctrl_c() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_goes_on_over_a_change_of_leader() {
+async fn watch_continues_across_a_failover() {
     let house = House::of(3).await;
     let mut watching = Watching::start(
         &house,

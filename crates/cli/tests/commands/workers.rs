@@ -1,4 +1,4 @@
-//! Workers and their work: listed, explained, moved, emptied.
+//! `quorate workers`, `explain` and `move`.
 
 use std::time::Duration;
 
@@ -52,12 +52,12 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
         ""
     );
 
-    let told = house.works(&["explain", "books"]);
+    let explanation = house.works(&["explain", "books"]);
     let others = "No segment or index task is waiting for a worker; to explain a segment, run: quorate explain \
          books --segment ID\n";
     assert!(
-        told.starts_with("data_channel 0: given\n") && told.ends_with(others),
-        "{told}"
+        explanation.starts_with("data_channel 0: given\n") && explanation.ends_with(others),
+        "{explanation}"
     );
 
     let to = [
@@ -70,10 +70,10 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
         (&moved["standing"], &moved["next"]),
         (&"moving".into(), &other.into())
     );
-    let refused = house.refused(&["move", "books", "--shard", "0", "--to", &holder]);
-    assert!(refused.contains("not moved"), "{refused}");
+    let rejected = house.refused(&["move", "books", "--shard", "0", "--to", &holder]);
+    assert!(rejected.contains("not moved"), "{rejected}");
 
-    // It never says that it has let go.
+    // The holder never confirms the release, so the drain times out.
     let kept = house.refused(&["workers", "drain", &holder, "--wait", "--deadline-ms", "900"]);
     assert!(kept.contains("has data_channel 0 of collection"), "{kept}");
     house.works(&["workers", "resume", &holder]);

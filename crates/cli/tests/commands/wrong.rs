@@ -1,4 +1,4 @@
-//! Wrong usage, and addresses behind which there is no cluster.
+//! Invalid usage, and addresses at which no cluster runs.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,7 +13,7 @@ fn nowhere() -> String {
     listener.local_addr().unwrap().to_string()
 }
 
-fn say(arguments: &[&str]) -> Said {
+fn run_quorate(arguments: &[&str]) -> Said {
     run(quorate(arguments))
 }
 
@@ -128,18 +128,18 @@ fn wrong_usage_is_exit_code_2() {
         (vec!["channel", "describe", "--collection", "a"], "<SHARD>"),
     ];
     for (arguments, want) in cases {
-        let said = say(&arguments);
+        let output = run_quorate(&arguments);
         assert_eq!(
-            (said.code, said.out.as_str()),
+            (output.code, output.out.as_str()),
             (Some(2), ""),
-            "{arguments:?}: {said:?}"
+            "{arguments:?}: {output:?}"
         );
-        assert!(said.err.contains(want), "{arguments:?}: {}", said.err);
+        assert!(output.err.contains(want), "{arguments:?}: {}", output.err);
     }
 }
 
 #[test]
-fn a_file_that_is_no_schema_is_one_line_with_its_place() {
+fn invalid_schema_file_is_reported_in_one_line_with_the_position() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("schema.json");
     let path = file.to_str().unwrap();
@@ -155,14 +155,14 @@ fn a_file_that_is_no_schema_is_one_line_with_its_place() {
     for (content, want) in cases {
         fs::write(&file, content).unwrap();
         let arguments = ["catalog", "collection", "create", "a", "--schema", path];
-        let said = say(&arguments);
-        said.assert_failed(2, &arguments);
-        assert!(said.err.contains(want), "{}", said.err);
+        let output = run_quorate(&arguments);
+        output.assert_failed(2, &arguments);
+        assert!(output.err.contains(want), "{}", output.err);
     }
 }
 
 #[test]
-fn nobody_there_is_exit_code_3_and_says_who_was_asked() {
+fn unreachable_cluster_exits_with_3_and_names_the_address() {
     let address = nowhere();
     let commands: &[&[&str]] = &[
         &["status"],
@@ -181,23 +181,27 @@ fn nobody_there_is_exit_code_3_and_says_who_was_asked() {
     ];
     for command in commands {
         let arguments = [command, &["--seeds", &address, "--deadline-ms", "300"][..]].concat();
-        let said = say(&arguments);
-        said.assert_failed(3, &arguments);
-        assert_eq!(said.out, "", "{arguments:?}");
-        assert!(said.err.contains(&address), "{arguments:?}: {}", said.err);
-        assert!(said.err.contains("--seeds"), "it says what to do: {}", said.err);
+        let output = run_quorate(&arguments);
+        output.assert_failed(3, &arguments);
+        assert_eq!(output.out, "", "{arguments:?}");
+        assert!(output.err.contains(&address), "{arguments:?}: {}", output.err);
+        assert!(
+            output.err.contains("--seeds"),
+            "the error suggests a fix: {}",
+            output.err
+        );
     }
     // The same address from the environment.
     let mut command = quorate(&["leader", "show", "--deadline-ms", "300"]);
     command.env("QUORATE_SEEDS", &address);
-    let said = run(command);
-    assert_eq!(said.code, Some(3));
-    assert!(said.err.contains(&address), "{}", said.err);
+    let output = run(command);
+    assert_eq!(output.code, Some(3));
+    assert!(output.err.contains(&address), "{}", output.err);
 }
 
 #[test]
 fn another_program_at_the_address_is_one_line() {
-    // Answers everybody with bytes that a terminal would obey.
+    // Responds to every connection with terminal escape sequences.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
@@ -214,14 +218,14 @@ fn another_program_at_the_address_is_one_line() {
         &["watch"],
     ] {
         let arguments = [command, &["--seeds", &address, "--deadline-ms", "500"][..]].concat();
-        let said = say(&arguments);
-        said.assert_failed(3, &arguments);
+        let output = run_quorate(&arguments);
+        output.assert_failed(3, &arguments);
     }
 }
 
 #[test]
 fn help_has_an_example_everywhere() {
-    let mut ways: Vec<Vec<&str>> = vec![
+    let mut paths: Vec<Vec<&str>> = vec![
         vec!["status"],
         vec!["watch"],
         vec!["catalog"],
@@ -267,16 +271,20 @@ fn help_has_an_example_everywhere() {
         ),
     ];
     for (group, commands) in leaves {
-        ways.extend(commands.iter().map(|command| [group, &[*command][..]].concat()));
+        paths.extend(commands.iter().map(|command| [group, &[*command][..]].concat()));
     }
-    for way in ways {
-        let said = say(&[&way[..], &["--help"]].concat());
-        assert_eq!((said.code, said.err.as_str()), (Some(0), ""), "{way:?}");
-        let example = format!("quorate {}", way.join(" "));
-        let shown = said.out.lines().filter(|line| line.contains(&example)).count();
-        assert!(shown >= 2, "{way:?}: its usage and an example: {}", said.out);
+    for path in paths {
+        let output = run_quorate(&[&path[..], &["--help"]].concat());
+        assert_eq!((output.code, output.err.as_str()), (Some(0), ""), "{path:?}");
+        let example = format!("quorate {}", path.join(" "));
+        let mentions = output.out.lines().filter(|line| line.contains(&example)).count();
+        assert!(
+            mentions >= 2,
+            "{path:?}: its usage and an example: {}",
+            output.out
+        );
         for flag in ["--seeds", "--output", "--deadline-ms"] {
-            assert!(said.out.contains(flag), "{way:?}: {flag}");
+            assert!(output.out.contains(flag), "{path:?}: {flag}");
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_api::v1::attach_request::Kind as Asked;
+use quorate_api::v1::attach_request::Kind as RequestKind;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -20,13 +20,13 @@ pub(crate) use tracker::{Action, ActionResult, AssignmentTracker};
 pub use view::{Place, Shard, ShardView, ViewedSegment};
 
 /// Reports arrive in bursts; wait this long to batch them.
-const GATHER: Duration = Duration::from_millis(2);
+const REPORT_BATCH_DELAY: Duration = Duration::from_millis(2);
 
 /// An [`AssignmentTracker`] behind a lock, with change notification.
 #[derive(Debug)]
 pub(crate) struct SharedAssignments {
     tracker: Mutex<AssignmentTracker>,
-    /// Rises with every change.
+    /// Incremented on every change.
     changes: watch::Sender<u64>,
 }
 
@@ -42,25 +42,25 @@ impl SharedAssignments {
         self.tracker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&AssignmentTracker) -> T) -> T {
-        look(&self.lock())
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&AssignmentTracker) -> T) -> T {
+        read(&self.lock())
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut AssignmentTracker) -> T) -> T {
-        let changed = change(&mut self.lock());
+        let result = change(&mut self.lock());
         self.changes
             .send_modify(|changes| *changes = changes.wrapping_add(1));
-        changed
+        result
     }
 
-    /// Waits until `find` finds something. Cancel-safe: what was found is returned at once.
+    /// Waits until `find` returns a value. Cancel-safe: no await follows a successful call of `find`.
     async fn find<T>(&self, mut find: impl FnMut(&mut AssignmentTracker) -> Option<T>) -> T {
         let mut changes = self.changes.subscribe();
         loop {
             if let Some(found) = find(&mut self.lock()) {
                 return found;
             }
-            // The sender is ours, so it lives.
+            // `self` owns the sender, so this cannot fail.
             let _ = changes.changed().await;
         }
     }
@@ -68,64 +68,65 @@ impl SharedAssignments {
 
 /// For the keepalive task.
 impl SharedAssignments {
-    /// What a stream is opened with.
-    pub(crate) fn takes(&self) -> v1::TakeWork {
-        self.look(AssignmentTracker::takes)
+    /// Returns the `TakeWork` message for opening a stream.
+    pub(crate) fn take_work(&self) -> v1::TakeWork {
+        self.inspect(AssignmentTracker::take_work)
     }
 
-    /// The session has another stream.
-    pub(crate) fn attached(&self) {
-        self.change(AssignmentTracker::attached);
+    /// Records that the session has a new stream.
+    pub(crate) fn on_attached(&self) {
+        self.change(AssignmentTracker::on_attached);
     }
 
-    /// The cluster says what is to be held.
-    pub(crate) fn told(&self, told: v1::Assignments) {
-        self.change(|tracker| tracker.told(told));
+    /// Applies an update of the assignments from the cluster.
+    pub(crate) fn on_assignments(&self, update: v1::Assignments) {
+        self.change(|tracker| tracker.on_assignments(update));
     }
 
-    /// The cluster has taken a report.
-    pub(crate) fn answered(&self, reported: &v1::WorkReported) {
-        self.change(|tracker| tracker.answered(reported));
+    /// Records that the cluster has acknowledged a report.
+    pub(crate) fn on_reported(&self, reported: &v1::WorkReported) {
+        self.change(|tracker| tracker.on_reported(reported));
     }
 
-    /// Waits until there is something to say. Cancel-safe.
-    pub(crate) async fn word(&self) -> Asked {
-        self.find(|tracker| tracker.has_word().then_some(())).await;
-        sleep(GATHER).await;
-        self.find(AssignmentTracker::word).await
+    /// Waits for the next request to send to the cluster. Cancel-safe.
+    pub(crate) async fn next_request(&self) -> RequestKind {
+        self.find(|tracker| tracker.has_request().then_some(())).await;
+        sleep(REPORT_BATCH_DELAY).await;
+        self.find(AssignmentTracker::next_request).await
     }
 }
 
 /// For the handler runner and the application.
 impl SharedAssignments {
-    /// Waits for the next deed. Cancel-safe.
-    pub(crate) async fn action(&self, takes: bool, leaves: bool) -> Action {
-        self.find(|tracker| tracker.action(takes, leaves)).await
+    /// Waits for the next action. Cancel-safe.
+    pub(crate) async fn next_action(&self, may_take: bool, may_release: bool) -> Action {
+        self.find(|tracker| tracker.next_action(may_take, may_release))
+            .await
     }
 
-    /// A shard that is being taken.
-    pub(crate) fn shard(&self, key: Key, told: v1::Assignment) -> Shard {
-        self.lock().shard(key, told)
+    /// Returns the handle of a shard that is being taken.
+    pub(crate) fn shard(&self, key: Key, assignment: v1::Assignment) -> Shard {
+        self.lock().shard(key, assignment)
     }
 
-    pub(crate) fn done(&self, key: Key, done: ActionResult) {
-        self.change(|tracker| tracker.done(key, done));
+    pub(crate) fn on_result(&self, key: Key, result: ActionResult) {
+        self.change(|tracker| tracker.on_result(key, result));
     }
 
     pub(crate) fn lost(&self, key: Key, why: String) -> bool {
         self.change(|tracker| tracker.lost(key, why))
     }
 
-    /// Asks to be emptied, and waits until nothing is here any more.
+    /// Requests a drain, and waits until the worker has no assignments left.
     pub(crate) async fn drained(&self) {
         self.change(AssignmentTracker::drain);
         self.find(|tracker| (tracker.is_draining() && tracker.len() == 0).then_some(()))
             .await;
     }
 
-    /// Waits until the cluster empties the worker, or does not any more.
+    /// Waits until the worker's draining flag differs from `was`, and returns the new value.
     pub(crate) async fn draining(&self, was: bool) -> bool {
-        self.find(|tracker| Some(tracker.is_draining()).filter(|is| *is != was))
+        self.find(|tracker| Some(tracker.is_draining()).filter(|now| *now != was))
             .await
     }
 }

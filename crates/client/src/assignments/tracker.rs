@@ -9,25 +9,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use quorate_api::v1;
-use quorate_api::v1::attach_request::Kind as Asked;
+use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::work_report::Said;
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
 use super::key::{Key, key};
 use super::view::{Shard, Views};
 
-/// A message with this much is full; what is told of one work has room beside it.
-const REPORT_BYTES: usize = 512 * 1024;
+/// A report message is full at this size. One more assignment's report still fits within the request limit.
+const REPORT_BATCH_BYTES: usize = 512 * 1024;
 
-/// What a handler is to do.
+/// The next thing that a handler must do.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Action {
-    /// Take this, or take it anew in place.
+    /// Take this assignment, or replace it in place with a new generation.
     Take(v1::Assignment),
-    /// Stop taking this; a [`Action::Leave`] follows.
+    /// Stop taking this assignment; an [`Action::Release`] follows.
     Interrupt(Key),
-    /// Let go of this.
-    Leave(v1::Assignment),
+    /// Release this assignment.
+    Release(v1::Assignment),
 }
 
 /// The result of an [`Action`].
@@ -37,7 +37,7 @@ pub(crate) enum ActionResult {
     Built(v1::BuiltIndex),
     Failed(String),
     Interrupted,
-    Left,
+    Released,
 }
 
 /// The desired and actual state of each assignment, and the reports to send.
@@ -46,66 +46,66 @@ pub(crate) struct AssignmentTracker {
     revision: u64,
     draining: bool,
     entries: BTreeMap<Key, Entry>,
-    /// The works that a whole list has named so far, while one is being told.
+    /// While a full list of assignments is arriving: the keys that it has named so far.
     listed: Option<BTreeSet<Key>>,
     to_take: BTreeSet<Key>,
-    to_leave: BTreeSet<Key>,
+    to_release: BTreeSet<Key>,
     to_interrupt: BTreeSet<Key>,
-    /// The last word on each work that was not sent yet.
-    words: BTreeMap<Key, Said>,
-    /// Sent and not answered.
+    /// The latest report for each assignment that has not been sent yet.
+    unsent: BTreeMap<Key, Said>,
+    /// The report message that awaits its acknowledgement.
     sent: Option<v1::ReportWork>,
-    /// To be sent again: the stream is another one.
-    again: bool,
+    /// `sent` must be sent again, because the stream has changed.
+    must_resend: bool,
     last_number: u64,
     drain: Drain,
     views: Views,
-    /// More is told at once; until then no shard has its whole view.
-    midway: bool,
-    /// Views that the cluster is to know are searched by.
-    to_see: Option<u64>,
+    /// More messages of this update will follow. Until then, shard views are incomplete.
+    is_mid_update: bool,
+    /// The number of the shard views that are now in use, which the cluster has yet to be notified of.
+    view_to_confirm: Option<u64>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Drain {
     #[default]
-    Unwanted,
+    NotWanted,
     Wanted,
-    /// On this stream.
-    Asked,
+    /// The drain request was sent on the current stream.
+    Requested,
 }
 
 #[derive(Debug)]
 struct Entry {
-    wish: Wish,
+    desired: Desired,
     stage: Stage,
-    /// As it was told last, or, once it is to be let go of, as it was taken.
-    told: v1::Assignment,
+    /// The latest version from the cluster. A request to release the assignment does not replace it.
+    assignment: v1::Assignment,
 }
 
-/// What the cluster wants.
+/// The state of an assignment that the cluster wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum Desired {
     Hold,
-    /// It waits for word that it is let go of.
+    /// The cluster waits for a report that the assignment is released.
     Release,
     Gone,
 }
 
-/// What is here.
+/// The state of an assignment on this worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Nothing,
-    /// A handler takes it.
+    /// A handler is taking it.
     Taking,
-    /// Taken in part: its handler was interrupted.
-    Part,
+    /// Partly taken: its handler was interrupted.
+    Partial,
     Held {
         generation: u32,
     },
-    /// A handler lets go of it.
-    Leaving,
-    /// It ended here, and the cluster has not answered to that yet.
+    /// A handler is releasing it.
+    Releasing,
+    /// It has ended on this worker, and the cluster has not acknowledged that yet.
     Ended,
 }
 
@@ -114,15 +114,15 @@ impl AssignmentTracker {
         self.draining
     }
 
-    /// How many works are here, or on their way.
+    /// Returns the number of assignments in any stage.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// What is held now. An index task is for as long as it is worked at.
+    /// Returns the held assignments. An index task counts as held while it runs.
     pub(crate) fn held(&self) -> Vec<v1::Assignment> {
         let is_task = |entry: &Entry| {
-            let work = entry.told.work.as_ref();
+            let work = entry.assignment.work.as_ref();
             work.is_some_and(|work| work.kind() == v1::WorkKind::IndexTask)
         };
         let held = self.entries.values().filter(|entry| match entry.stage {
@@ -130,56 +130,56 @@ impl AssignmentTracker {
             Stage::Taking => is_task(entry),
             _ => false,
         });
-        held.map(|entry| entry.told.clone()).collect()
+        held.map(|entry| entry.assignment.clone()).collect()
     }
 
-    /// What a stream is opened with.
-    pub(crate) fn takes(&self) -> v1::TakeWork {
+    /// Returns the `TakeWork` message for opening a stream.
+    pub(crate) fn take_work(&self) -> v1::TakeWork {
         let revision = self.revision;
         v1::TakeWork { revision }
     }
 
-    /// The session has another stream.
-    pub(crate) fn attached(&mut self) {
-        self.again = self.sent.is_some();
-        // A list that broke off begins anew.
+    /// Records that the session has a new stream.
+    pub(crate) fn on_attached(&mut self) {
+        self.must_resend = self.sent.is_some();
+        // An interrupted list starts again from the beginning.
         self.listed = None;
-        self.views.broke_off();
-        self.to_see = None;
-        if self.drain == Drain::Asked {
+        self.views.discard_pending();
+        self.view_to_confirm = None;
+        if self.drain == Drain::Requested {
             self.drain = Drain::Wanted;
         }
     }
 
-    /// The worker is to be emptied.
+    /// Requests that the worker be drained.
     pub(crate) fn drain(&mut self) {
-        if self.drain == Drain::Unwanted {
+        if self.drain == Drain::NotWanted {
             self.drain = Drain::Wanted;
         }
     }
 
-    /// The cluster says what is to be held.
-    pub(crate) fn told(&mut self, told: v1::Assignments) {
-        if told.anew {
+    /// Applies an update of the assignments from the cluster.
+    pub(crate) fn on_assignments(&mut self, update: v1::Assignments) {
+        if update.anew {
             self.listed = Some(BTreeSet::new());
         }
-        self.draining = told.draining;
-        for assignment in told.assignments {
+        self.draining = update.draining;
+        for assignment in update.assignments {
             let Some(key) = assignment.work.as_ref().map(key) else {
                 continue;
             };
             if let Some(listed) = &mut self.listed {
                 listed.insert(key);
             }
-            self.assigned(key, assignment);
+            self.on_assigned(key, assignment);
         }
-        for work in &told.gone {
-            self.gone(key(work));
+        for work in &update.gone {
+            self.on_gone(key(work));
         }
-        self.views.told(told.shards);
-        self.midway = told.revision == 0;
-        if told.revision != 0 {
-            self.revision = told.revision;
+        self.views.add_pending(update.shards);
+        self.is_mid_update = update.revision == 0;
+        if update.revision != 0 {
+            self.revision = update.revision;
             if let Some(listed) = self.listed.take() {
                 let unlisted: Vec<_> = self
                     .entries
@@ -187,102 +187,113 @@ impl AssignmentTracker {
                     .filter(|key| !listed.contains(key))
                     .copied()
                     .collect();
-                unlisted.into_iter().for_each(|key| self.gone(key));
+                unlisted.into_iter().for_each(|key| self.on_gone(key));
             }
-            self.views.settle(|key| self.entries.contains_key(key));
-            if told.view != 0 {
-                self.to_see = Some(told.view);
+            self.views.publish(|key| self.entries.contains_key(key));
+            if update.view != 0 {
+                self.view_to_confirm = Some(update.view);
             }
         }
     }
 
-    fn assigned(&mut self, key: Key, told: v1::Assignment) {
-        let wish = if told.release { Wish::Release } else { Wish::Hold };
+    fn on_assigned(&mut self, key: Key, assignment: v1::Assignment) {
+        let desired = if assignment.release {
+            Desired::Release
+        } else {
+            Desired::Hold
+        };
         match self.entries.get_mut(&key) {
             Some(entry) if entry.stage == Stage::Ended => return,
             Some(entry) => {
-                entry.wish = wish;
-                if !told.release {
-                    entry.told = told;
+                entry.desired = desired;
+                if !assignment.release {
+                    entry.assignment = assignment;
                 }
             }
             None => {
                 let stage = Stage::Nothing;
-                self.entries.insert(key, Entry { wish, stage, told });
+                self.entries.insert(
+                    key,
+                    Entry {
+                        desired,
+                        stage,
+                        assignment,
+                    },
+                );
             }
         }
-        self.settle(key);
+        self.reconcile(key);
     }
 
-    fn gone(&mut self, key: Key) {
+    fn on_gone(&mut self, key: Key) {
         if let Some(entry) = self
             .entries
             .get_mut(&key)
             .filter(|entry| entry.stage != Stage::Ended)
         {
-            entry.wish = Wish::Gone;
-            self.words.remove(&key);
-            self.settle(key);
+            entry.desired = Desired::Gone;
+            self.unsent.remove(&key);
+            self.reconcile(key);
         }
     }
 
-    /// Finds what is to be done for a work after something changed.
-    fn settle(&mut self, key: Key) {
-        for due in [&mut self.to_take, &mut self.to_leave, &mut self.to_interrupt] {
-            due.remove(&key);
+    /// Recomputes the pending action of an assignment after a change.
+    fn reconcile(&mut self, key: Key) {
+        for pending in [&mut self.to_take, &mut self.to_release, &mut self.to_interrupt] {
+            pending.remove(&key);
         }
         let Some(entry) = self.entries.get_mut(&key) else {
             return;
         };
-        match (entry.wish, entry.stage) {
-            (_, Stage::Ended | Stage::Leaving) => {}
-            (Wish::Hold, Stage::Taking) => {}
-            (Wish::Hold, Stage::Held { generation }) if generation == entry.told.generation => {}
-            (Wish::Hold, Stage::Nothing | Stage::Part | Stage::Held { .. }) => {
+        match (entry.desired, entry.stage) {
+            (_, Stage::Ended | Stage::Releasing) => {}
+            (Desired::Hold, Stage::Taking) => {}
+            (Desired::Hold, Stage::Held { generation }) if generation == entry.assignment.generation => {}
+            (Desired::Hold, Stage::Nothing | Stage::Partial | Stage::Held { .. }) => {
                 self.to_take.insert(key);
             }
             (_, Stage::Taking) => {
                 self.to_interrupt.insert(key);
             }
-            (_, Stage::Part | Stage::Held { .. }) => {
-                self.to_leave.insert(key);
+            (_, Stage::Partial | Stage::Held { .. }) => {
+                self.to_release.insert(key);
             }
-            (Wish::Release, Stage::Nothing) => self.end(key, Said::Released(v1::WorkReleased {})),
-            (Wish::Gone, Stage::Nothing) => {
+            (Desired::Release, Stage::Nothing) => self.end(key, Said::Released(v1::WorkReleased {})),
+            (Desired::Gone, Stage::Nothing) => {
                 self.entries.remove(&key);
             }
         }
     }
 
-    fn end(&mut self, key: Key, word: Said) {
+    fn end(&mut self, key: Key, state: Said) {
         if let Some(entry) = self.entries.get_mut(&key) {
             entry.stage = Stage::Ended;
-            self.words.insert(key, word);
+            self.unsent.insert(key, state);
         }
     }
 
-    /// The next deed; new ones are begun only as `takes` and `leaves` allow.
-    pub(crate) fn action(&mut self, takes: bool, leaves: bool) -> Option<Action> {
+    /// Returns the next action. `may_take` and `may_release` say whether a handler of that kind may start.
+    pub(crate) fn next_action(&mut self, may_take: bool, may_release: bool) -> Option<Action> {
         if let Some(key) = self.to_interrupt.pop_first() {
             return Some(Action::Interrupt(key));
         }
-        if leaves && let Some(key) = self.to_leave.pop_first() {
-            return self.begin(key, Stage::Leaving).map(Action::Leave);
+        if may_release && let Some(key) = self.to_release.pop_first() {
+            return self.begin(key, Stage::Releasing).map(Action::Release);
         }
-        if takes && let Some(key) = self.next_to_take() {
+        if may_take && let Some(key) = self.next_to_take() {
             self.to_take.remove(&key);
             return self.begin(key, Stage::Taking).map(Action::Take);
         }
         None
     }
 
-    /// A shard is taken once its whole view is there.
+    /// A shard is taken only once its view is complete.
     fn next_to_take(&self) -> Option<Key> {
-        let waits = |key: &Key| self.midway && key.0 == i32::from(v1::WorkKind::QueryChannel);
+        let waits = |key: &Key| self.is_mid_update && key.0 == i32::from(v1::WorkKind::QueryChannel);
         self.to_take.iter().copied().find(|key| !waits(key))
     }
 
-    /// A shard that is being taken, with its view.
+    /// Returns the handle of a shard that is being taken, with its view.
     pub(crate) fn shard(&mut self, key: Key, assignment: v1::Assignment) -> Shard {
         let view = self.views.watch(key);
         Shard { assignment, view }
@@ -291,78 +302,78 @@ impl AssignmentTracker {
     fn begin(&mut self, key: Key, stage: Stage) -> Option<v1::Assignment> {
         let entry = self.entries.get_mut(&key)?;
         entry.stage = stage;
-        Some(entry.told.clone())
+        Some(entry.assignment.clone())
     }
 
-    /// A deed is done.
-    pub(crate) fn done(&mut self, key: Key, done: ActionResult) {
+    /// Records the result of an action.
+    pub(crate) fn on_result(&mut self, key: Key, result: ActionResult) {
         let Some(entry) = self.entries.get_mut(&key) else {
             return;
         };
-        let is_gone = entry.wish == Wish::Gone;
-        match done {
+        let is_gone = entry.desired == Desired::Gone;
+        match result {
             ActionResult::Taken { generation } => {
                 entry.stage = Stage::Held { generation };
-                if entry.wish == Wish::Hold {
-                    self.words.insert(key, Said::Held(generation));
+                if entry.desired == Desired::Hold {
+                    self.unsent.insert(key, Said::Held(generation));
                 }
             }
-            ActionResult::Interrupted => entry.stage = Stage::Part,
-            // There is nobody to tell.
-            ActionResult::Left | ActionResult::Built(_) | ActionResult::Failed(_) if is_gone => {
+            ActionResult::Interrupted => entry.stage = Stage::Partial,
+            // The assignment is gone from the cluster, so there is nothing to report.
+            ActionResult::Released | ActionResult::Built(_) | ActionResult::Failed(_) if is_gone => {
                 entry.stage = Stage::Nothing
             }
-            ActionResult::Left => entry.stage = Stage::Nothing,
+            ActionResult::Released => entry.stage = Stage::Nothing,
             ActionResult::Built(built) => self.end(key, Said::Built(built)),
             ActionResult::Failed(why) => self.end(key, Said::Failed(why)),
         }
-        self.settle(key);
+        self.reconcile(key);
     }
 
-    /// The worker lost what it held; whether it did hold it.
+    /// Records that the worker lost an assignment. Returns whether it held it.
     pub(crate) fn lost(&mut self, key: Key, why: String) -> bool {
         let holds = |entry: &Entry| matches!(entry.stage, Stage::Held { .. });
         let holds = self.entries.get(&key).is_some_and(holds);
         if holds {
-            self.done(key, ActionResult::Failed(why));
+            self.on_result(key, ActionResult::Failed(why));
         }
         holds
     }
 
-    /// Whether [`Self::word`] has something.
-    pub(crate) fn has_word(&self) -> bool {
+    /// Whether [`Self::next_request`] would return a request.
+    pub(crate) fn has_request(&self) -> bool {
         self.wants_drain()
-            || self.to_see.is_some()
-            || self.again
-            || (self.sent.is_none() && !self.words.is_empty())
+            || self.view_to_confirm.is_some()
+            || self.must_resend
+            || (self.sent.is_none() && !self.unsent.is_empty())
     }
 
     fn wants_drain(&self) -> bool {
         self.drain == Drain::Wanted && !self.draining
     }
 
-    /// What is to be said now.
-    pub(crate) fn word(&mut self) -> Option<Asked> {
+    /// Returns the next request to send to the cluster.
+    pub(crate) fn next_request(&mut self) -> Option<RequestKind> {
         if self.wants_drain() {
-            self.drain = Drain::Asked;
-            return Some(Asked::Drain(v1::DrainWorker { draining: true }));
+            self.drain = Drain::Requested;
+            return Some(RequestKind::Drain(v1::DrainWorker { draining: true }));
         }
-        if let Some(view) = self.to_see.take() {
-            return Some(Asked::Seen(v1::ViewSeen { view }));
+        if let Some(view) = self.view_to_confirm.take() {
+            return Some(RequestKind::Seen(v1::ViewSeen { view }));
         }
-        if std::mem::take(&mut self.again) {
-            return self.sent.clone().map(Asked::Report);
+        if std::mem::take(&mut self.must_resend) {
+            return self.sent.clone().map(RequestKind::Report);
         }
-        if self.sent.is_some() || self.words.is_empty() {
+        if self.sent.is_some() || self.unsent.is_empty() {
             return None;
         }
         let (mut reports, mut bytes) = (Vec::new(), 0);
         while reports.len() < REPORTS_PER_MESSAGE_MAX
-            && bytes < REPORT_BYTES
-            && let Some((key, said)) = self.words.pop_first()
+            && bytes < REPORT_BATCH_BYTES
+            && let Some((key, state)) = self.unsent.pop_first()
         {
-            let work = self.entries.get(&key).and_then(|entry| entry.told.work);
-            let said = Some(said);
+            let work = self.entries.get(&key).and_then(|entry| entry.assignment.work);
+            let said = Some(state);
             let report = v1::WorkReport { work, said };
             bytes += report.encoded_len();
             reports.push(report);
@@ -371,11 +382,12 @@ impl AssignmentTracker {
         let number = self.last_number;
         let report = v1::ReportWork { number, reports };
         self.sent = Some(report.clone());
-        Some(Asked::Report(report))
+        Some(RequestKind::Report(report))
     }
 
-    /// The cluster has what was said. A report that came too late needs no answer: how it stands with the work is told anyhow.
-    pub(crate) fn answered(&mut self, reported: &v1::WorkReported) {
+    /// Records that the cluster has acknowledged a report. Stale reports need no handling, because the
+    /// cluster sends the current state of those assignments anyway.
+    pub(crate) fn on_reported(&mut self, reported: &v1::WorkReported) {
         if self
             .sent
             .as_ref()

@@ -2,15 +2,15 @@
 
 use super::*;
 
-/// What happens to a worker with one hand for taking and one for leaving.
+/// An event at a worker.
 enum Step {
-    /// A difference: generation, and whether to let go.
-    Told(u32, bool),
+    /// An incremental update: the generation, and whether to release the assignment.
+    Update(u32, bool),
     Gone,
-    /// A whole list without the work.
+    /// A full list that omits the assignment.
     Empty,
-    Did(ActionResult),
-    Answered,
+    Finished(ActionResult),
+    Acknowledged,
     Reattached,
     Lost,
 }
@@ -23,7 +23,7 @@ fn work() -> v1::Work {
     }
 }
 
-fn told(assignments: Vec<v1::Assignment>, gone: Vec<v1::Work>, anew: bool) -> v1::Assignments {
+fn update(assignments: Vec<v1::Assignment>, gone: Vec<v1::Work>, anew: bool) -> v1::Assignments {
     v1::Assignments {
         anew,
         assignments,
@@ -42,22 +42,22 @@ fn assignment(generation: u32, release: bool) -> v1::Assignment {
     }
 }
 
-/// Everything that the worker does and says after a step, in words.
-fn moves(tracker: &mut AssignmentTracker) -> Vec<String> {
-    let mut moves = Vec::new();
-    while let Some(action) = tracker.action(true, true) {
-        moves.push(match action {
-            Action::Take(told) => format!("take {}", told.generation),
+/// Returns every action and report that follows a step, as text.
+fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
+    let mut outputs = Vec::new();
+    while let Some(action) = tracker.next_action(true, true) {
+        outputs.push(match action {
+            Action::Take(assignment) => format!("take {}", assignment.generation),
             Action::Interrupt(_) => "interrupt".to_owned(),
-            Action::Leave(_) => "leave".to_owned(),
+            Action::Release(_) => "leave".to_owned(),
         });
     }
-    while let Some(word) = tracker.word() {
-        let Asked::Report(report) = word else {
-            moves.push("say drain".to_owned());
+    while let Some(request) = tracker.next_request() {
+        let RequestKind::Report(report) = request else {
+            outputs.push("say drain".to_owned());
             continue;
         };
-        moves.extend(report.reports.into_iter().map(|report| {
+        outputs.extend(report.reports.into_iter().map(|report| {
             assert_eq!(report.work, Some(work()));
             match report.said {
                 Some(Said::Held(generation)) => format!("say held {generation}"),
@@ -68,121 +68,121 @@ fn moves(tracker: &mut AssignmentTracker) -> Vec<String> {
             }
         }));
     }
-    moves
+    outputs
 }
 
 #[test]
-fn a_worker_follows_the_last_word() {
-    use Step::{Answered, Did, Empty, Gone, Lost, Reattached, Told};
-    let taken = |generation| Did(ActionResult::Taken { generation });
-    let failed = || Did(ActionResult::Failed("no room".to_owned()));
+fn a_worker_follows_the_latest_update() {
+    use Step::{Acknowledged, Empty, Finished, Gone, Lost, Reattached, Update};
+    let taken = |generation| Finished(ActionResult::Taken { generation });
+    let failed = || Finished(ActionResult::Failed("no room".to_owned()));
     let cases: Vec<(&str, Vec<(Step, &str)>, usize)> = vec![
         (
-            "taken, changed, let go",
+            "taken, changed, released",
             vec![
-                (Told(0, false), "take 0"),
+                (Update(0, false), "take 0"),
                 (taken(0), "say held 0"),
-                (Answered, ""),
-                (Told(1, false), "take 1"),
+                (Acknowledged, ""),
+                (Update(1, false), "take 1"),
                 (taken(1), "say held 1"),
-                (Answered, ""),
-                (Told(1, true), "leave"),
-                (Did(ActionResult::Left), "say released"),
-                (Answered, ""),
+                (Acknowledged, ""),
+                (Update(1, true), "leave"),
+                (Finished(ActionResult::Released), "say released"),
+                (Acknowledged, ""),
             ],
             0,
         ),
         (
-            "told twice is told once",
+            "a repeated update is ignored",
             vec![
-                (Told(0, false), "take 0"),
-                (Told(0, false), ""),
+                (Update(0, false), "take 0"),
+                (Update(0, false), ""),
                 (taken(0), "say held 0"),
-                (Told(0, false), ""),
+                (Update(0, false), ""),
             ],
             1,
         ),
         (
-            "changed while it is taken",
+            "changed while it is being taken",
             vec![
-                (Told(0, false), "take 0"),
-                (Told(1, false), ""),
+                (Update(0, false), "take 0"),
+                (Update(1, false), ""),
                 (taken(0), "take 1,say held 0"),
             ],
             1,
         ),
         (
-            "let go while it is taken",
+            "released while it is being taken",
             vec![
-                (Told(0, false), "take 0"),
-                (Told(0, true), "interrupt"),
-                (Did(ActionResult::Interrupted), "leave"),
-                (Did(ActionResult::Left), "say released"),
+                (Update(0, false), "take 0"),
+                (Update(0, true), "interrupt"),
+                (Finished(ActionResult::Interrupted), "leave"),
+                (Finished(ActionResult::Released), "say released"),
             ],
             1,
         ),
         (
             "wanted again after all",
             vec![
-                (Told(0, false), "take 0"),
-                (Told(0, true), "interrupt"),
-                (Told(0, false), ""),
-                (Did(ActionResult::Interrupted), "take 0"),
-                (Told(0, true), "interrupt"),
-                (Did(ActionResult::Interrupted), "leave"),
-                (Told(0, false), ""),
-                (Did(ActionResult::Left), "take 0"),
+                (Update(0, false), "take 0"),
+                (Update(0, true), "interrupt"),
+                (Update(0, false), ""),
+                (Finished(ActionResult::Interrupted), "take 0"),
+                (Update(0, true), "interrupt"),
+                (Finished(ActionResult::Interrupted), "leave"),
+                (Update(0, false), ""),
+                (Finished(ActionResult::Released), "take 0"),
             ],
             1,
         ),
         (
-            "to be let go of by somebody who was started again",
-            vec![(Told(3, true), "say released"), (Answered, "")],
+            "released by a worker that has restarted",
+            vec![(Update(3, true), "say released"), (Acknowledged, "")],
             0,
         ),
         (
-            "what is said of a work that has ended here does not count before the answer",
+            "updates of an ended assignment are ignored until the acknowledgement",
             vec![
-                (Told(0, false), "take 0"),
+                (Update(0, false), "take 0"),
                 (failed(), "say no room"),
-                (Told(0, false), ""),
-                (Answered, ""),
-                (Told(0, false), "take 0"),
+                (Update(0, false), ""),
+                (Acknowledged, ""),
+                (Update(0, false), "take 0"),
             ],
             1,
         ),
         (
             "gone",
             vec![
-                (Told(0, false), "take 0"),
+                (Update(0, false), "take 0"),
                 (taken(0), "say held 0"),
                 (Gone, "leave"),
-                (Did(ActionResult::Left), ""),
+                (Finished(ActionResult::Released), ""),
             ],
             0,
         ),
         (
             "not in the list",
             vec![
-                (Told(0, false), "take 0"),
+                (Update(0, false), "take 0"),
                 (Empty, "interrupt"),
-                (Did(ActionResult::Interrupted), "leave"),
-                (Did(ActionResult::Left), ""),
+                (Finished(ActionResult::Interrupted), "leave"),
+                (Finished(ActionResult::Released), ""),
             ],
             0,
         ),
         (
             "failed when it was gone already",
-            vec![(Told(0, false), "take 0"), (Gone, "interrupt"), (failed(), "")],
+            vec![(Update(0, false), "take 0"), (Gone, "interrupt"), (failed(), "")],
             0,
         ),
         (
-            "what was not answered is said again on the next stream",
+            "an unacknowledged report is sent again on the next stream",
             vec![
-                (Told(0, false), "take 0"),
+                (Update(0, false), "take 0"),
                 (taken(0), "say held 0"),
                 (Reattached, "say held 0"),
-                (Answered, ""),
+                (Acknowledged, ""),
                 (Reattached, ""),
             ],
             1,
@@ -190,9 +190,9 @@ fn a_worker_follows_the_last_word() {
         (
             "lost",
             vec![
-                (Told(0, false), "take 0"),
+                (Update(0, false), "take 0"),
                 (taken(0), "say held 0"),
-                (Answered, ""),
+                (Acknowledged, ""),
                 (Lost, "say gone wrong"),
             ],
             1,
@@ -200,9 +200,12 @@ fn a_worker_follows_the_last_word() {
         (
             "built",
             vec![
-                (Told(0, false), "take 0"),
-                (Did(ActionResult::Built(v1::BuiltIndex::default())), "say built"),
-                (Answered, ""),
+                (Update(0, false), "take 0"),
+                (
+                    Finished(ActionResult::Built(v1::BuiltIndex::default())),
+                    "say built",
+                ),
+                (Acknowledged, ""),
             ],
             0,
         ),
@@ -211,23 +214,23 @@ fn a_worker_follows_the_last_word() {
         let mut tracker = AssignmentTracker::default();
         for (number, (step, want)) in steps.into_iter().enumerate() {
             match step {
-                Told(generation, release) => {
-                    tracker.told(told(vec![assignment(generation, release)], vec![], false));
+                Update(generation, release) => {
+                    tracker.on_assignments(update(vec![assignment(generation, release)], vec![], false));
                 }
-                Gone => tracker.told(told(vec![], vec![work()], false)),
-                Empty => tracker.told(told(vec![], vec![], true)),
-                Did(done) => tracker.done(key(&work()), done),
-                Answered => {
+                Gone => tracker.on_assignments(update(vec![], vec![work()], false)),
+                Empty => tracker.on_assignments(update(vec![], vec![], true)),
+                Finished(result) => tracker.on_result(key(&work()), result),
+                Acknowledged => {
                     let number = tracker.last_number;
-                    tracker.answered(&v1::WorkReported {
+                    tracker.on_reported(&v1::WorkReported {
                         number,
                         stale: vec![],
                     });
                 }
-                Reattached => tracker.attached(),
+                Reattached => tracker.on_attached(),
                 Lost => assert!(tracker.lost(key(&work()), "gone wrong".to_owned())),
             }
-            assert_eq!(moves(&mut tracker).join(","), want, "{name}, step {number}");
+            assert_eq!(outputs(&mut tracker).join(","), want, "{name}, step {number}");
         }
         assert_eq!(tracker.len(), left, "{name}");
     }
@@ -243,56 +246,63 @@ fn a_list_in_parts_ends_with_its_revision() {
         ..Default::default()
     };
     let mut tracker = AssignmentTracker::default();
-    tracker.told(told(vec![channel(1), channel(2)], vec![], true));
-    assert_eq!((tracker.len(), tracker.takes().revision), (2, 5));
+    tracker.on_assignments(update(vec![channel(1), channel(2)], vec![], true));
+    assert_eq!((tracker.len(), tracker.take_work().revision), (2, 5));
     let part = |anew, collection_id, revision| v1::Assignments {
         revision,
-        ..told(vec![channel(collection_id)], vec![], anew)
+        ..update(vec![channel(collection_id)], vec![], anew)
     };
-    tracker.told(part(true, 2, 0));
-    assert_eq!((tracker.len(), tracker.takes().revision), (2, 5), "more follows");
-    tracker.told(part(false, 3, 9));
-    assert_eq!((tracker.len(), tracker.takes().revision), (2, 9), "1 is gone");
+    tracker.on_assignments(part(true, 2, 0));
+    assert_eq!(
+        (tracker.len(), tracker.take_work().revision),
+        (2, 5),
+        "more follows"
+    );
+    tracker.on_assignments(part(false, 3, 9));
+    assert_eq!((tracker.len(), tracker.take_work().revision), (2, 9), "1 is gone");
 }
 
 #[test]
-fn emptying_is_asked_for_once_a_stream_until_it_is_so() {
+fn a_drain_is_requested_once_per_stream_until_the_cluster_confirms_it() {
     let mut tracker = AssignmentTracker::default();
     tracker.drain();
-    assert_eq!(moves(&mut tracker), ["say drain"]);
-    tracker.attached();
-    assert_eq!(moves(&mut tracker), ["say drain"]);
-    let mut drained = told(vec![], vec![], false);
+    assert_eq!(outputs(&mut tracker), ["say drain"]);
+    tracker.on_attached();
+    assert_eq!(outputs(&mut tracker), ["say drain"]);
+    let mut drained = update(vec![], vec![], false);
     drained.draining = true;
-    tracker.told(drained);
-    tracker.attached();
-    assert_eq!(moves(&mut tracker), [""; 0]);
+    tracker.on_assignments(drained);
+    tracker.on_attached();
+    assert_eq!(outputs(&mut tracker), [""; 0]);
     assert!(tracker.is_draining());
 }
 
 #[test]
-fn hands_bound_what_is_begun() {
+fn no_action_starts_without_a_free_handler_slot() {
     let mut tracker = AssignmentTracker::default();
-    tracker.told(told(vec![assignment(0, false)], vec![], false));
-    assert_eq!(tracker.action(false, true), None);
-    assert!(matches!(tracker.action(true, false), Some(Action::Take(_))));
-    tracker.told(told(vec![assignment(0, true)], vec![], false));
+    tracker.on_assignments(update(vec![assignment(0, false)], vec![], false));
+    assert_eq!(tracker.next_action(false, true), None);
+    assert!(matches!(tracker.next_action(true, false), Some(Action::Take(_))));
+    tracker.on_assignments(update(vec![assignment(0, true)], vec![], false));
     assert!(
-        matches!(tracker.action(false, false), Some(Action::Interrupt(_))),
+        matches!(tracker.next_action(false, false), Some(Action::Interrupt(_))),
         "at once"
     );
-    tracker.done(key(&work()), ActionResult::Interrupted);
-    assert_eq!(tracker.action(true, false), None);
-    assert!(matches!(tracker.action(true, true), Some(Action::Leave(_))));
+    tracker.on_result(key(&work()), ActionResult::Interrupted);
+    assert_eq!(tracker.next_action(true, false), None);
+    assert!(matches!(
+        tracker.next_action(true, true),
+        Some(Action::Release(_))
+    ));
 }
 
 #[test]
-fn a_shard_is_taken_with_its_whole_view_which_is_said_to_be_seen() {
+fn a_shard_is_taken_once_its_view_is_complete_and_the_view_is_confirmed() {
     let shard = v1::Work {
         kind: v1::WorkKind::QueryChannel.into(),
         ..work()
     };
-    let given = v1::Assignment {
+    let assigned = v1::Assignment {
         work: Some(shard),
         ..Default::default()
     };
@@ -307,22 +317,25 @@ fn a_shard_is_taken_with_its_whole_view_which_is_said_to_be_seen() {
         ..Default::default()
     };
     let mut tracker = AssignmentTracker::default();
-    tracker.told(v1::Assignments {
-        assignments: vec![given.clone()],
+    tracker.on_assignments(v1::Assignments {
+        assignments: vec![assigned.clone()],
         shards: vec![view(true, 1)],
         ..Default::default()
     });
-    assert_eq!(tracker.action(true, true), None, "there is more");
-    tracker.told(v1::Assignments {
+    assert_eq!(tracker.next_action(true, true), None, "the view is incomplete");
+    tracker.on_assignments(v1::Assignments {
         shards: vec![view(false, 2)],
         revision: 5,
         view: 7,
         ..Default::default()
     });
-    assert_eq!(tracker.action(true, true), Some(Action::Take(given.clone())));
-    let taken = tracker.shard(key(&shard), given);
+    assert_eq!(
+        tracker.next_action(true, true),
+        Some(Action::Take(assigned.clone()))
+    );
+    let taken = tracker.shard(key(&shard), assigned);
     assert_eq!(taken.view().segments().count(), 2);
     let seen = v1::ViewSeen { view: 7 };
-    assert_eq!(tracker.word(), Some(Asked::Seen(seen)));
-    assert!(!tracker.has_word());
+    assert_eq!(tracker.next_request(), Some(RequestKind::Seen(seen)));
+    assert!(!tracker.has_request());
 }

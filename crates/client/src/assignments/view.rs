@@ -1,13 +1,13 @@
 //! A shard leader's view of where each segment is searched.
 //!
-//! A [`ShardView`] is immutable, and a search of all its locations finds each row exactly once. Updates become
-//! visible together, when their revision is complete.
+//! A [`ShardView`] is immutable, and a search of all its locations finds each row exactly once. Updates
+//! become visible together, when their revision is complete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_api::v1;
-use quorate_api::v1::shard_segment::Place as Told;
+use quorate_api::v1::shard_segment::Place as ProtoPlace;
 use tokio::sync::watch;
 
 use super::key::{Key, key};
@@ -46,15 +46,15 @@ pub enum Place<'a> {
 pub struct ShardView {
     segments: BTreeMap<u64, v1::ShardSegment>,
     nodes: BTreeMap<u64, v1::QueryNode>,
-    /// How many nodes there were when those that no segment names were forgotten last.
-    nodes_kept: usize,
+    /// The size of `nodes` after unreferenced nodes were last removed.
+    nodes_after_cleanup: usize,
     last_segment_id: u64,
 }
 
 impl ShardView {
     /// Returns all searchable segments in id order.
     pub fn segments(&self) -> impl Iterator<Item = ViewedSegment<'_>> {
-        self.segments.values().map(|segment| self.show(segment))
+        self.segments.values().map(|segment| self.viewed_segment(segment))
     }
 
     /// Returns where a segment is searched. `None` means that it must not be searched, because its rows are
@@ -62,7 +62,7 @@ impl ShardView {
     #[must_use]
     pub fn place(&self, segment_id: u64) -> Option<Place<'_>> {
         match self.segments.get(&segment_id) {
-            Some(segment) => Some(self.show(segment).place),
+            Some(segment) => Some(self.viewed_segment(segment).place),
             None => (segment_id > self.last_segment_id).then_some(Place::Growing),
         }
     }
@@ -74,15 +74,15 @@ impl ShardView {
         matches!(self.place(segment_id), Some(Place::Growing | Place::Leader))
     }
 
-    fn show(&self, segment: &v1::ShardSegment) -> ViewedSegment<'_> {
+    fn viewed_segment(&self, segment: &v1::ShardSegment) -> ViewedSegment<'_> {
         let place = match segment.place() {
-            Told::Growing => Place::Growing,
-            Told::Leader => Place::Leader,
-            Told::Node => self
+            ProtoPlace::Growing => Place::Growing,
+            ProtoPlace::Leader => Place::Leader,
+            ProtoPlace::Node => self
                 .nodes
                 .get(&segment.worker_id)
                 .map_or(Place::Nobody, Place::Node),
-            Told::Nobody | Told::Unspecified => Place::Nobody,
+            ProtoPlace::Nobody | ProtoPlace::Unspecified => Place::Nobody,
         };
         ViewedSegment {
             id: segment.segment_id,
@@ -92,24 +92,24 @@ impl ShardView {
         }
     }
 
-    fn apply(&mut self, told: v1::ShardView) {
-        if told.anew {
+    fn apply(&mut self, update: v1::ShardView) {
+        if update.anew {
             *self = Self::default();
         }
-        self.last_segment_id = self.last_segment_id.max(told.last_segment_id);
+        self.last_segment_id = self.last_segment_id.max(update.last_segment_id);
         self.nodes
-            .extend(told.nodes.into_iter().map(|node| (node.worker_id, node)));
-        for id in &told.gone_segment_ids {
+            .extend(update.nodes.into_iter().map(|node| (node.worker_id, node)));
+        for id in &update.gone_segment_ids {
             self.segments.remove(id);
         }
-        let segments = told.segments.into_iter();
+        let segments = update.segments.into_iter();
         self.segments
             .extend(segments.map(|segment| (segment.segment_id, segment)));
-        if self.nodes.len() > 2 * self.nodes_kept {
-            let named: std::collections::BTreeSet<_> =
+        if self.nodes.len() > 2 * self.nodes_after_cleanup {
+            let referenced: std::collections::BTreeSet<_> =
                 self.segments.values().map(|segment| segment.worker_id).collect();
-            self.nodes.retain(|id, _| named.contains(id));
-            self.nodes_kept = self.nodes.len();
+            self.nodes.retain(|id, _| referenced.contains(id));
+            self.nodes_after_cleanup = self.nodes.len();
         }
     }
 }
@@ -146,30 +146,30 @@ impl Shard {
 #[derive(Debug, Default)]
 pub(crate) struct Views {
     shards: BTreeMap<Key, watch::Sender<Arc<ShardView>>>,
-    /// Told, and not to be searched by yet.
-    waiting: Vec<v1::ShardView>,
+    /// Updates that have arrived but are not published yet.
+    pending: Vec<v1::ShardView>,
 }
 
 impl Views {
-    pub(crate) fn told(&mut self, told: Vec<v1::ShardView>) {
-        self.waiting.extend(told);
+    pub(crate) fn add_pending(&mut self, updates: Vec<v1::ShardView>) {
+        self.pending.extend(updates);
     }
 
-    /// The stream broke: what counts is told again.
-    pub(crate) fn broke_off(&mut self) {
-        self.waiting.clear();
+    /// Discards unpublished updates after the stream broke. The cluster sends them again.
+    pub(crate) fn discard_pending(&mut self) {
+        self.pending.clear();
     }
 
-    /// What was told counts from now on. Views of shards that are not `led` any more are over.
-    pub(crate) fn settle(&mut self, led: impl Fn(&Key) -> bool) {
-        for told in self.waiting.drain(..) {
-            if let Some(key) = told.shard.as_ref().map(key) {
-                // Whoever searches by the view before keeps it.
+    /// Publishes the pending updates, and drops the views of shards for which `is_led` is false.
+    pub(crate) fn publish(&mut self, is_led: impl Fn(&Key) -> bool) {
+        for update in self.pending.drain(..) {
+            if let Some(key) = update.shard.as_ref().map(key) {
+                // A search that holds the previous view keeps it unchanged.
                 let view = self.shards.entry(key).or_default();
-                view.send_modify(|view| Arc::make_mut(view).apply(told));
+                view.send_modify(|view| Arc::make_mut(view).apply(update));
             }
         }
-        self.shards.retain(|key, _| led(key));
+        self.shards.retain(|key, _| is_led(key));
     }
 
     pub(crate) fn watch(&mut self, key: Key) -> watch::Receiver<Arc<ShardView>> {

@@ -10,7 +10,7 @@ fn node(worker_id: u64, address: &str) -> v1::QueryNode {
     }
 }
 
-fn segment(segment_id: u64, place: Told, worker_id: u64) -> v1::ShardSegment {
+fn segment(segment_id: u64, place: ProtoPlace, worker_id: u64) -> v1::ShardSegment {
     v1::ShardSegment {
         segment_id,
         place: place.into(),
@@ -27,7 +27,7 @@ fn shard() -> v1::Work {
     }
 }
 
-fn told(anew: bool, last_segment_id: u64, segments: Vec<v1::ShardSegment>, gone: &[u64]) -> v1::ShardView {
+fn update(anew: bool, last_segment_id: u64, segments: Vec<v1::ShardSegment>, gone: &[u64]) -> v1::ShardView {
     let nodes = segments.iter().filter(|segment| segment.worker_id != 0);
     let nodes = nodes.map(|segment| node(segment.worker_id, "a")).collect();
     v1::ShardView {
@@ -40,80 +40,83 @@ fn told(anew: bool, last_segment_id: u64, segments: Vec<v1::ShardSegment>, gone:
     }
 }
 
-/// A view in words.
-fn words(view: &ShardView) -> String {
-    let word = |segment: ViewedSegment<'_>| match segment.place {
+/// Formats a view as text.
+fn describe(view: &ShardView) -> String {
+    let describe_segment = |segment: ViewedSegment<'_>| match segment.place {
         Place::Growing => format!("{} grows", segment.id),
         Place::Leader => format!("{} here", segment.id),
         Place::Node(node) => format!("{} at {}{}", segment.id, node.worker_id, node.address),
         Place::Nobody => format!("{} nowhere", segment.id),
     };
-    view.segments().map(word).collect::<Vec<_>>().join(", ")
+    view.segments()
+        .map(describe_segment)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 #[test]
-fn a_view_follows_what_is_told() {
-    use Told::{Growing, Leader, Nobody, Node};
+fn a_view_follows_its_updates() {
+    use ProtoPlace::{Growing, Leader, Nobody, Node};
     let steps = [
         (
-            "begun",
-            told(true, 9, vec![segment(5, Growing, 0), segment(6, Node, 2)], &[]),
+            "initial view",
+            update(true, 9, vec![segment(5, Growing, 0), segment(6, Node, 2)], &[]),
             "5 grows, 6 at 2a",
         ),
         (
             "flushed",
-            told(false, 9, vec![segment(5, Leader, 0)], &[]),
+            update(false, 9, vec![segment(5, Leader, 0)], &[]),
             "5 here, 6 at 2a",
         ),
         (
             "held, and compacted",
-            told(false, 12, vec![segment(5, Node, 3), segment(11, Node, 2)], &[6]),
+            update(false, 12, vec![segment(5, Node, 3), segment(11, Node, 2)], &[6]),
             "5 at 3a, 11 at 2a",
         ),
         (
-            "a node is elsewhere",
+            "a node changes its address",
             v1::ShardView {
                 nodes: vec![node(3, "b")],
-                ..told(false, 12, vec![], &[])
+                ..update(false, 12, vec![], &[])
             },
             "5 at 3b, 11 at 2a",
         ),
         (
             "lost",
-            told(false, 12, vec![segment(5, Nobody, 0)], &[]),
+            update(false, 12, vec![segment(5, Nobody, 0)], &[]),
             "5 nowhere, 11 at 2a",
         ),
         (
-            "by a node that was not named",
+            "on an unknown node",
             v1::ShardView {
                 nodes: vec![],
-                ..told(false, 12, vec![segment(5, Node, 9)], &[])
+                ..update(false, 12, vec![segment(5, Node, 9)], &[])
             },
             "5 nowhere, 11 at 2a",
         ),
         (
-            "begun anew",
-            told(true, 20, vec![segment(5, Node, 3)], &[]),
+            "replaced by a full view",
+            update(true, 20, vec![segment(5, Node, 3)], &[]),
             "5 at 3a",
         ),
     ];
     let mut view = ShardView::default();
-    for (name, told, want) in steps {
-        view.apply(told);
-        assert_eq!(words(&view), want, "{name}");
+    for (name, message, want) in steps {
+        view.apply(message);
+        assert_eq!(describe(&view), want, "{name}");
     }
 }
 
 #[test]
 fn rows_from_the_channel_are_searched_here_until_others_have_them() {
     let segments = vec![
-        segment(5, Told::Growing, 0),
-        segment(6, Told::Leader, 0),
-        segment(7, Told::Node, 2),
-        segment(8, Told::Nobody, 0),
+        segment(5, ProtoPlace::Growing, 0),
+        segment(6, ProtoPlace::Leader, 0),
+        segment(7, ProtoPlace::Node, 2),
+        segment(8, ProtoPlace::Nobody, 0),
     ];
     let mut view = ShardView::default();
-    view.apply(told(true, 10, segments, &[]));
+    view.apply(update(true, 10, segments, &[]));
     let cases = [
         (5, true, "it grows"),
         (6, true, "it was flushed just now"),
@@ -128,36 +131,46 @@ fn rows_from_the_channel_are_searched_here_until_others_have_them() {
 }
 
 #[test]
-fn nodes_that_nobody_names_are_forgotten() {
+fn unreferenced_nodes_are_removed() {
     let mut view = ShardView::default();
     for worker in 1..1_000 {
-        view.apply(told(false, 9, vec![segment(5, Told::Node, worker)], &[]));
-        assert_eq!(words(&view), format!("5 at {worker}a"));
+        view.apply(update(false, 9, vec![segment(5, ProtoPlace::Node, worker)], &[]));
+        assert_eq!(describe(&view), format!("5 at {worker}a"));
     }
     assert!(view.nodes.len() <= 2, "{:?}", view.nodes);
 }
 
 #[test]
-fn what_is_told_counts_at_once_and_leaves_old_views_alone() {
+fn updates_are_published_together_and_old_views_do_not_change() {
     let mut views = Views::default();
     let key = key(&shard());
-    views.told(vec![told(true, 9, vec![segment(5, Told::Leader, 0)], &[])]);
-    views.settle(|_| true);
+    views.add_pending(vec![update(
+        true,
+        9,
+        vec![segment(5, ProtoPlace::Leader, 0)],
+        &[],
+    )]);
+    views.publish(|_| true);
     let handle = Shard {
         assignment: v1::Assignment::default(),
         view: views.watch(key),
     };
     let before = handle.view();
-    views.told(vec![told(false, 9, vec![segment(5, Told::Node, 2)], &[])]);
-    assert_eq!(words(&handle.view()), "5 here", "more is to come");
-    views.told(vec![told(false, 9, vec![segment(6, Told::Growing, 0)], &[])]);
-    views.settle(|_| true);
-    assert_eq!(words(&handle.view()), "5 at 2a, 6 grows");
-    assert_eq!(words(&before), "5 here");
-    views.told(vec![told(false, 9, vec![], &[5])]);
-    views.broke_off();
-    views.settle(|_| true);
-    assert_eq!(words(&handle.view()), "5 at 2a, 6 grows");
-    views.settle(|_| false);
+    views.add_pending(vec![update(false, 9, vec![segment(5, ProtoPlace::Node, 2)], &[])]);
+    assert_eq!(describe(&handle.view()), "5 here", "more is to come");
+    views.add_pending(vec![update(
+        false,
+        9,
+        vec![segment(6, ProtoPlace::Growing, 0)],
+        &[],
+    )]);
+    views.publish(|_| true);
+    assert_eq!(describe(&handle.view()), "5 at 2a, 6 grows");
+    assert_eq!(describe(&before), "5 here");
+    views.add_pending(vec![update(false, 9, vec![], &[5])]);
+    views.discard_pending();
+    views.publish(|_| true);
+    assert_eq!(describe(&handle.view()), "5 at 2a, 6 grows");
+    views.publish(|_| false);
     assert!(handle.view.has_changed().is_err(), "it is not led here any more");
 }

@@ -7,65 +7,65 @@ use std::time::Duration;
 
 use crate::error::{Error, Outcome};
 
-/// Addresses whose words are kept; a group has fewer.
+/// The most addresses whose errors are kept; a cluster has fewer.
 const ADDRESSES_MAX: usize = 16;
 
 /// The attempts of one call so far.
 #[derive(Debug)]
 pub(crate) struct AttemptLog {
-    /// Whether the call changes anything at all.
-    effect: bool,
+    /// Whether the call changes the cluster's state.
+    has_effect: bool,
     in_flight: bool,
     may_be_executed: bool,
-    said: BTreeMap<String, (u32, String)>,
+    errors: BTreeMap<String, (u32, String)>,
 }
 
 impl AttemptLog {
-    pub(crate) fn new(effect: bool) -> Self {
+    pub(crate) fn new(has_effect: bool) -> Self {
         Self {
-            effect,
+            has_effect,
             in_flight: false,
             may_be_executed: false,
-            said: BTreeMap::new(),
+            errors: BTreeMap::new(),
         }
     }
 
-    /// An attempt leaves.
-    pub(crate) fn departed(&mut self) {
+    /// Records that an attempt was sent.
+    pub(crate) fn started(&mut self) {
         self.in_flight = true;
     }
 
-    /// The attempt ended without an answer.
-    pub(crate) fn failed(&mut self, address: &str, words: String, may_be_executed: bool) {
+    /// Records that the attempt failed.
+    pub(crate) fn failed(&mut self, address: &str, message: String, may_be_executed: bool) {
         self.in_flight = false;
         self.may_be_executed |= may_be_executed;
-        if self.said.len() < ADDRESSES_MAX || self.said.contains_key(address) {
-            let (times, last) = self.said.entry(address.to_owned()).or_default();
+        if self.errors.len() < ADDRESSES_MAX || self.errors.contains_key(address) {
+            let (times, last) = self.errors.entry(address.to_owned()).or_default();
             *times += 1;
-            *last = words;
+            *last = message;
         }
     }
 
     /// Whether an attempt that has ended may have been executed.
     pub(crate) fn may_be_executed(&self) -> bool {
-        self.effect && self.may_be_executed
+        self.has_effect && self.may_be_executed
     }
 
-    /// What can be told to a caller who waits no longer.
+    /// The outcome to report to a caller that stops waiting now.
     pub(crate) fn outcome(&self) -> Outcome {
-        if self.effect && (self.in_flight || self.may_be_executed) {
+        if self.has_effect && (self.in_flight || self.may_be_executed) {
             Outcome::Unknown
         } else {
             Outcome::NotExecuted
         }
     }
 
-    /// The error for a call that waited for `waited`; `replicas` says what is known of them now.
-    pub(crate) fn given_up(&self, call: &str, waited: Duration, replicas: &str) -> Error {
+    /// The error for a call that timed out after `waited`. `replicas` describes their current state.
+    pub(crate) fn timeout_error(&self, call: &str, waited: Duration, replicas: &str) -> Error {
         let mut why = format!("{call} got no response within {waited:?}");
-        for (address, (times, words)) in &self.said {
+        for (address, (times, message)) in &self.errors {
             why.push_str(&format!(
-                "; {address} was tried {times} times, last error: {words}"
+                "; {address} was tried {times} times, last error: {message}"
             ));
         }
         if self.in_flight {
@@ -79,7 +79,7 @@ impl AttemptLog {
     }
 
     /// The error for a call that must not be sent again.
-    pub(crate) fn ended(&self, call: &str, why: &str) -> Error {
+    pub(crate) fn unretryable_error(&self, call: &str, why: &str) -> Error {
         Error::Unavailable {
             outcome: self.outcome(),
             why: format!("{call} got no response and cannot be retried safely: {why}"),
@@ -94,11 +94,12 @@ mod tests {
     #[test]
     fn the_outcome_is_known_only_when_every_attempt_is() {
         use Outcome::{NotExecuted, Unknown};
-        // Some(true): an attempt that may have been executed; Some(false): one that was not; None: still on its way.
+        // `Some(true)`: an attempt that may have been executed. `Some(false)`: one that was not. `None`: one
+        // in flight.
         let cases: &[(&str, bool, &[Option<bool>], Outcome)] = &[
             ("no attempt", true, &[], NotExecuted),
             (
-                "all answered, none executed",
+                "all rejected, none executed",
                 true,
                 &[Some(false), Some(false)],
                 NotExecuted,
@@ -109,13 +110,13 @@ mod tests {
                 &[Some(true), Some(false)],
                 Unknown,
             ),
-            ("one on its way", true, &[Some(false), None], Unknown),
+            ("one in flight", true, &[Some(false), None], Unknown),
             ("a read has no effect", false, &[Some(true), None], NotExecuted),
         ];
-        for (name, effect, attempts, want) in cases {
-            let mut attempt_log = AttemptLog::new(*effect);
+        for (name, has_effect, attempts, want) in cases {
+            let mut attempt_log = AttemptLog::new(*has_effect);
             for attempt in *attempts {
-                attempt_log.departed();
+                attempt_log.started();
                 if let Some(may_be_executed) = attempt {
                     attempt_log.failed("a:1", "no".to_owned(), *may_be_executed);
                 }
@@ -125,13 +126,13 @@ mod tests {
     }
 
     #[test]
-    fn the_message_says_who_was_asked_and_what_they_said() {
+    fn the_timeout_error_lists_each_address_and_its_last_error() {
         let mut attempt_log = AttemptLog::new(true);
-        for words in ["first", "connection refused"] {
-            attempt_log.departed();
-            attempt_log.failed("a:1", words.to_owned(), false);
+        for message in ["first", "connection refused"] {
+            attempt_log.started();
+            attempt_log.failed("a:1", message.to_owned(), false);
         }
-        let error = attempt_log.given_up(
+        let error = attempt_log.timeout_error(
             "CreateDatabase",
             Duration::from_secs(10),
             "b:2 has not responded yet",
@@ -144,6 +145,6 @@ mod tests {
         for address in 0..1000 {
             attempt_log.failed(&address.to_string(), String::new(), true);
         }
-        assert_eq!(attempt_log.said.len(), ADDRESSES_MAX);
+        assert_eq!(attempt_log.errors.len(), ADDRESSES_MAX);
     }
 }

@@ -14,25 +14,25 @@ use crate::error::Error;
 use crate::status_text::{describe_status, shortened};
 use crate::topology::Leader;
 
-/// A replica that names no time is not asked again at once.
+/// The shortest delay before an overloaded replica is retried, even if it asks for none.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(10);
 
 /// Why an attempt failed, which decides whether and where to retry.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The replica does not lead; it may know who does.
+    /// The replica is not the leader; it may know which replica is.
     Redirected(Option<Leader>),
-    /// The replica has too much to do.
+    /// The replica is overloaded.
     Overloaded { retry_after: Duration },
-    /// The connection broke, or the replica could not tell what became of the request.
+    /// The connection broke, or the replica does not know the outcome of the request.
     Lost,
-    /// The cluster does not know the client that numbered the request.
+    /// The cluster does not know the client id in the request id.
     ClientUnknown,
-    /// The cluster has forgotten the answer.
+    /// The cluster has evicted the cached result of this request id.
     RequestForgotten,
-    /// An answer: no retry changes it.
+    /// An error that no retry changes.
     Final(Error),
-    /// Whatever answered does not know the call.
+    /// The server does not know the method, or its response cannot be decoded.
     Foreign(Error),
 }
 
@@ -48,7 +48,7 @@ impl Failure {
         }
     }
 
-    /// Whether the attempt that ended so may have been executed.
+    /// Whether an attempt that failed in this way may have been executed.
     pub(crate) fn may_be_executed(&self) -> bool {
         match self {
             Self::Lost | Self::Foreign(_) => true,
@@ -91,8 +91,8 @@ impl Failure {
     }
 
     fn of_code(status: &Status) -> Self {
-        // A status that was made on this side of the wire has a cause: the transport failed, whatever the code.
-        let ours = status.source().is_some();
+        // Only a status created locally has a source. It means that the transport failed, whatever the code.
+        let is_local = status.source().is_some();
         match status.code() {
             Code::Unimplemented
             | Code::InvalidArgument
@@ -102,7 +102,7 @@ impl Failure {
             | Code::Unauthenticated
             | Code::FailedPrecondition
             | Code::OutOfRange
-                if !ours =>
+                if !is_local =>
             {
                 Self::Foreign(Error::protocol(describe_status(status)))
             }
@@ -135,14 +135,14 @@ mod tests {
         status_with_detail(Code::NotFound, "no such thing", kind)
     }
 
-    fn from_here(code: Code) -> Status {
+    fn local_status(code: Code) -> Status {
         let mut status = Status::new(code, "transport error");
         status.set_source(Arc::new(std::io::Error::other("connection reset")));
         status
     }
 
     #[test]
-    fn verdicts() {
+    fn statuses_are_classified() {
         let not_leader =
             |leader| status_with_detail(Code::Unavailable, "", Kind::NotLeader(v1::NotLeader { leader }));
         let overloaded = Kind::Overloaded(v1::Overloaded { retry_after_ms: 40 });
@@ -160,13 +160,13 @@ mod tests {
                 false,
             ),
             (
-                "a redirect to nobody",
+                "a redirect without a leader",
                 not_leader(None),
                 "Redirected(None)",
                 false,
             ),
             (
-                "a redirect to nonsense",
+                "a redirect to an invalid address",
                 not_leader(bad_hint),
                 "Redirected(None)",
                 false,
@@ -222,10 +222,10 @@ mod tests {
                 true,
             ),
             ("a proxy's limit", Status::resource_exhausted(""), "Lost", true),
-            ("a broken connection", from_here(Code::Unknown), "Lost", true),
+            ("a broken connection", local_status(Code::Unknown), "Lost", true),
             (
                 "a broken connection, other code",
-                from_here(Code::PermissionDenied),
+                local_status(Code::PermissionDenied),
                 "Lost",
                 true,
             ),
@@ -250,9 +250,9 @@ mod tests {
     }
 
     #[test]
-    fn words_name_the_causes_once_and_are_short() {
+    fn a_description_names_each_cause_once_and_is_short() {
         assert_eq!(
-            describe_status(&from_here(Code::Unknown)),
+            describe_status(&local_status(Code::Unknown)),
             "Unknown, transport error: connection reset"
         );
         assert_eq!(describe_status(&Status::unavailable("")), "Unavailable");

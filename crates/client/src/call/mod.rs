@@ -2,8 +2,8 @@
 //!
 //! Redirects are followed at once. A request on a broken connection is sent again as soon as a new leader is
 //! known, and an overloaded replica is retried after a delay. A call has at most one attempt in flight. Each
-//! caller drives its own attempts, so retries do not queue behind one another. [`crate::request_ids`] makes it
-//! safe to retry writes.
+//! caller drives its own attempts, so retries do not queue behind one another. [`crate::request_ids`] makes
+//! it safe to retry writes.
 
 mod attempts;
 mod failure;
@@ -32,9 +32,9 @@ use crate::status_text::describe_status;
 use crate::topology::{Route, Topology};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
 
-/// How much longer than the caller a replica is told to care. Both clocks would otherwise ring at once, and the
-/// transport's would take the attempt's place in the error.
-const SLACK: Duration = Duration::from_millis(100);
+/// Added to the timeout that a replica gets. Otherwise both timers would expire together, and the caller
+/// would get the transport's timeout error instead of the call's.
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(100);
 
 /// One attempt of a call.
 pub(crate) type Attempt<A> = BoxFuture<'static, Result<Response<A>, Status>>;
@@ -47,14 +47,14 @@ pub(crate) fn decode<A: Message + Default + 'static>(response: Bytes) -> Result<
     Ok(Box::new(A::decode(response)?))
 }
 
-/// The response that [`decode`] made for the same type.
+/// Unwraps a response that [`decode`] produced for the same type.
 pub(crate) fn downcast<A: 'static>(response: Decoded) -> A {
     *response
         .downcast()
         .expect("the response was decoded as this type")
 }
 
-/// Sends an encoded request to the plan's method.
+/// Sends an encoded request to the method in `options`.
 pub(crate) fn unary(
     transport: Transport,
     options: &CallOptions,
@@ -70,14 +70,14 @@ pub(crate) fn unary(
     })
 }
 
-/// What an attempt may do to the cluster.
+/// The effect of an attempt on the cluster, which decides whether it can be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Nothing, or something that doing twice does not change.
+    /// A read, or an idempotent change.
     None,
-    /// Something that its number keeps from being done twice.
-    Numbered,
-    /// Something that must not be sent again once it may have been done.
+    /// A change that the cluster applies at most once, however often it is sent.
+    Deduplicated,
+    /// A change that must not be sent again once it may have been executed.
     Once,
 }
 
@@ -90,18 +90,19 @@ pub(crate) struct CallOptions {
     pub(crate) name: &'static str,
     pub(crate) target: Target,
     pub(crate) effect: Effect,
-    pub(crate) begun: Instant,
+    pub(crate) started: Instant,
     /// How long the caller waits.
     pub(crate) call_timeout: Duration,
 }
 
-/// Why a call ends without an answer.
+/// Why the retry loop ended without a response.
 #[derive(Debug)]
 pub(crate) enum Stop {
     Error(Error),
-    /// The number of the write means nothing to the cluster; `client` when the whole client does not.
-    Unnumbered {
-        client: bool,
+    /// The cluster rejected the request id. If `client_unknown` is set, it does not know the client id
+    /// either.
+    RequestIdRejected {
+        client_unknown: bool,
     },
 }
 
@@ -112,13 +113,13 @@ impl CallOptions {
             name: path.rsplit('/').next().unwrap_or(path),
             target,
             effect,
-            begun: Instant::now(),
+            started: Instant::now(),
             call_timeout,
         }
     }
 
     pub(crate) fn deadline(&self) -> Instant {
-        self.begun + self.call_timeout
+        self.started + self.call_timeout
     }
 
     pub(crate) fn attempt_log(&self) -> AttemptLog {
@@ -129,12 +130,12 @@ impl CallOptions {
     pub(crate) fn request<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         let left = self.deadline().saturating_duration_since(Instant::now());
-        request.set_timeout(left + SLACK);
+        request.set_timeout(left + TIMEOUT_MARGIN);
         request
     }
 }
 
-/// Refuses what no replica would take.
+/// Rejects a request that is too large for any replica.
 pub(crate) fn check_size(message: &impl prost::Message) -> Result<(), Error> {
     let bytes = message.encoded_len();
     if bytes > REQUEST_BYTES_MAX {
@@ -178,30 +179,31 @@ impl Caller {
         }))
     }
 
-    /// Makes a call that needs no request id, by attempts of any kind.
+    /// Makes a call that needs no request id. `attempt` starts each attempt.
     pub(crate) async fn call_with<A>(
         &self,
         options: CallOptions,
         attempt: impl FnMut(Transport) -> Attempt<A>,
     ) -> Result<Response<A>, Error> {
         let mut attempt_log = options.attempt_log();
-        let driven = self.drive(&options, &mut attempt_log, attempt);
-        match timeout_at(options.deadline(), driven).await {
-            Ok(Ok(answer)) => Ok(answer),
+        let attempts = self.drive(&options, &mut attempt_log, attempt);
+        match timeout_at(options.deadline(), attempts).await {
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(Stop::Error(error))) => Err(error),
-            Ok(Err(Stop::Unnumbered { .. })) => Err(Error::protocol(format!(
+            Ok(Err(Stop::RequestIdRejected { .. })) => Err(Error::protocol(format!(
                 "{} has no request id, but the cluster rejected its request id as unknown",
                 options.name
             ))),
-            Err(_) => Err(self.given_up(&options, &attempt_log)),
+            Err(_) => Err(self.timeout_error(&options, &attempt_log)),
         }
     }
 
-    pub(crate) fn given_up(&self, options: &CallOptions, attempt_log: &AttemptLog) -> Error {
-        attempt_log.given_up(options.name, options.call_timeout, &self.topology.describe())
+    pub(crate) fn timeout_error(&self, options: &CallOptions, attempt_log: &AttemptLog) -> Error {
+        attempt_log.timeout_error(options.name, options.call_timeout, &self.topology.describe())
     }
 
-    /// One attempt after another, until the deadline. Then it stands still: its caller, who waits no longer than that, drops it.
+    /// Retries until the call succeeds or fails for good. After the deadline it sends nothing and stays
+    /// pending, so the caller must apply the timeout.
     pub(crate) async fn drive<A>(
         &self,
         options: &CallOptions,
@@ -216,14 +218,18 @@ impl Caller {
             let Some(route) = router.next().await else {
                 return Err(Stop::Error(Error::closed(attempt_log.outcome())));
             };
-            // Nobody would hear the answer, and what is known of the outcome would be known no more.
+            // The caller would not see the response, and another attempt could turn a known outcome into an
+            // unknown one.
             if Instant::now() >= options.deadline() {
                 std::future::pending::<()>().await;
             }
-            attempt_log.departed();
+            attempt_log.started();
             let attempt = attempt(route.transport.clone());
-            match router.run_attempt(&route, self.topology.awaiting(attempt)).await {
-                AttemptResult::Completed(Ok(answer)) => return Ok(answer),
+            match router
+                .run_attempt(&route, self.topology.await_or_probe(attempt))
+                .await
+            {
+                AttemptResult::Completed(Ok(response)) => return Ok(response),
                 AttemptResult::Completed(Err(status)) => {
                     self.handle_failure(options, attempt_log, &mut router, &route, &status)
                         .await?
@@ -234,14 +240,15 @@ impl Caller {
                         "no response before the leader changed".to_owned(),
                         true,
                     );
-                    self.may_repeat(options, attempt_log, "the leader changed")?;
+                    self.check_retryable(options, attempt_log, "the leader changed")?;
                 }
                 AttemptResult::Closed => return Err(Stop::Error(Error::closed(attempt_log.outcome()))),
             }
         }
     }
 
-    /// Decides whether the failed attempt at `route` is followed by another, and waits where that helps.
+    /// Decides whether to retry after the failed attempt at `route`, and waits first if the replica is
+    /// overloaded.
     async fn handle_failure(
         &self,
         options: &CallOptions,
@@ -255,25 +262,30 @@ impl Caller {
         attempt_log.failed(&route.address, describe_status(status), failure.may_be_executed());
         match failure {
             Failure::Redirected(hint) => router.redirected(route, hint, &self.topology),
-            // Any other will do as well.
+            // Another replica can serve the call.
             Failure::Overloaded { .. } if options.target == Target::Any => router.failed(route),
-            Failure::Overloaded { retry_after } => router.rest(route, retry_after).await,
+            Failure::Overloaded { retry_after } => router.back_off(route, retry_after).await,
             Failure::Lost => {
                 router.failed(route);
-                self.may_repeat(options, attempt_log, &describe_status(status))?;
+                self.check_retryable(options, attempt_log, &describe_status(status))?;
             }
-            Failure::ClientUnknown => return Err(Stop::Unnumbered { client: true }),
-            Failure::RequestForgotten => return Err(Stop::Unnumbered { client: false }),
-            // An earlier attempt may have been executed; only the cluster's own decision tells.
+            Failure::ClientUnknown => return Err(Stop::RequestIdRejected { client_unknown: true }),
+            Failure::RequestForgotten => {
+                return Err(Stop::RequestIdRejected {
+                    client_unknown: false,
+                });
+            }
+            // An earlier attempt may have been executed, and only the state machine's own result can show
+            // whether it was.
             Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_)
                 if unknown_before =>
             {
                 router.failed(route)
             }
             Failure::Final(error) => return Err(Stop::Error(error)),
-            // A leader that does not know the call will not learn it before the deadline; another replica that does
-            // not is none of ours.
-            Failure::Foreign(error) if route.leads || options.target != Target::Leader => {
+            // A leader that does not know the method will not learn it before the deadline. If a call for the
+            // leader got this error from another replica, it is retried.
+            Failure::Foreign(error) if route.is_leader || options.target != Target::Leader => {
                 return Err(Stop::Error(error));
             }
             Failure::Foreign(_) => router.failed(route),
@@ -281,10 +293,15 @@ impl Caller {
         Ok(())
     }
 
-    fn may_repeat(&self, options: &CallOptions, attempt_log: &AttemptLog, why: &str) -> Result<(), Stop> {
+    fn check_retryable(
+        &self,
+        options: &CallOptions,
+        attempt_log: &AttemptLog,
+        why: &str,
+    ) -> Result<(), Stop> {
         match options.effect {
-            Effect::None | Effect::Numbered => Ok(()),
-            Effect::Once => Err(Stop::Error(attempt_log.ended(options.name, why))),
+            Effect::None | Effect::Deduplicated => Ok(()),
+            Effect::Once => Err(Stop::Error(attempt_log.unretryable_error(options.name, why))),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Chooses the replica for the next attempt of a call.
 //!
 //! A new leader is tried at once. A leader that just failed is retried after a pause; in between, the request
-//! goes to another replica, which holds it during an election or redirects it. If no replica is reachable, the
-//! router waits. The caller enforces the deadline.
+//! goes to another replica, which holds it during an election or redirects it. If no replica is reachable,
+//! the router waits. The caller enforces the deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,26 +14,28 @@ use tokio::time::{sleep, timeout};
 
 use crate::topology::{Leader, Route, Topology, View};
 
-/// How long a request waits for news of a leader before another replica is asked, which holds it through the election or knows the way: replicas
-/// tell a crowd of clients one after the other. It grows with each time.
-const ASK_AFTER: Duration = Duration::from_millis(5);
-/// The same for everything else.
+/// How long a request first waits for a new leader to be reported before it goes to another replica, which
+/// holds it during the election or redirects it. The report may be late, because replicas notify their
+/// clients one by one. The pause grows each time.
+const LEADER_PAUSE_FIRST: Duration = Duration::from_millis(5);
+/// The first pause of all other calls and streams.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
-/// Where it ends.
+/// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long an attempt may still be answered after another way has become better. An orderly handover answers what
-/// is under way within this time; a broken connection fails its requests at once and never waits for it. What can be sent again without harm
-/// has none: an old leader that is dead, or does not know yet who leads, says nothing, and a timer of a millisecond takes two.
-const GRACE: Duration = Duration::from_millis(25);
+/// How long a superseded attempt may still get its response. A graceful leadership transfer finishes the
+/// requests in flight within this time, and a broken connection fails them at once. A repeatable attempt gets
+/// no grace: an old leader that is dead or does not know its successor sends nothing, and even a timer of 1
+/// ms takes 2 ms.
+const SUPERSEDED_GRACE: Duration = Duration::from_millis(25);
 
-/// Which replicas may answer.
+/// Which replicas may serve a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// The leader; any other redirects.
+    /// The leader; other replicas redirect.
     Leader,
-    /// Whichever.
+    /// Any replica.
     Any,
-    /// This one.
+    /// Only this replica.
     Node(NodeId),
 }
 
@@ -42,15 +44,15 @@ pub(crate) enum Target {
 pub(crate) struct Router {
     views: watch::Receiver<Arc<View>>,
     target: Target,
-    /// The belief whose leader failed.
-    failed: Option<u64>,
-    /// The replica that was last asked although it is not believed to lead.
-    asked: Option<NodeId>,
+    /// The leader version under which an attempt at the leader failed.
+    failed_version: Option<u64>,
+    /// The replica that was last tried without being the cached leader.
+    last_tried: Option<NodeId>,
     /// Attempts in a row that failed, for [`Target::Any`].
     failures: usize,
     pauses: u32,
     pause_first: Duration,
-    /// What can be sent again without harm leaves for a better way at once.
+    /// The request is safe to send again, so a superseded attempt is abandoned at once.
     repeatable: bool,
 }
 
@@ -58,7 +60,7 @@ pub(crate) struct Router {
 #[derive(Debug)]
 pub(crate) enum AttemptResult<T> {
     Completed(T),
-    /// It was given up: another way is better.
+    /// The attempt was abandoned, because the leader changed or its connection is gone.
     Superseded,
     /// The client was closed.
     Closed,
@@ -67,88 +69,89 @@ pub(crate) enum AttemptResult<T> {
 impl Router {
     pub(crate) fn new(topology: &Topology, target: Target) -> Self {
         let mut views = topology.views();
-        // A route may come from before: what has changed since then must not be missed.
+        // A route may be older than this router, so changes since then must not be missed.
         views.mark_changed();
         Self {
             views,
             target,
-            failed: None,
-            asked: None,
+            failed_version: None,
+            last_tried: None,
             failures: 0,
             pauses: 0,
             pause_first: match target {
-                Target::Leader => ASK_AFTER,
+                Target::Leader => LEADER_PAUSE_FIRST,
                 Target::Any | Target::Node(_) => PAUSE_FIRST,
             },
             repeatable: false,
         }
     }
 
-    /// For what can be sent again without harm.
+    /// Marks the request as safe to send again.
     pub(crate) fn repeatable(mut self) -> Self {
         self.repeatable = true;
         self
     }
 
-    /// For who comes back with thousands of others: it waits for news rather than ask.
-    pub(crate) fn without_hurry(mut self) -> Self {
+    /// For reconnect storms: waits longer for a new leader to be reported before it tries another replica.
+    pub(crate) fn with_longer_pause(mut self) -> Self {
         self.pause_first = PAUSE_FIRST;
         self
     }
 
-    /// Waits for the replica to ask next; `None` when the client was closed.
+    /// Waits for the replica to try next. Returns `None` if the client was closed.
     pub(crate) async fn next(&mut self) -> Option<Route> {
         match self.target {
             Target::Leader => self.next_leader().await,
             Target::Any => self.next_of_any().await,
-            Target::Node(node) => self.next_of(node).await,
+            Target::Node(node) => self.next_of_node(node).await,
         }
     }
 
-    /// The attempt at `route` failed; the next one should not go there at once.
+    /// Records a failed attempt, so that the next one does not go to `route` at once.
     pub(crate) fn failed(&mut self, route: &Route) {
         self.failures += 1;
-        if route.leads {
-            self.failed = Some(route.belief);
+        if route.is_leader {
+            self.failed_version = Some(route.leader_version);
         }
     }
 
-    /// The replica at `route` named `hint`. Who is believed to lead after that is asked at once, unless it is the one
-    /// that has just said no.
+    /// Records a redirect to `hint`. The cached leader is then tried at once, unless it is the replica that
+    /// sent the redirect.
     pub(crate) fn redirected(&mut self, route: &Route, hint: Option<Leader>, topology: &Topology) {
         self.failed(route);
         if let Some(hint) = hint {
-            topology.hinted(hint);
+            topology.on_hint(hint);
         }
     }
 
-    /// The replica at `route` is overloaded: waits until it may be asked again, with jitter, or there is a better one.
-    pub(crate) async fn rest(&mut self, route: &Route, retry_after: Duration) {
-        let rested = sleep(retry_after.mul_f64(1.0 + entropy::random_fraction()));
-        tokio::pin!(rested);
+    /// Waits after the replica at `route` reported overload: for `retry_after` plus jitter, or until the
+    /// route is superseded.
+    pub(crate) async fn back_off(&mut self, route: &Route, retry_after: Duration) {
+        let backoff = sleep(retry_after.mul_f64(1.0 + entropy::random_fraction()));
+        tokio::pin!(backoff);
         loop {
             tokio::select! {
                 biased;
                 changed = self.views.changed() => {
                     let view = Arc::clone(&self.views.borrow_and_update());
-                    if changed.is_err() || view.closed || self.is_overtaken(route, &view) {
+                    if changed.is_err() || view.closed || self.is_superseded(route, &view) {
                         break;
                     }
                 }
-                () = &mut rested => break,
+                () = &mut backoff => break,
             }
         }
-        self.forgive();
+        self.reset_backoff();
     }
 
-    /// Things go well: whoever leads may be asked at once.
-    pub(crate) fn forgive(&mut self) {
-        self.failed = None;
+    /// Clears the recorded failures, so that the leader may be tried at once.
+    pub(crate) fn reset_backoff(&mut self) {
+        self.failed_version = None;
         self.failures = 0;
         self.pauses = 0;
     }
 
-    /// Waits for `attempt` at `route`, until a better way shows.
+    /// Waits for `attempt` at `route`, unless the route is superseded or the client is closed.
     pub(crate) async fn run_attempt<T>(
         &mut self,
         route: &Route,
@@ -158,13 +161,13 @@ impl Router {
         loop {
             tokio::select! {
                 biased;
-                landed = &mut attempt => return AttemptResult::Completed(landed),
+                result = &mut attempt => return AttemptResult::Completed(result),
                 changed = self.views.changed() => {
                     let view = Arc::clone(&self.views.borrow_and_update());
                     if changed.is_err() || view.closed {
                         return AttemptResult::Closed;
                     }
-                    if self.is_overtaken(route, &view) {
+                    if self.is_superseded(route, &view) {
                         break;
                     }
                 }
@@ -175,14 +178,14 @@ impl Router {
         }
         tokio::select! {
             biased;
-            landed = attempt => AttemptResult::Completed(landed),
-            () = sleep(GRACE) => AttemptResult::Superseded,
+            result = attempt => AttemptResult::Completed(result),
+            () = sleep(SUPERSEDED_GRACE) => AttemptResult::Superseded,
         }
     }
 
-    /// Lets `delay` pass before an attempt at `route`, unless a leader comes to be believed meanwhile, be it the one at
-    /// `route`: what was waited for is over then.
-    pub(crate) async fn hold(&mut self, route: &Route, delay: Duration) -> AttemptResult<()> {
+    /// Waits for `delay` before an attempt at `route`. Any newer leader version supersedes the attempt, even
+    /// one for the same replica, because the delay was chosen for the old one.
+    pub(crate) async fn delay_attempt(&mut self, route: &Route, delay: Duration) -> AttemptResult<()> {
         let newer = async {
             loop {
                 {
@@ -193,7 +196,7 @@ impl Router {
                     if view
                         .leader
                         .as_ref()
-                        .is_some_and(|leader| leader.belief > route.belief)
+                        .is_some_and(|leader| leader.leader_version > route.leader_version)
                     {
                         return AttemptResult::Superseded;
                     }
@@ -208,11 +211,15 @@ impl Router {
             .unwrap_or(AttemptResult::Completed(()))
     }
 
-    fn is_overtaken(&self, route: &Route, view: &View) -> bool {
+    fn is_superseded(&self, route: &Route, view: &View) -> bool {
         match (self.target, &view.leader) {
-            (Target::Leader, Some(leader)) => leader.belief > route.belief && leader.node != route.node,
+            (Target::Leader, Some(leader)) => {
+                leader.leader_version > route.leader_version && leader.node != route.node
+            }
             (Target::Leader, None) => false,
-            (Target::Any | Target::Node(_), _) => view.routes.iter().all(|r| r.link != route.link),
+            (Target::Any | Target::Node(_), _) => {
+                view.routes.iter().all(|r| r.connection_id != route.connection_id)
+            }
         }
     }
 
@@ -231,13 +238,13 @@ impl Router {
             if let Some(leader) = view
                 .leader
                 .as_ref()
-                .filter(|leader| self.failed != Some(leader.belief))
+                .filter(|leader| self.failed_version != Some(leader.leader_version))
             {
                 return Some(leader.clone());
             }
-            if let Some(other) = self.another(&view).filter(|_| paused) {
-                self.asked = Some(other.node);
-                self.failed = None;
+            if let Some(other) = self.next_other(&view).filter(|_| paused) {
+                self.last_tried = Some(other.node);
+                self.failed_version = None;
                 return Some(other);
             }
             tokio::select! {
@@ -251,10 +258,10 @@ impl Router {
         }
     }
 
-    /// The next replica after the one asked last, preferably not the leader; it was tried already.
-    fn another(&self, view: &View) -> Option<Route> {
-        let others = || view.routes.iter().filter(|route| !route.leads);
-        let after = |route: &&Route| Some(route.node) > self.asked;
+    /// The next replica after the one that was last tried. It avoids the leader, which was already tried.
+    fn next_other(&self, view: &View) -> Option<Route> {
+        let others = || view.routes.iter().filter(|route| !route.is_leader);
+        let after = |route: &&Route| Some(route.node) > self.last_tried;
         others()
             .find(after)
             .or_else(|| others().next())
@@ -270,28 +277,28 @@ impl Router {
                 self.views.changed().await.ok()?;
                 continue;
             }
-            // Each replica once, then a pause.
+            // Try each replica once, then pause.
             if self.failures >= replicas {
                 self.failures = 0;
                 self.pauses = self.pauses.saturating_add(1);
                 sleep(self.pause()).await;
                 continue;
             }
-            let next = match self.asked {
-                Some(asked) => view
+            let next = match self.last_tried {
+                Some(last_tried) => view
                     .routes
                     .iter()
-                    .find(|r| r.node > asked)
+                    .find(|r| r.node > last_tried)
                     .or(view.routes.first()),
                 None => view.routes.get(entropy::random_index(replicas)),
             };
             let next = next.cloned();
-            self.asked = next.as_ref().map(|route| route.node);
+            self.last_tried = next.as_ref().map(|route| route.node);
             return next;
         }
     }
 
-    async fn next_of(&mut self, node: NodeId) -> Option<Route> {
+    async fn next_of_node(&mut self, node: NodeId) -> Option<Route> {
         if self.failures > 0 {
             self.pauses = self.pauses.saturating_add(1);
             sleep(self.pause()).await;

@@ -14,28 +14,28 @@ use super::collection::CatalogCollection;
 /// Collections by id, name and alias.
 #[derive(Debug, Default)]
 pub(super) struct CatalogLookup {
-    /// By name.
+    /// Database ids by name.
     databases: HashMap<String, u64>,
-    /// By database and name or alias.
+    /// Collection ids by database id, then by name or alias.
     names: HashMap<u64, HashMap<String, u64>>,
     collections: HashMap<u64, Entry>,
     /// Live query nodes by the epoch of their session.
     nodes: HashMap<u64, Node>,
 }
 
-/// A collection, or what came of it before the collection itself, or is left after it.
+/// A collection and its shard leaderships. Its parts may arrive before the collection itself, or outlast it.
 #[derive(Debug, Default)]
 struct Entry {
-    known: Arc<CatalogCollection>,
-    led: Vec<v1::ShardLeadership>,
+    cached: Arc<CatalogCollection>,
+    leaderships: Vec<v1::ShardLeadership>,
 }
 
 #[derive(Debug, Default)]
 struct Node {
-    /// `None`: its session is over, or has not been heard of yet.
+    /// `None` if the session has ended or its event has not arrived yet.
     worker: Option<v1::Worker>,
-    /// Collections of which it said that it leads shards.
-    leads: BTreeSet<u64>,
+    /// The collections in which the node leads a shard.
+    led_collections: BTreeSet<u64>,
 }
 
 impl CatalogLookup {
@@ -48,28 +48,28 @@ impl CatalogLookup {
 
     /// A collection by its id.
     pub(super) fn get(&self, id: u64) -> Option<Arc<CatalogCollection>> {
-        let known = &self.collections.get(&id)?.known;
-        (known.collection.id == id).then(|| Arc::clone(known))
+        let cached = &self.collections.get(&id)?.cached;
+        (cached.collection.id == id).then(|| Arc::clone(cached))
     }
 
-    /// Takes the events of whole revisions, or a part of the state.
-    pub(super) fn take(&mut self, events: Vec<v1::Event>) {
-        // Whose shard leaders may have changed.
+    /// Applies the events of whole revisions, or a part of the initial state.
+    pub(super) fn apply(&mut self, events: Vec<v1::Event>) {
+        // The collections whose shard leaders may have changed.
         let mut touched = BTreeSet::new();
         for event in events {
             if let Some(before) = event.before.and_then(|before| before.kind) {
-                self.forget(before, &mut touched);
+                self.remove_resource(before, &mut touched);
             }
             if let Some(after) = event.after.and_then(|after| after.kind) {
-                self.learn(after, &mut touched);
+                self.insert_resource(after, &mut touched);
             }
         }
         for id in touched {
-            self.settle(id);
+            self.refresh(id);
         }
     }
 
-    fn learn(&mut self, resource: Kind, touched: &mut BTreeSet<u64>) {
+    fn insert_resource(&mut self, resource: Kind, touched: &mut BTreeSet<u64>) {
         match resource {
             Kind::Database(database) => {
                 self.databases.insert(database.name, database.id);
@@ -80,31 +80,31 @@ impl CatalogLookup {
                     names.insert(name.clone(), collection.id);
                 }
                 touched.insert(collection.id);
-                let known = self.change(collection.id);
-                known.collection = collection;
+                let cached = self.collection_mut(collection.id);
+                cached.collection = collection;
             }
             Kind::Partition(partition) => {
-                let known = self.change(partition.collection_id);
-                known.partitions.insert(partition.name, partition.id);
+                let cached = self.collection_mut(partition.collection_id);
+                cached.partitions.insert(partition.name, partition.id);
             }
             Kind::Index(index) => {
-                let known = self.change(index.collection_id);
-                known.indexes.insert(index.name.clone(), index);
+                let cached = self.collection_mut(index.collection_id);
+                cached.indexes.insert(index.name.clone(), index);
             }
             Kind::Load(load) => {
                 touched.insert(load.collection_id);
-                let known = self.change(load.collection_id);
-                known.load = Some(load);
+                let cached = self.collection_mut(load.collection_id);
+                cached.load = Some(load);
             }
-            Kind::ShardLeadership(led) => {
-                touched.insert(led.collection_id);
-                let node = self.nodes.entry(led.epoch).or_default();
-                node.leads.insert(led.collection_id);
+            Kind::ShardLeadership(leadership) => {
+                touched.insert(leadership.collection_id);
+                let node = self.nodes.entry(leadership.epoch).or_default();
+                node.led_collections.insert(leadership.collection_id);
                 self.collections
-                    .entry(led.collection_id)
+                    .entry(leadership.collection_id)
                     .or_default()
-                    .led
-                    .push(led);
+                    .leaderships
+                    .push(leadership);
             }
             Kind::Session(session) => {
                 let worker = session
@@ -113,26 +113,26 @@ impl CatalogLookup {
                 if worker.is_some() {
                     let node = self.nodes.entry(session.epoch).or_default();
                     node.worker = worker;
-                    touched.extend(&node.leads);
+                    touched.extend(&node.led_collections);
                 }
             }
-            // Collections name their aliases.
+            // Each collection lists its own aliases.
             Kind::Alias(_) => {}
         }
     }
 
-    fn forget(&mut self, resource: Kind, touched: &mut BTreeSet<u64>) {
+    fn remove_resource(&mut self, resource: Kind, touched: &mut BTreeSet<u64>) {
         match resource {
             Kind::Database(database) => {
                 self.databases.remove(&database.name);
-                // One that is only altered keeps its collections; no other is dropped with some.
+                // An altered database keeps its collections, and only an empty database can be dropped.
                 if self.names.get(&database.id).is_some_and(HashMap::is_empty) {
                     self.names.remove(&database.id);
                 }
             }
             Kind::Collection(collection) => {
                 if let Some(names) = self.names.get_mut(&collection.database_id) {
-                    // An alias may be another collection's in the same revision.
+                    // An alias may have moved to another collection in the same revision.
                     let is_own = |name: &String| names.get(name) == Some(&collection.id);
                     let own: Vec<_> = names_of(&collection).filter(|name| is_own(name)).collect();
                     for name in own {
@@ -140,39 +140,48 @@ impl CatalogLookup {
                     }
                 }
                 touched.insert(collection.id);
-                self.change(collection.id).collection = v1::Collection::default();
+                self.collection_mut(collection.id).collection = v1::Collection::default();
             }
             Kind::Partition(partition) => {
                 touched.insert(partition.collection_id);
-                let known = self.change(partition.collection_id);
-                known.partitions.remove(&partition.name);
+                let cached = self.collection_mut(partition.collection_id);
+                cached.partitions.remove(&partition.name);
             }
             Kind::Index(index) => {
                 touched.insert(index.collection_id);
-                self.change(index.collection_id).indexes.remove(&index.name);
+                self.collection_mut(index.collection_id)
+                    .indexes
+                    .remove(&index.name);
             }
             Kind::Load(load) => {
                 touched.insert(load.collection_id);
-                self.change(load.collection_id).load = None;
+                self.collection_mut(load.collection_id).load = None;
             }
-            Kind::ShardLeadership(led) => {
-                touched.insert(led.collection_id);
-                let entry = self.collections.entry(led.collection_id).or_default();
-                let place = |led: &v1::ShardLeadership| (led.shard, led.replica_id, led.worker_id);
-                entry.led.retain(|other| place(other) != place(&led));
-                let leads_more = entry.led.iter().any(|other| other.epoch == led.epoch);
-                if let Some(node) = self.nodes.get_mut(&led.epoch).filter(|_| !leads_more) {
-                    node.leads.remove(&led.collection_id);
-                    if node.is_forgotten() {
-                        self.nodes.remove(&led.epoch);
+            Kind::ShardLeadership(leadership) => {
+                touched.insert(leadership.collection_id);
+                let entry = self.collections.entry(leadership.collection_id).or_default();
+                let identity = |leadership: &v1::ShardLeadership| {
+                    (leadership.shard, leadership.replica_id, leadership.worker_id)
+                };
+                entry
+                    .leaderships
+                    .retain(|other| identity(other) != identity(&leadership));
+                let leads_more = entry
+                    .leaderships
+                    .iter()
+                    .any(|other| other.epoch == leadership.epoch);
+                if let Some(node) = self.nodes.get_mut(&leadership.epoch).filter(|_| !leads_more) {
+                    node.led_collections.remove(&leadership.collection_id);
+                    if node.is_empty() {
+                        self.nodes.remove(&leadership.epoch);
                     }
                 }
             }
             Kind::Session(session) => {
                 if let Some(node) = self.nodes.get_mut(&session.epoch) {
-                    touched.extend(&node.leads);
+                    touched.extend(&node.led_collections);
                     node.worker = None;
-                    if node.is_forgotten() {
+                    if node.is_empty() {
                         self.nodes.remove(&session.epoch);
                     }
                 }
@@ -181,46 +190,49 @@ impl CatalogLookup {
         }
     }
 
-    /// A collection, to be changed. Who has looked it up keeps what it has.
-    fn change(&mut self, id: u64) -> &mut CatalogCollection {
-        Arc::make_mut(&mut self.collections.entry(id).or_default().known)
+    /// Returns a collection for modification. Copies on write, so the results of earlier lookups do not
+    /// change.
+    fn collection_mut(&mut self, id: u64) -> &mut CatalogCollection {
+        Arc::make_mut(&mut self.collections.entry(id).or_default().cached)
     }
 
-    /// Finds the shard leaders of a collection anew, and forgets one of which nothing is left.
-    fn settle(&mut self, id: u64) {
+    /// Recomputes the shard leaders of a collection, or removes its entry if that is empty.
+    fn refresh(&mut self, id: u64) {
         let Some(entry) = self.collections.get(&id) else {
             return;
         };
-        if entry.is_forgotten() {
+        if entry.is_empty() {
             self.collections.remove(&id);
             return;
         }
         let leaders = self.shard_leaders(entry);
-        if leaders != entry.known.shard_leaders {
-            self.change(id).shard_leaders = leaders;
+        if leaders != entry.cached.shard_leaders {
+            self.collection_mut(id).shard_leaders = leaders;
         }
     }
 
     fn shard_leaders(&self, entry: &Entry) -> Vec<v1::ShardLeaders> {
-        let Some(load) = &entry.known.load else {
+        let Some(load) = &entry.cached.load else {
             return Vec::new();
         };
         let leader = |shard: u32, replica_id: u64| {
             let of_shard = entry
-                .led
+                .leaderships
                 .iter()
-                .filter(|led| (led.shard, led.replica_id) == (shard, replica_id));
-            let live = of_shard.filter_map(|led| Some((led, self.nodes.get(&led.epoch)?.worker.as_ref()?)));
-            let (led, worker) = live.min_by_key(|(led, _)| led.leaving)?;
+                .filter(|leadership| (leadership.shard, leadership.replica_id) == (shard, replica_id));
+            let live = of_shard.filter_map(|leadership| {
+                Some((leadership, self.nodes.get(&leadership.epoch)?.worker.as_ref()?))
+            });
+            let (leadership, worker) = live.min_by_key(|(leadership, _)| leadership.leaving)?;
             let node = Some(v1::QueryNode {
-                worker_id: led.worker_id,
+                worker_id: leadership.worker_id,
                 name: worker.name.clone(),
                 address: worker.address.clone(),
                 zone: worker.zone.clone(),
             });
             Some(v1::ShardLeader { replica_id, node })
         };
-        let shards = (0..).zip(&entry.known.collection.shards);
+        let shards = (0..).zip(&entry.cached.collection.shards);
         let shards = shards.map(|(number, shard)| v1::ShardLeaders {
             channel: shard.virtual_channel.clone(),
             leaders: load
@@ -238,19 +250,19 @@ fn names_of(collection: &v1::Collection) -> impl Iterator<Item = &String> {
 }
 
 impl Entry {
-    fn is_forgotten(&self) -> bool {
-        let known = &self.known;
-        known.collection.id == 0
-            && known.load.is_none()
-            && self.led.is_empty()
-            && known.partitions.is_empty()
-            && known.indexes.is_empty()
+    fn is_empty(&self) -> bool {
+        let cached = &self.cached;
+        cached.collection.id == 0
+            && cached.load.is_none()
+            && self.leaderships.is_empty()
+            && cached.partitions.is_empty()
+            && cached.indexes.is_empty()
     }
 }
 
 impl Node {
-    fn is_forgotten(&self) -> bool {
-        self.worker.is_none() && self.leads.is_empty()
+    fn is_empty(&self) -> bool {
+        self.worker.is_none() && self.led_collections.is_empty()
     }
 }
 

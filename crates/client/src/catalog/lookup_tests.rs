@@ -99,10 +99,10 @@ fn leads(epoch: u64, (replica_id, shard): (u64, u32), leaving: bool) -> Kind {
     })
 }
 
-/// By shard: each replica with its leader.
+/// Formats the leader of each replica, shard by shard.
 fn leaders(lookup: &CatalogLookup) -> String {
-    let known = lookup.get(7).expect("collection 7");
-    let shards = known.shard_leaders.iter().map(|shard| {
+    let cached = lookup.get(7).expect("collection 7");
+    let shards = cached.shard_leaders.iter().map(|shard| {
         let leaders = shard.leaders.iter().map(|leader| {
             let node = leader.node.as_ref().map_or("", |node| &node.name);
             format!("{}:{node}", leader.replica_id)
@@ -113,7 +113,7 @@ fn leaders(lookup: &CatalogLookup) -> String {
 }
 
 #[test]
-fn collections_are_found_by_what_they_are_called_now() {
+fn collections_are_found_by_their_current_names_and_aliases() {
     let (default, books) = (database(1, "default"), collection(7, "books", &["b"]));
     let steps: Vec<(&str, Vec<v1::Event>, &[(&str, u64)])> = vec![
         ("nothing", vec![], &[("books", 0)]),
@@ -123,7 +123,7 @@ fn collections_are_found_by_what_they_are_called_now() {
             &[("books", 7), ("b", 7), ("c", 0)],
         ),
         (
-            "an alias moves to another one that comes first",
+            "an alias moves to a collection whose event comes first",
             vec![
                 new(collection(8, "maps", &["b"])),
                 event(Some(books), Some(collection(7, "books", &[]))),
@@ -151,13 +151,13 @@ fn collections_are_found_by_what_they_are_called_now() {
     ];
     let mut lookup = CatalogLookup::default();
     for (name, events, want) in steps {
-        lookup.take(events);
-        for (called, id) in want {
+        lookup.apply(events);
+        for (lookup_name, id) in want {
             for database in ["", "default"] {
                 let found = lookup
-                    .find(database, called)
+                    .find(database, lookup_name)
                     .map_or(0, |found| found.collection.id);
-                assert_eq!(found, *id, "{name}: {called}");
+                assert_eq!(found, *id, "{name}: {lookup_name}");
             }
         }
         assert!(lookup.find("another", "old_books").is_none());
@@ -182,7 +182,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
         ),
         ("it is now", vec![new(session(2, "q2"))], "31:q1 | 31:q1 32:q2"),
         (
-            "the next one leads, too",
+            "a successor leads too",
             vec![
                 new(session(3, "q3")),
                 new(leads(3, one, false)),
@@ -191,7 +191,7 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
             "31:q3 | 31:q1 32:q2",
         ),
         (
-            "which dies before the other has let go",
+            "the successor dies before the old leader has released the shard",
             vec![gone(session(3, "q3"))],
             "31:q1 | 31:q1 32:q2",
         ),
@@ -218,13 +218,13 @@ fn shard_leaders_follow_loads_nodes_and_their_sessions() {
     ];
     let mut lookup = CatalogLookup::default();
     for (name, events, want) in steps {
-        lookup.take(events);
+        lookup.apply(events);
         assert_eq!(leaders(&lookup), want, "{name}");
     }
     assert!(!lookup.get(7).expect("it is there").is_searchable());
 }
 
-/// What a collection with everything consists of.
+/// All the resources of one loaded and indexed collection.
 fn everything() -> Vec<Kind> {
     vec![
         database(1, "default"),
@@ -240,30 +240,30 @@ fn everything() -> Vec<Kind> {
 }
 
 #[test]
-fn the_order_of_a_state_does_not_matter_and_nothing_stays_of_what_is_gone() {
+fn event_order_does_not_matter_and_deletions_leave_nothing_behind() {
     let count = everything().len();
-    for turn in 0..count {
+    for rotation in 0..count {
         let mut events = everything();
-        events.rotate_left(turn);
-        if turn % 2 == 1 {
+        events.rotate_left(rotation);
+        if rotation % 2 == 1 {
             events.reverse();
         }
         let mut lookup = CatalogLookup::default();
         // One by one, as if each were the last of a message.
         for kind in events.clone() {
-            lookup.take(vec![new(kind)]);
+            lookup.apply(vec![new(kind)]);
         }
         let books = lookup.find("", "b").expect("it is there");
-        assert_eq!(leaders(&lookup), "31:q1 | 31:q1", "{turn}");
+        assert_eq!(leaders(&lookup), "31:q1 | 31:q1", "{rotation}");
         assert!(books.is_searchable() && books.is_loaded(71) && books.indexes.contains_key("vec"));
         assert_eq!(books.partitions.get("p"), Some(&71));
         for kind in events {
-            lookup.take(vec![gone(kind)]);
+            lookup.apply(vec![gone(kind)]);
         }
         assert_eq!(
             books.partitions.len(),
             2,
-            "who has looked it up keeps what it has"
+            "the result of an earlier lookup does not change"
         );
         assert!(
             lookup.collections.is_empty() && lookup.nodes.is_empty(),
@@ -288,10 +288,10 @@ fn partitions_are_loaded_by_name_or_by_exception() {
             partition_ids,
             ..Default::default()
         });
-        let known = CatalogCollection {
+        let cached = CatalogCollection {
             load,
             ..Default::default()
         };
-        assert_eq!(known.is_loaded(9), want, "{:?}", known.load);
+        assert_eq!(cached.is_loaded(9), want, "{:?}", cached.load);
     }
 }

@@ -20,10 +20,10 @@ use lookup::CatalogLookup;
 use state::CacheState;
 pub(crate) use sync::CatalogSync;
 
-/// Older answers are refused, unless the caller says otherwise: three times as long as a healthy cluster is silent.
+/// The default limit on staleness: three times the longest silence of a healthy cluster.
 const AGE_MAX: Duration = Duration::from_secs(15);
-/// A revision that is waited for is asked for again after this time, in case somebody else's question took the place of this one.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// A waiter requests its revision again after this time, in case another waiter's request replaced it.
+const REPEAT_REQUEST_AFTER: Duration = Duration::from_millis(500);
 
 /// An in-memory cache of the catalog, for proxies that look up collections on every request.
 ///
@@ -92,7 +92,7 @@ impl Catalog {
     /// [`Error::Unavailable`] if the cache is too stale or has not been filled yet. The message gives its age
     /// and the cause.
     pub fn collection(&self, database: &str, name: &str) -> Result<Option<Arc<CatalogCollection>>, Error> {
-        self.look(|lookup| lookup.find(database, name))
+        self.read_fresh(|lookup| lookup.find(database, name))
     }
 
     /// Looks up a collection by id.
@@ -100,13 +100,13 @@ impl Catalog {
     /// # Errors
     /// See [`Self::collection`].
     pub fn collection_by_id(&self, id: u64) -> Result<Option<Arc<CatalogCollection>>, Error> {
-        self.look(|lookup| lookup.get(id))
+        self.read_fresh(|lookup| lookup.get(id))
     }
 
     /// Returns the cache's revision and staleness. Later lookups see this revision or a newer one.
     #[must_use]
     pub fn status(&self) -> CatalogStatus {
-        self.sync.known.borrow().status()
+        self.sync.state.borrow().status()
     }
 
     /// The former name of [`Self::status`].
@@ -123,20 +123,20 @@ impl Catalog {
     /// [`Error::Unavailable`] if the client's deadline expires.
     pub async fn reached(&self, revision: u64) -> Result<(), Error> {
         let deadline = Instant::now() + self.handle.call_timeout();
-        let (mut known, mut views) = (self.sync.known.subscribe(), self.handle.core().topology.views());
+        let (mut state, mut views) = (self.sync.state.subscribe(), self.handle.core().topology.views());
         loop {
-            self.sync.ask(revision);
-            let until = deadline.min(Instant::now() + ASK_AGAIN);
+            self.sync.request_revision(revision);
+            let until = deadline.min(Instant::now() + REPEAT_REQUEST_AFTER);
             tokio::select! {
                 biased;
-                _ = known.wait_for(|known| known.revision >= Some(revision)) => return Ok(()),
+                _ = state.wait_for(|state| state.revision >= Some(revision)) => return Ok(()),
                 () = closed(&mut views) => return Err(Error::closed(Outcome::NotExecuted)),
                 () = sleep_until(until) => {}
             }
             if until == deadline {
                 let call_timeout = self.handle.call_timeout();
                 let why = format!("the catalog did not reach revision {revision} within {call_timeout:?}");
-                return Err(self.unavailable(&self.sync.known.borrow(), &why));
+                return Err(self.unavailable(&self.sync.state.borrow(), &why));
             }
         }
     }
@@ -147,34 +147,34 @@ impl Catalog {
     /// # Errors
     /// [`Error::Unavailable`] if the client's deadline expires.
     pub async fn refresh(&self) -> Result<u64, Error> {
-        let (asked, request) = (Instant::now(), v1::HasCollectionRequest::default());
-        let answer = Root::new(self.handle.clone()).has_collection(request).await?;
-        let revision = answer.position.unwrap_or_default().revision;
+        let (requested_at, request) = (Instant::now(), v1::HasCollectionRequest::default());
+        let response = Root::new(self.handle.clone()).has_collection(request).await?;
+        let revision = response.position.unwrap_or_default().revision;
         self.reached(revision).await?;
-        self.sync.known.send_if_modified(|known| {
-            known.completed(Some(asked));
-            // Nobody waits for that.
+        self.sync.state.send_if_modified(|state| {
+            state.mark_complete(Some(requested_at));
+            // No waiter needs a notification of this change.
             false
         });
         Ok(revision)
     }
 
-    fn look<T>(&self, find: impl FnOnce(&CatalogLookup) -> T) -> Result<T, Error> {
-        let known = self.sync.known.borrow();
-        let age = known.status().age;
-        if known.revision.is_some() && age.unwrap_or(Duration::MAX) <= self.age_max {
-            return Ok(find(&known.lookup));
+    fn read_fresh<T>(&self, find: impl FnOnce(&CatalogLookup) -> T) -> Result<T, Error> {
+        let state = self.sync.state.borrow();
+        let age = state.status().age;
+        if state.revision.is_some() && age.unwrap_or(Duration::MAX) <= self.age_max {
+            return Ok(find(&state.lookup));
         }
         let why = match age {
             Some(age) => format!("the catalog cache has been out of sync for {age:.1?}"),
             None => "the catalog cache has not synced yet; refresh it first".to_owned(),
         };
-        Err(self.unavailable(&known, &why))
+        Err(self.unavailable(&state, &why))
     }
 
-    fn unavailable(&self, known: &CacheState, why: &str) -> Error {
-        let trouble = known.trouble.clone();
-        let now = trouble.unwrap_or_else(|| self.handle.core().topology.describe());
+    fn unavailable(&self, state: &CacheState, why: &str) -> Error {
+        let last_error = state.last_error.clone();
+        let now = last_error.unwrap_or_else(|| self.handle.core().topology.describe());
         Error::Unavailable {
             outcome: Outcome::NotExecuted,
             why: format!("{why}; now {now}"),

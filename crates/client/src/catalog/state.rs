@@ -12,32 +12,33 @@ use crate::watch::WatchItem;
 #[derive(Debug, Default)]
 pub(super) struct CacheState {
     pub(super) lookup: CatalogLookup,
-    /// Its revision; `None` before there was a first whole state: then the book is not to be read.
+    /// `None` until the first complete state has arrived; `lookup` must not be read before that.
     pub(super) revision: Option<u64>,
-    /// Everything that had changed by then is in the book.
+    /// `lookup` includes every change made before this time.
     pub(super) complete_at: Option<Instant>,
-    /// Why nothing new comes, when that is known.
-    pub(super) trouble: Option<String>,
+    /// Why the watch is failing, if that is known.
+    pub(super) last_error: Option<String>,
     /// Replaces `lookup` once it is complete and at least as new.
     rebuilding: Option<CatalogLookup>,
 }
 
 impl CacheState {
-    /// Takes what was heard up to `revision`, which is `None` while a state is under way.
-    pub(super) fn take(
+    /// Applies the watch items up to `revision`, which is `None` while a full state is arriving.
+    pub(super) fn apply(
         &mut self,
         items: impl Iterator<Item = WatchItem>,
         revision: Option<u64>,
         complete_at: Option<Instant>,
     ) {
-        self.trouble = None;
+        self.last_error = None;
         for item in items {
             match item {
                 WatchItem::Events { events, .. } => {
-                    self.rebuilding.as_mut().unwrap_or(&mut self.lookup).take(events);
+                    self.rebuilding.as_mut().unwrap_or(&mut self.lookup).apply(events);
                 }
                 WatchItem::Reset => self.rebuilding = Some(CatalogLookup::default()),
-                // The revision says the first; the second is for watches that end by it.
+                // `revision` already covers `Synced`, and `Compacted` is only for watches that end on
+                // compaction.
                 WatchItem::Synced { .. } | WatchItem::Compacted { .. } => {}
             }
         }
@@ -46,12 +47,12 @@ impl CacheState {
                 self.lookup = lookup;
             }
             self.revision = revision;
-            self.completed(complete_at);
+            self.mark_complete(complete_at);
         }
     }
 
-    /// Everything that had changed by `at` is in the book.
-    pub(super) fn completed(&mut self, at: Option<Instant>) {
+    /// Records that `lookup` includes every change made before `at`.
+    pub(super) fn mark_complete(&mut self, at: Option<Instant>) {
         self.complete_at = self.complete_at.max(at);
     }
 }
@@ -82,8 +83,8 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_looked_up_is_whole_and_never_goes_back() {
-        // What is heard, up to which revision; then the revision, and which collections there are.
+    fn lookups_see_a_complete_revision_that_never_decreases() {
+        // The items and their revision; then the expected revision and collections.
         let steps: Vec<(&str, Vec<WatchItem>, Option<u64>, Option<u64>, &[u64])> = vec![
             ("nothing yet", vec![], None, None, &[]),
             ("a part of the state", vec![collection(1)], None, None, &[]),
@@ -91,7 +92,7 @@ mod tests {
             ("a change", vec![collection(3)], Some(6), Some(6), &[1, 2, 3]),
             ("progress", vec![], Some(8), Some(8), &[1, 2, 3]),
             (
-                "history is gone",
+                "the history was compacted",
                 vec![WatchItem::Reset, collection(2)],
                 None,
                 Some(8),
@@ -106,12 +107,12 @@ mod tests {
             ),
             ("it goes on", vec![collection(4)], Some(9), Some(9), &[2, 4]),
         ];
-        let mut known = CacheState::default();
-        for (name, heard, up_to, revision, want) in steps {
-            known.take(heard.into_iter(), up_to, None);
-            let is_there = |id: &u64| known.revision.is_some() && known.lookup.get(*id).is_some();
-            let there: Vec<u64> = (1..=4).filter(is_there).collect();
-            assert_eq!((known.revision, &there[..]), (revision, want), "{name}");
+        let mut state = CacheState::default();
+        for (name, items, up_to, revision, want) in steps {
+            state.apply(items.into_iter(), up_to, None);
+            let exists = |id: &u64| state.revision.is_some() && state.lookup.get(*id).is_some();
+            let found: Vec<u64> = (1..=4).filter(exists).collect();
+            assert_eq!((state.revision, &found[..]), (revision, want), "{name}");
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::core::Core;
 use crate::topology::{Topology, closed};
 use crate::watch::{OnCompaction, WatchDriver};
 
-/// All that the catalog is made of. Collections name their aliases.
+/// The resources that make up the catalog. Aliases are omitted, because each collection lists its own.
 const KINDS: [ResourceKind; 7] = [
     ResourceKind::Database,
     ResourceKind::Collection,
@@ -26,83 +26,83 @@ const KINDS: [ResourceKind; 7] = [
     ResourceKind::Load,
     ResourceKind::Index,
 ];
-/// A pause after a replica has refused the watch: it may be of an older release.
-const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a replica has rejected the watch, perhaps because it runs an older release.
+const REJECTED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The catalog cache of one client, shared with the task that updates it.
 #[derive(Debug)]
 pub(crate) struct CatalogSync {
-    pub(super) known: watch::Sender<CacheState>,
-    /// The revision that somebody waits for; the last wish counts.
+    pub(super) state: watch::Sender<CacheState>,
+    /// The revision that a caller waits for; the latest request wins.
     wanted: watch::Sender<u64>,
 }
 
 impl CatalogSync {
     /// Starts the task, which ends with the client.
     pub(crate) fn start(core: &Arc<Core>) -> Self {
-        let (known, wanted) = (watch::Sender::default(), watch::Sender::new(0));
-        let (topology, wishes) = (Arc::clone(&core.topology), wanted.subscribe());
+        let (state, wanted) = (watch::Sender::default(), watch::Sender::new(0));
+        let (topology, wanted_revisions) = (Arc::clone(&core.topology), wanted.subscribe());
         let sync = Self {
-            known: known.clone(),
+            state: state.clone(),
             wanted,
         };
         core.spawn(async move {
             let mut views = topology.views();
             tokio::select! {
-                () = follow(&topology, &known, wishes) => {}
+                () = follow(&topology, &state, wanted_revisions) => {}
                 () = closed(&mut views) => {}
             }
         });
         sync
     }
 
-    /// Wishes to hear as soon as `revision` is reached.
-    pub(super) fn ask(&self, revision: u64) {
+    /// Asks the task to update the cache as soon as `revision` is reached.
+    pub(super) fn request_revision(&self, revision: u64) {
         self.wanted.send_replace(revision);
     }
 }
 
-async fn follow(topology: &Topology, known: &watch::Sender<CacheState>, mut wanted: watch::Receiver<u64>) {
+async fn follow(topology: &Topology, state: &watch::Sender<CacheState>, mut wanted: watch::Receiver<u64>) {
     let request = v1::WatchRequest {
         with_state: true,
         kinds: KINDS.map(i32::from).to_vec(),
         ..Default::default()
     };
-    let mut watching = WatchDriver::new(topology, request, OnCompaction::Restart);
+    let mut driver = WatchDriver::new(topology, request, OnCompaction::Restart);
     loop {
-        let (revision, can_reopen) = (watching.revision(), watching.can_reopen());
+        let (revision, can_reopen) = (driver.revision(), driver.can_reopen());
         let advanced = tokio::select! {
             biased;
-            advanced = watching.advance() => advanced,
-            Ok(wish) = later(&mut wanted, revision), if can_reopen => {
-                watching.reopen(wish);
+            advanced = driver.advance() => advanced,
+            Ok(wanted_revision) = next_wanted(&mut wanted, revision), if can_reopen => {
+                driver.reopen(wanted_revision);
                 continue;
             }
         };
         match advanced {
             Some(Ok(())) => {
-                let (revision, complete_at) = (watching.revision(), watching.complete_at());
-                let heard = watching.ready.drain(..);
-                known.send_modify(|known| known.take(heard, revision, complete_at));
+                let (revision, complete_at) = (driver.revision(), driver.complete_at());
+                let items = driver.ready.drain(..);
+                state.send_modify(|state| state.apply(items, revision, complete_at));
             }
             Some(Err(error)) => {
                 tracing::warn!(%error, "the catalog cache cannot watch the cluster");
-                known.send_modify(|known| known.trouble = Some(error.to_string()));
-                sleep(REFUSED_PAUSE).await;
+                state.send_modify(|state| state.last_error = Some(error.to_string()));
+                sleep(REJECTED_PAUSE).await;
             }
-            // A watch that begins anew does not end.
+            // Unreachable in practice: a watch with `OnCompaction::Restart` does not end.
             None => return,
         }
     }
 }
 
-/// Waits for a new wish for something later than `revision`.
-async fn later(wanted: &mut watch::Receiver<u64>, revision: Option<u64>) -> Result<u64, RecvError> {
+/// Waits until a caller requests a revision after `revision`.
+async fn next_wanted(wanted: &mut watch::Receiver<u64>, revision: Option<u64>) -> Result<u64, RecvError> {
     loop {
         wanted.changed().await?;
-        let wish = *wanted.borrow_and_update();
-        if Some(wish) > revision {
-            return Ok(wish);
+        let wanted_revision = *wanted.borrow_and_update();
+        if Some(wanted_revision) > revision {
+            return Ok(wanted_revision);
         }
     }
 }

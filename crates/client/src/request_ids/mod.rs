@@ -1,9 +1,9 @@
 //! Request ids, which let the client retry a write that the cluster then applies at most once.
 //!
-//! The client registers one random client id before its first write. Each write takes the next sequence number
-//! and keeps it for all its attempts. The cluster caches the results above the client's *floor*, and responds
-//! to a repeated number from that cache. It rejects a number below the floor, and any number of an unknown
-//! client, without executing it.
+//! The client registers one random client id before its first write. Each write takes the next sequence
+//! number and keeps it for all its attempts. The cluster caches the results above the client's *floor*, and
+//! responds to a repeated number from that cache. It rejects a number below the floor, and any number of an
+//! unknown client, without executing it.
 //!
 //! A number is *settled* when its [`RequestIdGuard`] is dropped: the caller has the response or has given up.
 //! The floor is the lowest unsettled number. Callers wait while the numbers above the floor would exceed the
@@ -13,7 +13,8 @@
 //!
 //! 1. A number belongs to one call and is never reused. All attempts carry it, so at most one is executed.
 //! 2. An attempt may arrive after its call has ended. If the number was executed or is below the floor, the
-//!    attempt is not executed. Otherwise it may be, once, and the caller was told that the outcome is unknown.
+//!    attempt is not executed. Otherwise it may be executed once, and the caller has been given an unknown
+//!    outcome.
 //! 3. After "client unknown" or "request forgotten", a write gets a new number only if a replica reported
 //!    every earlier attempt as not executed. Otherwise the caller gets
 //!    [`Outcome::Unknown`](crate::Outcome::Unknown).
@@ -51,8 +52,8 @@ use sequences::SequenceTracker;
 /// Encodes a write with this request id.
 type Encode<'a> = &'a (dyn Fn(v1::RequestId) -> Bytes + Sync);
 
-/// New numbers that one write may take: each was answered by "client unknown" at once, and a cluster that goes on
-/// like that is broken.
+/// The most request ids that one write may use. It takes another only after the cluster rejected the last one
+/// as unknown, and a cluster that keeps doing so is broken.
 pub(crate) const REQUEST_IDS_MAX: u32 = 4;
 
 /// Issues the request ids of one client, and sends unary writes with them.
@@ -60,16 +61,18 @@ pub(crate) const REQUEST_IDS_MAX: u32 = 4;
 pub(crate) struct RequestIds {
     caller: Caller,
     current: Mutex<Option<Arc<Registered>>>,
-    /// Who holds the permit registers; the others wait. A caller that gives up passes it on.
-    turn: Semaphore,
+    /// The caller that holds the permit registers the client, and the others wait. If it gives up, the next
+    /// one takes over.
+    registration: Semaphore,
 }
 
-/// A client id that the cluster knows, and its numbers.
+/// A registered client id and its sequence numbers.
 #[derive(Debug)]
 struct Registered {
     client: ClientId,
     sequences: Mutex<SequenceTracker>,
-    /// How many numbers may be given until the floor rises. Closed when the cluster has forgotten the id.
+    /// How many more numbers may be issued before the floor must rise. Closed when the cluster has evicted
+    /// the client.
     window: Semaphore,
 }
 
@@ -85,19 +88,19 @@ impl RequestIds {
         Self {
             caller,
             current: Mutex::new(None),
-            turn: Semaphore::new(1),
+            registration: Semaphore::new(1),
         }
     }
 
-    /// The cluster does not know the client of `number` any more.
-    pub(crate) fn forgotten(&self, number: &RequestIdGuard) {
+    /// Records that the cluster no longer knows the client id in `id`.
+    pub(crate) fn on_client_evicted(&self, id: &RequestIdGuard) {
         let mut current = lock(&self.current);
         if current
             .as_ref()
-            .is_some_and(|known| Arc::ptr_eq(known, &number.registered))
+            .is_some_and(|registered| Arc::ptr_eq(registered, &id.registered))
         {
             *current = None;
-            number.registered.window.close();
+            id.registered.window.close();
         }
     }
 
@@ -107,21 +110,21 @@ impl RequestIds {
 }
 
 impl Registered {
-    fn new(client: ClientId, answers_max: u32) -> Self {
-        let answers = usize::try_from(answers_max)
+    fn new(client: ClientId, results_max: u32) -> Self {
+        let cached_results = usize::try_from(results_max)
             .unwrap_or(usize::MAX)
             .min(CLIENT_ANSWERS_MAX);
         Self {
             client,
             sequences: Mutex::new(SequenceTracker::new()),
-            // "Fewer than" that many; but one at least, or there would be no writes.
-            window: Semaphore::new(answers.saturating_sub(1).max(1)),
+            // Stay below the size of the cluster's cache, but allow at least one write.
+            window: Semaphore::new(cached_results.saturating_sub(1).max(1)),
         }
     }
 }
 
 impl RequestIdGuard {
-    /// The request id for an attempt that leaves now.
+    /// The request id for an attempt that is sent now, with the current floor.
     pub(crate) fn request_id(&self) -> v1::RequestId {
         v1::RequestId {
             client_id: self.registered.client.to_bytes().to_vec(),
@@ -146,14 +149,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl RequestIds {
-    /// Takes a number, registering first when need be. Waits while too many are open.
-    pub(crate) async fn number(&self, deadline: Instant) -> Result<RequestIdGuard, Error> {
+    /// Takes the next request id, and registers the client first if necessary. Waits while too many ids are
+    /// unsettled.
+    pub(crate) async fn next_id(&self, deadline: Instant) -> Result<RequestIdGuard, Error> {
         loop {
             let registered = match self.current() {
                 Some(registered) => registered,
                 None => self.register(deadline).await?,
             };
-            // Closed means forgotten in the meantime: register anew.
+            // A closed window means that the client was evicted meanwhile, so register again.
             let permit = registered.window.acquire().await.map(SemaphorePermit::forget);
             if permit.is_ok() {
                 let sequence = lock(&registered.sequences).take();
@@ -163,8 +167,8 @@ impl RequestIds {
     }
 
     async fn register(&self, deadline: Instant) -> Result<Arc<Registered>, Error> {
-        let _turn = self
-            .turn
+        let _permit = self
+            .registration
             .acquire()
             .await
             .map_err(|_| Error::protocol("the client's registration lock was closed"))?;
@@ -182,20 +186,20 @@ impl RequestIds {
             Effect::None,
             call_timeout,
         );
-        let answer: v1::RegisterResponse = self.caller.call(options, &request).await?.into_inner();
-        let registered = Arc::new(Registered::new(client, answer.answers_max));
+        let response: v1::RegisterResponse = self.caller.call(options, &request).await?.into_inner();
+        let registered = Arc::new(Registered::new(client, response.answers_max));
         *lock(&self.current) = Some(Arc::clone(&registered));
         tracing::debug!(%client, "registered the client with the cluster");
         Ok(registered)
     }
 
-    /// Makes a numbered write.
+    /// Sends a write with a request id.
     pub(crate) async fn write<W>(&self, call_timeout: Duration, write: W) -> Result<W::Answer, Error>
     where
         W: Unary<Answer: Message + Default>,
     {
         check_size(&write)?;
-        let options = CallOptions::new(W::PATH, Target::Leader, Effect::Numbered, call_timeout);
+        let options = CallOptions::new(W::PATH, Target::Leader, Effect::Deduplicated, call_timeout);
         let encode = |id| write.clone().numbered(id).encode_to_vec().into();
         let response = self.write_encoded(options, &encode, decode::<W::Answer>).await?;
         Ok(downcast(response.into_inner()))
@@ -211,7 +215,7 @@ impl RequestIds {
             let mut attempt_log = options.attempt_log();
             let attempts = self.write_attempts(&options, &mut attempt_log, encode, decode);
             let response = timeout_at(options.deadline(), attempts).await;
-            response.unwrap_or_else(|_| Err(self.caller.given_up(&options, &attempt_log)))
+            response.unwrap_or_else(|_| Err(self.caller.timeout_error(&options, &attempt_log)))
         })
     }
 
@@ -223,28 +227,28 @@ impl RequestIds {
         decode: Decode,
     ) -> Result<Response<Decoded>, Error> {
         for _ in 0..REQUEST_IDS_MAX {
-            let number = self.number(options.deadline()).await?;
-            let attempt = |transport| unary(transport, options, encode(number.request_id()), decode);
+            let id = self.next_id(options.deadline()).await?;
+            let attempt = |transport| unary(transport, options, encode(id.request_id()), decode);
             match self.caller.drive(options, attempt_log, attempt).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(Stop::Error(error)) => return Err(error),
-                Err(Stop::Unnumbered { client }) => {
-                    if client {
-                        self.forgotten(&number);
+                Err(Stop::RequestIdRejected { client_unknown }) => {
+                    if client_unknown {
+                        self.on_client_evicted(&id);
                     }
                     if attempt_log.may_be_executed() {
                         let why = "the cluster evicted this client while the write was in flight";
-                        return Err(attempt_log.ended(options.name, why));
+                        return Err(attempt_log.unretryable_error(options.name, why));
                     }
                 }
             }
         }
-        Err(never_known(options.name))
+        Err(always_unknown_error(options.name))
     }
 }
 
-/// The error for a write that has used up its numbers.
-pub(crate) fn never_known(call: &str) -> Error {
+/// The error for a write that has used [`REQUEST_IDS_MAX`] request ids.
+pub(crate) fn always_unknown_error(call: &str) -> Error {
     Error::protocol(format!(
         "{call}: the cluster registered this client and then rejected it as unknown, {REQUEST_IDS_MAX} times \
          in a row"
@@ -255,7 +259,7 @@ pub(crate) fn never_known(call: &str) -> Error {
 mod tests {
     use super::*;
 
-    fn number(registered: &Arc<Registered>) -> Option<RequestIdGuard> {
+    fn try_next_id(registered: &Arc<Registered>) -> Option<RequestIdGuard> {
         registered.window.try_acquire().ok()?.forget();
         Some(RequestIdGuard {
             registered: Arc::clone(registered),
@@ -264,10 +268,10 @@ mod tests {
     }
 
     #[test]
-    fn fewer_numbers_are_open_than_the_cluster_keeps_answers() {
+    fn fewer_ids_are_unsettled_than_the_cluster_caches_results() {
         for (answers_max, want) in [(0, 1), (1, 1), (2, 1), (8, 7), (1024, 1023), (u32::MAX, 1023)] {
             let registered = Arc::new(Registered::new(ClientId(1), answers_max));
-            let open: Vec<RequestIdGuard> = std::iter::from_fn(|| number(&registered)).collect();
+            let open: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
             assert_eq!(open.len(), want, "{answers_max}");
         }
     }
@@ -275,33 +279,33 @@ mod tests {
     #[test]
     fn the_span_above_the_floor_is_bounded_not_only_the_count() {
         let registered = Arc::new(Registered::new(ClientId(1), 4));
-        let mut open: Vec<RequestIdGuard> = std::iter::from_fn(|| number(&registered)).collect();
+        let mut open: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
         let oldest = open.remove(0);
         drop(open);
         assert!(
-            number(&registered).is_none(),
+            try_next_id(&registered).is_none(),
             "the oldest still holds the floor down"
         );
         assert_eq!(oldest.request_id().floor, 1);
         drop(oldest);
-        let next: Vec<RequestIdGuard> = std::iter::from_fn(|| number(&registered)).collect();
+        let next: Vec<RequestIdGuard> = std::iter::from_fn(|| try_next_id(&registered)).collect();
         let ids: Vec<_> = next.iter().map(|n| (n.sequence, n.request_id().floor)).collect();
         assert_eq!(ids, [(4, 4), (5, 4), (6, 4)]);
     }
 
     #[test]
-    fn only_the_current_registration_is_forgotten() {
+    fn an_eviction_affects_only_the_registration_that_it_names() {
         let topology = Arc::new(crate::topology::Topology::new([], None));
         let request_ids = RequestIds::new(Caller { topology });
         let (old, new) = (Registered::new(ClientId(1), 4), Registered::new(ClientId(2), 4));
         let (old, new) = (Arc::new(old), Arc::new(new));
         *lock(&request_ids.current) = Some(Arc::clone(&new));
-        request_ids.forgotten(&number(&old).expect("a number"));
+        request_ids.on_client_evicted(&try_next_id(&old).expect("a request id"));
         assert!(
             request_ids.current().is_some(),
-            "an answer to an old number says nothing of the new id"
+            "the rejection of an old client id does not affect the new one"
         );
-        request_ids.forgotten(&number(&new).expect("a number"));
+        request_ids.on_client_evicted(&try_next_id(&new).expect("a request id"));
         assert!(request_ids.current().is_none());
         assert!(new.window.is_closed());
     }

@@ -20,7 +20,7 @@ impl SequenceTracker {
         }
     }
 
-    /// The next number, open from now on.
+    /// Issues the next number, which stays open until it is settled.
     pub(super) fn take(&mut self) -> u64 {
         let number = self.next;
         self.next += 1;
@@ -47,14 +47,18 @@ mod tests {
 
     #[test]
     fn the_floor_rises_when_the_oldest_is_settled() {
-        // How many are taken first; then what is settled, and the floor and its rise after each.
+        // How many numbers are taken first; then each settled number, with the floor and its rise afterwards.
         type Steps = &'static [(u64, u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
             ("in order", 3, &[(1, 2, 1), (2, 3, 1), (3, 4, 1)]),
             ("the oldest last", 3, &[(3, 1, 0), (2, 1, 0), (1, 4, 3)]),
             ("a gap", 3, &[(2, 1, 0), (1, 3, 2), (3, 4, 1)]),
-            ("twice is once", 2, &[(1, 2, 1), (1, 2, 0), (2, 3, 1)]),
-            ("a number never given", 1, &[(9, 1, 0), (1, 2, 1)]),
+            (
+                "settling twice has no effect",
+                2,
+                &[(1, 2, 1), (1, 2, 0), (2, 3, 1)],
+            ),
+            ("a number that was never issued", 1, &[(9, 1, 0), (1, 2, 1)]),
         ];
         for (name, taken, steps) in cases {
             let mut sequences = SequenceTracker::new();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_api::v1;
 use quorate_host::entropy;
+use quorate_types::limits::ROLE_PREEMPT_AFTER_MS_MAX;
 use tokio::sync::{oneshot, watch};
 
 use super::heartbeats::{self, Shared};
@@ -26,7 +27,8 @@ pub struct Campaign {
 
 /// A candidate for a role. It sends heartbeats in the background, across leader changes.
 ///
-/// Dropping it is like a crash: the successor has to wait for the deadline. [`Self::resign`] hands over at once.
+/// Dropping it is like a crash: the successor has to wait for the deadline. [`Self::resign`] hands over at
+/// once.
 #[derive(Debug)]
 pub struct Candidate {
     campaign: Campaign,
@@ -63,8 +65,8 @@ impl Campaign {
         self
     }
 
-    /// Asks a holder of lower priority to stop once it has held the role, and this candidate has been eligible,
-    /// for `hold`, which is at most a day. By default a candidate never preempts.
+    /// Asks a holder of lower priority to stop once it has held the role, and this candidate has been
+    /// eligible, for `hold`, which is at most a day. By default a candidate never preempts.
     #[must_use]
     pub fn preempt_after(mut self, hold: Duration) -> Self {
         self.request.preempt_after_ms = Some(millis(hold));
@@ -81,8 +83,8 @@ impl Campaign {
     /// Registers the candidate, without waiting for the role.
     ///
     /// # Errors
-    /// [`Error::Unavailable`], after which it is safe to try again. [`Error::Refused`] if a setting is invalid,
-    /// a limit is reached or the cluster's feature level is too low.
+    /// [`Error::Unavailable`], after which it is safe to try again. [`Error::Refused`] if a setting is
+    /// invalid, a limit is reached or the cluster's feature level is too low.
     pub async fn start(mut self) -> Result<Candidate, Error> {
         self.request.candidate_id = entropy::random_u128().to_be_bytes().to_vec();
         let core = self.handle.core();
@@ -91,6 +93,8 @@ impl Campaign {
             state: watch::Sender::new(RoleState::Standby),
             intent: watch::Sender::new(Intent {
                 eligible: self.request.eligible,
+                priority: self.request.priority,
+                preempt_after_ms: self.request.preempt_after_ms,
                 released: 0,
             }),
             last_error: watch::Sender::new(None),
@@ -129,6 +133,24 @@ impl Candidate {
     pub fn set_eligible(&self, eligible: bool) {
         self.shared.update(|state, intent| {
             intent.eligible = eligible;
+            state
+        });
+    }
+
+    /// Changes the [priority](Campaign::priority). A holder keeps the role unless another candidate preempts
+    /// it.
+    pub fn set_priority(&self, priority: u32) {
+        self.shared.update(|state, intent| {
+            intent.priority = priority;
+            state
+        });
+    }
+
+    /// Changes the [delay before preempting](Campaign::preempt_after), which is capped at one day. `None`
+    /// never preempts.
+    pub fn set_preempt_after(&self, hold: Option<Duration>) {
+        self.shared.update(|state, intent| {
+            intent.preempt_after_ms = hold.map(|hold| millis(hold).min(ROLE_PREEMPT_AFTER_MS_MAX));
             state
         });
     }

@@ -1,6 +1,7 @@
 //! The background task of a candidate.
 //!
-//! Heartbeats overlap: each leaves on time even if earlier ones have no response, so one that is stuck delays nothing.
+//! Heartbeats overlap: each is sent on time even if earlier ones have no response, so a stuck one delays
+//! nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::error::Error;
 /// Heartbeats per TTL.
 const HOLDER_HEARTBEATS: u32 = 6;
 const STANDBY_HEARTBEATS: u32 = 3;
-/// How often a candidate asks for a vacant role while it is a better candidate's turn.
+/// How often a candidate asks for a vacant role while the cluster reserves it for a better candidate.
 const VACANT_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than the server holds a `Wait`.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +28,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A heartbeat's sequence, when it was first sent, and its result.
 type Completed = (u64, Instant, Result<v1::RoleHeartbeatResponse, Error>);
 
-/// What a candidate and its task share. Whoever changes both `state` and `intent` locks `state` first.
+/// The state that a candidate shares with its task. To change both `state` and `intent`, lock `state` first.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) state: watch::Sender<RoleState>,
@@ -63,11 +64,13 @@ pub(super) async fn send(
         timeout,
     );
     let response = caller.call::<v1::RoleHeartbeatResponse>(options, request).await;
-    response.map(tonic::Response::into_inner).map_err(explained)
+    response
+        .map(tonic::Response::into_inner)
+        .map_err(with_version_hint)
 }
 
-/// A leader of an earlier release does not know the service at all.
-pub(super) fn explained(error: Error) -> Error {
+/// Adds a hint to a protocol error: a leader of an earlier release does not have the `Roles` service.
+pub(super) fn with_version_hint(error: Error) -> Error {
     match error {
         Error::Protocol { message, source } => Error::Protocol {
             message: format!("{message}; roles need release 0.2.0 or later on every replica"),
@@ -82,7 +85,7 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
     let ttl = Duration::from_millis(request.ttl_ms);
     let mut intent = shared.intent.subscribe();
     let mut in_flight = FuturesUnordered::<BoxFuture<'static, Completed>>::new();
-    // At most one.
+    // Holds at most one `Wait` call.
     let mut waits = FuturesUnordered::<BoxFuture<'static, bool>>::new();
     let (mut due, mut confirmed) = (Instant::now(), request.sequence);
     loop {
@@ -92,7 +95,8 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
             RoleState::Standby | RoleState::Lost(_) => None,
         };
         let deadline = live_grant.map_or(due, |grant| Instant::from_std(grant.deadline));
-        // A lost grant must run out, even if its owner hangs and never releases it.
+        // A lost grant gets no more heartbeats, so that it expires even if its owner hangs and never releases
+        // it.
         let is_lost = matches!(state, RoleState::Lost(_));
         tokio::select! {
             biased;
@@ -120,8 +124,9 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
                 due = Instant::now();
             },
             () = sleep_until(due), if !is_lost => {
-                let Intent { eligible, released } = *intent.borrow_and_update();
+                let Intent { eligible, priority, preempt_after_ms, released } = *intent.borrow_and_update();
                 (request.eligible, request.released_token) = (eligible, released);
+                (request.priority, request.preempt_after_ms) = (priority, preempt_after_ms);
                 request.sequence += 1;
                 let (caller, request, sent) = (caller.clone(), request.clone(), Instant::now());
                 in_flight.push(async move { (request.sequence, sent, send(&caller, &request, ttl).await) }.boxed());
@@ -131,7 +136,8 @@ pub(super) async fn run(caller: Caller, mut request: v1::RoleHeartbeatRequest, s
     }
 }
 
-/// Waits for a change of the grant. False after an error, which the heartbeats will meet and report too.
+/// Waits for a change of the grant. Returns false after an error, which the heartbeats will also get and
+/// report.
 fn wait(caller: Caller, role: &str, known: v1::RoleHeartbeatResponse) -> BoxFuture<'static, bool> {
     let request = v1::WaitRoleRequest {
         role: role.to_owned(),

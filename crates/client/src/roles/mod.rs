@@ -90,12 +90,12 @@ impl Roles {
         let read = self
             .handle
             .read("/quorate.v1.Roles/List", v1::ListRolesRequest { role });
-        let response: v1::ListRolesResponse = read.await.map_err(heartbeats::explained)?;
+        let response: v1::ListRolesResponse = read.await.map_err(heartbeats::with_version_hint)?;
         Ok(response.roles)
     }
 
     async fn end_grant(&self, role: &str, to: Option<&str>, revoke: bool) -> Result<v1::RoleInfo, Error> {
-        // Naming the grant keeps a retry from ending the successor's.
+        // The request names the current grant, so that a retry cannot end the successor's.
         let holder = self.get(role).await?.and_then(|role| role.holder);
         let request = v1::TransferRoleRequest {
             role: role.to_owned(),
@@ -105,7 +105,7 @@ impl Roles {
         };
         let effect = match request.token {
             0 => Effect::Once,
-            _ => Effect::Numbered,
+            _ => Effect::Deduplicated,
         };
         let timeout = self.handle.call_timeout();
         let options = CallOptions::new("/quorate.v1.Roles/Transfer", Target::Leader, effect, timeout);

@@ -10,8 +10,8 @@ use quorate_api::v1;
 pub struct Grant {
     /// The fencing token, which is higher than that of every earlier grant.
     pub token: u64,
-    /// The holder must have stopped by then: one TTL after it sent its last confirmed renewal. Compare it with
-    /// the clock before acting, because the state of a paused process is out of date.
+    /// The holder must have stopped by then: one TTL after it sent its last confirmed renewal. Compare it
+    /// with the clock before acting, because the state of a paused process is out of date.
     pub deadline: Instant,
 }
 
@@ -30,9 +30,11 @@ pub enum RoleState {
 }
 
 /// What a candidate's owner has decided, for the next heartbeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Intent {
     pub(super) eligible: bool,
+    pub(super) priority: u32,
+    pub(super) preempt_after_ms: Option<u64>,
     /// The last token that was released; 0 for none.
     pub(super) released: u64,
 }
@@ -59,7 +61,8 @@ impl RoleState {
         self.grant().map_or(self, Self::Lost)
     }
 
-    /// The next state. A new grant that is of no use is released in `intent`, and the owner never sees it.
+    /// Returns the next state. A new grant that cannot be used is released in `intent`, and the owner never
+    /// sees it.
     pub(super) fn after(self, confirmation: Confirmation, now: Instant, intent: &mut Intent) -> Self {
         let Confirmation { response, sent, ttl } = confirmation;
         let renewed = Grant {
@@ -97,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_counts_from_the_sending_and_a_lost_grant_stays_lost() {
+    fn a_deadline_counts_from_the_send_time_and_a_lost_grant_stays_lost() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let grant = |ms| Grant {
@@ -148,6 +151,7 @@ mod tests {
             let mut intent = Intent {
                 eligible,
                 released: 5,
+                ..Intent::default()
             };
             let next = state.after(Confirmation { response, sent, ttl }, at(now_ms), &mut intent);
             assert_eq!((next, intent.released), (want, released), "case {index}");

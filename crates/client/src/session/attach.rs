@@ -14,60 +14,61 @@ use crate::error::Error;
 use crate::status_text::describe_status;
 use crate::topology::{Leader, Route, Topology};
 
-/// A leader that does not answer within this time is asked again, or another one. Longer than any leader tries: who hangs up on a busy
-/// one looks like a worker that went away, and loses the session that it was about to get back. A connection that is dead, or another
-/// leader, shows much sooner.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
-/// Requests that wait to be sent on one stream. Keep-alives are rare; when it is full, nothing gets through any more.
-pub(super) const QUEUE: usize = 8;
+/// If the leader does not respond within this time, the attempt is retried, perhaps at another replica. This
+/// is longer than a leader spends on the request: a client that disconnects from a busy leader looks like a
+/// dead worker, and loses the session that it was about to resume. A dead connection or a leader change is
+/// detected much sooner.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
+/// The capacity of a stream's request queue. Keepalives are rare, so a full queue means that the stream is
+/// stuck.
+pub(super) const REQUEST_QUEUE_MAX: usize = 8;
 
 /// An attached stream.
 pub(super) struct Attached {
     pub(super) route: Route,
     pub(super) requests: mpsc::Sender<v1::AttachRequest>,
-    pub(super) answers: Streaming<v1::AttachResponse>,
+    pub(super) responses: Streaming<v1::AttachResponse>,
     pub(super) opened: v1::SessionOpened,
     /// When the request was sent.
     pub(super) sent: Instant,
 }
 
-/// What came of an attempt.
+/// The result of an attempt to attach.
 pub(super) enum Attempt {
     Attached(Box<Attached>),
-    /// Not this time; what was said.
-    Again(String),
+    /// The attempt failed for this reason, and can be retried.
+    Retry(String),
     /// The session is gone.
     Fenced,
-    /// The worker cannot have the session.
-    Refused(Error),
+    /// The cluster rejected the request.
+    Rejected(Error),
     /// The client was closed.
     Closed,
 }
 
-/// What the end of a stream means.
-pub(super) enum Ending {
+/// Why the server closed a session's stream.
+pub(super) enum CloseReason {
     Closed,
     Fenced,
-    /// Another leads, perhaps this one.
+    /// The leader changed; the hint names the new one, if it is known.
     Moved(Option<Leader>),
 }
 
-pub(super) fn ending(closed: &v1::SessionClosed) -> Ending {
+pub(super) fn close_reason(closed: &v1::SessionClosed) -> CloseReason {
     match closed.why() {
-        session_closed::Why::Closed => Ending::Closed,
-        session_closed::Why::Fenced => Ending::Fenced,
+        session_closed::Why::Closed => CloseReason::Closed,
+        session_closed::Why::Fenced => CloseReason::Fenced,
         session_closed::Why::LeaderChanged | session_closed::Why::Unspecified => {
-            Ending::Moved(closed.leader.as_ref().and_then(Leader::from_hint))
+            CloseReason::Moved(closed.leader.as_ref().and_then(Leader::from_hint))
         }
     }
 }
 
-/// A request of that kind.
 pub(super) fn request(kind: attach_request::Kind) -> v1::AttachRequest {
     v1::AttachRequest { kind: Some(kind) }
 }
 
-/// Attaches at `route` after `delay`, unless somebody else, or the same replica anew, leads in the meantime.
+/// Attaches at `route` after `delay`, unless the leader changes or is re-elected meanwhile.
 pub(super) async fn attach(
     topology: &Topology,
     router: &mut Router,
@@ -75,60 +76,60 @@ pub(super) async fn attach(
     delay: Duration,
     open: v1::OpenSession,
 ) -> Attempt {
-    let overtaken = || Attempt::Again(format!("the leader changed while attaching to {}", route.address));
-    match router.hold(&route, delay).await {
+    let superseded = || Attempt::Retry(format!("the leader changed while attaching to {}", route.address));
+    match router.delay_attempt(&route, delay).await {
         AttemptResult::Completed(()) => {}
-        AttemptResult::Superseded => return overtaken(),
+        AttemptResult::Superseded => return superseded(),
         AttemptResult::Closed => return Attempt::Closed,
     }
     let resumes = open.session_id != 0;
-    let (requests, outgoing) = mpsc::channel(QUEUE);
+    let (requests, outgoing) = mpsc::channel(REQUEST_QUEUE_MAX);
     // The queue is new and empty.
     let _ = requests.try_send(request(attach_request::Kind::Open(open)));
     let mut client = v1::sessions_client::SessionsClient::new(route.transport.clone());
     let opening = async {
         let sent = Instant::now();
-        let answered = timeout(ANSWER_TIMEOUT, async {
-            let mut answers = client.attach(ReceiverStream::new(outgoing)).await?.into_inner();
-            let first = answers.message().await?;
-            Ok::<_, Status>((answers, first.and_then(|first| first.kind)))
+        let result = timeout(RESPONSE_TIMEOUT, async {
+            let mut responses = client.attach(ReceiverStream::new(outgoing)).await?.into_inner();
+            let first = responses.message().await?;
+            Ok::<_, Status>((responses, first.and_then(|first| first.kind)))
         });
-        answered
+        result
             .await
-            .map(|answered| answered.map(|(answers, first)| (sent, answers, first)))
+            .map(|result| result.map(|(responses, first)| (sent, responses, first)))
     };
-    let (sent, answers, first) = match router.run_attempt(&route, Box::pin(opening)).await {
+    let (sent, responses, first) = match router.run_attempt(&route, Box::pin(opening)).await {
         AttemptResult::Completed(Ok(Ok(opened))) => opened,
         AttemptResult::Completed(Ok(Err(status))) => {
-            return judge(topology, router, &route, &status, resumes).await;
+            return handle_failure(topology, router, &route, &status, resumes).await;
         }
         AttemptResult::Completed(Err(_)) => {
             router.failed(&route);
-            return Attempt::Again(format!(
-                "{} did not respond within {ANSWER_TIMEOUT:?}",
+            return Attempt::Retry(format!(
+                "{} did not respond within {RESPONSE_TIMEOUT:?}",
                 route.address
             ));
         }
-        AttemptResult::Superseded => return overtaken(),
+        AttemptResult::Superseded => return superseded(),
         AttemptResult::Closed => return Attempt::Closed,
     };
     match first {
         Some(attach_response::Kind::Opened(opened)) => Attempt::Attached(Box::new(Attached {
             route,
             requests,
-            answers,
+            responses,
             opened,
             sent,
         })),
-        Some(attach_response::Kind::Closed(closed)) => match ending(&closed) {
-            Ending::Fenced if resumes => Attempt::Fenced,
-            Ending::Moved(hint) => {
+        Some(attach_response::Kind::Closed(closed)) => match close_reason(&closed) {
+            CloseReason::Fenced if resumes => Attempt::Fenced,
+            CloseReason::Moved(hint) => {
                 router.redirected(&route, hint, topology);
-                Attempt::Again(format!("{} is no longer the leader", route.address))
+                Attempt::Retry(format!("{} is no longer the leader", route.address))
             }
-            Ending::Closed | Ending::Fenced => {
+            CloseReason::Closed | CloseReason::Fenced => {
                 router.failed(&route);
-                Attempt::Again(format!(
+                Attempt::Retry(format!(
                     "{} closed the session before it was opened",
                     route.address
                 ))
@@ -136,7 +137,7 @@ pub(super) async fn attach(
         },
         Some(_) | None => {
             router.failed(&route);
-            Attempt::Again(format!(
+            Attempt::Retry(format!(
                 "the first response from {} was not `opened`",
                 route.address
             ))
@@ -144,7 +145,7 @@ pub(super) async fn attach(
     }
 }
 
-async fn judge(
+async fn handle_failure(
     topology: &Topology,
     router: &mut Router,
     route: &Route,
@@ -153,16 +154,16 @@ async fn judge(
 ) -> Attempt {
     match Failure::of(status) {
         Failure::Redirected(hint) => router.redirected(route, hint, topology),
-        Failure::Overloaded { retry_after } => router.rest(route, retry_after).await,
+        Failure::Overloaded { retry_after } => router.back_off(route, retry_after).await,
         Failure::Final(Error::Refused {
             reason: v1::Reason::SessionFenced | v1::Reason::SessionNotFound,
             ..
         }) if resumes => return Attempt::Fenced,
-        Failure::Final(error) => return Attempt::Refused(error),
-        Failure::Foreign(error) if route.leads => return Attempt::Refused(error),
+        Failure::Final(error) => return Attempt::Rejected(error),
+        Failure::Foreign(error) if route.is_leader => return Attempt::Rejected(error),
         Failure::Foreign(_) | Failure::Lost | Failure::ClientUnknown | Failure::RequestForgotten => {
             router.failed(route);
         }
     }
-    Attempt::Again(format!("{} returned: {}", route.address, describe_status(status)))
+    Attempt::Retry(format!("{} returned: {}", route.address, describe_status(status)))
 }

@@ -1,8 +1,8 @@
 //! The task that keeps one session alive.
 //!
-//! It sends a keepalive every third of the TTL. A stream counts as lost when it breaks, or has no response for
-//! two thirds of the TTL. The task then resumes the session at the current leader, until the cluster reports
-//! that the session has ended.
+//! It sends a keepalive every third of the TTL. A stream counts as lost when it breaks, or has no response
+//! for two thirds of the TTL. The task then resumes the session at the current leader, until the cluster
+//! reports that the session has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use quorate_types::{NodeId, Term};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::attach::{Attached, Attempt, Ending, attach, ending, request};
-use super::state::{SessionState, SessionTracker, moving_delay, resume_delay};
+use super::attach::{Attached, Attempt, CloseReason, attach, close_reason, request};
+use super::state::{SessionState, SessionTracker, failover_delay, resume_delay};
 use crate::assignments::SharedAssignments;
 use crate::call::{AttemptResult, Failure, Router, Target};
 use crate::core::Core;
 use crate::topology::Leader;
 
-/// Asks the keeper to close the session; answered when the cluster has closed it.
+/// A request to close the session. The task responds when the cluster has closed it.
 pub(super) type Close = oneshot::Sender<()>;
 
 /// Renews one session, and resumes it when its stream is lost.
@@ -31,37 +31,42 @@ pub(super) struct KeepaliveTask {
     pub(super) id: u64,
     pub(super) epoch: u64,
     pub(super) ttl: Duration,
-    /// In what time all sessions are to come back when another replica leads; zero when the cluster did not say.
+    /// After a leader change, sessions spread their resumes over this time. Zero if the cluster did not set
+    /// it.
     pub(super) resume_within: Duration,
     pub(super) tracker: SessionTracker,
     pub(super) states: watch::Sender<SessionState>,
     pub(super) confirmed: watch::Sender<Instant>,
     pub(super) control: mpsc::Receiver<Close>,
     pub(super) closing: Option<Close>,
-    /// Absent when the session takes no work.
+    /// `None` if the session takes no assignments.
     pub(super) assignments: Option<Arc<SharedAssignments>>,
 }
 
-/// How often the session was tried with the present leader: a new one is not made to wait for what others failed.
+/// Counts the attempts to resume at the current leader, so that failures at earlier leaders do not delay
+/// them.
 #[derive(Default)]
-struct Tries {
-    belief: u64,
-    tries: u32,
+struct AttemptCounter {
+    leader_version: u64,
+    attempts: u32,
 }
 
-impl Tries {
-    /// The failures so far under this belief; counts another try.
-    fn next(&mut self, belief: u64) -> u32 {
-        if belief != self.belief {
-            *self = Self { belief, tries: 0 };
+impl AttemptCounter {
+    /// Counts an attempt, and returns the number of earlier attempts under this leader version.
+    fn next(&mut self, leader_version: u64) -> u32 {
+        if leader_version != self.leader_version {
+            *self = Self {
+                leader_version,
+                attempts: 0,
+            };
         }
-        let failures = self.tries;
-        self.tries = self.tries.saturating_add(1);
+        let failures = self.attempts;
+        self.attempts = self.attempts.saturating_add(1);
         failures
     }
 }
 
-/// Who leads, and in which term.
+/// The term and node id of the cached leader.
 fn leader_term(core: &Core) -> Option<(Term, NodeId)> {
     let leaders = core.topology.leaders();
     let leader = leaders.borrow();
@@ -73,23 +78,23 @@ enum End {
     Lost(String),
     Moved(Option<Leader>),
     Fenced,
-    /// The cluster closed it as asked.
+    /// The cluster closed the session on request.
     Closed,
-    /// Nobody holds the session any more.
+    /// The session's handle was dropped, or the client was closed.
     Abandoned,
 }
 
 impl KeepaliveTask {
-    /// Runs until the session is over, the handle is gone or the client is closed.
+    /// Runs until the session ends, its handle is dropped or the client is closed.
     pub(super) async fn run(mut self, attached: Box<Attached>) {
-        let mut router = Router::new(&self.core.topology, Target::Leader).without_hurry();
+        let mut router = Router::new(&self.core.topology, Target::Leader).with_longer_pause();
         let mut next = Some(attached);
         while let Some(mut attached) = next {
-            router.forgive();
+            router.reset_backoff();
             let route = attached.route.clone();
             let leader_term = leader_term(&self.core);
-            let attended = Box::pin(self.attend(&mut attached));
-            let end = match router.run_attempt(&route, attended).await {
+            let serving = Box::pin(self.serve_stream(&mut attached));
+            let end = match router.run_attempt(&route, serving).await {
                 AttemptResult::Completed(end) => end,
                 AttemptResult::Superseded => End::Lost("the leader changed".to_owned()),
                 AttemptResult::Closed => End::Abandoned,
@@ -105,23 +110,24 @@ impl KeepaliveTask {
             }
             self.tracker.lost(Instant::now());
             self.publish();
-            // The old stream is kept until there is another: to a leader that is only slow, its end would be that of the worker.
+            // Keep the old stream until there is a new one. A leader that is only slow would take its end for
+            // the worker's death.
             next = Box::pin(self.resume(&mut router, leader_term)).await;
             drop(attached);
         }
     }
 
-    /// Serves the stream while it lasts.
-    async fn attend(&mut self, stream: &mut Attached) -> End {
-        let mut asked_to_close = false;
+    /// Serves the stream until it ends.
+    async fn serve_stream(&mut self, stream: &mut Attached) -> End {
+        let mut close_sent = false;
         self.resume_within = Duration::from_millis(stream.opened.resume_within_ms);
         let assignments = self.assignments.clone();
         if let Some(assignments) = &assignments {
-            assignments.attached();
+            assignments.on_attached();
         }
         loop {
-            if self.closing.is_some() && !asked_to_close {
-                asked_to_close = true;
+            if self.closing.is_some() && !close_sent {
+                close_sent = true;
                 let close = request(attach_request::Kind::Close(v1::CloseSession {}));
                 if stream.requests.try_send(close).is_err() {
                     return End::Lost("the stream no longer accepts requests".to_owned());
@@ -130,25 +136,25 @@ impl KeepaliveTask {
             let overdue = self.tracker.overdue();
             tokio::select! {
                 biased;
-                answer = stream.answers.message() => match answer {
+                response = stream.responses.message() => match response {
                     Ok(Some(v1::AttachResponse { kind: Some(kind) })) => match kind {
                         attach_response::Kind::KeptAlive(kept) => {
-                            self.tracker.kept(Duration::from_millis(kept.ttl_ms));
+                            self.tracker.on_kept_alive(Duration::from_millis(kept.ttl_ms));
                             self.resume_within = Duration::from_millis(kept.resume_within_ms);
                             self.publish();
                         }
-                        attach_response::Kind::Closed(closed) => return match ending(&closed) {
-                            Ending::Closed => End::Closed,
-                            Ending::Fenced => End::Fenced,
-                            Ending::Moved(hint) => End::Moved(hint),
+                        attach_response::Kind::Closed(closed) => return match close_reason(&closed) {
+                            CloseReason::Closed => End::Closed,
+                            CloseReason::Fenced => End::Fenced,
+                            CloseReason::Moved(hint) => End::Moved(hint),
                         },
-                        attach_response::Kind::Assignments(told) => if let Some(assignments) = &assignments {
-                            assignments.told(told);
+                        attach_response::Kind::Assignments(update) => if let Some(assignments) = &assignments {
+                            assignments.on_assignments(update);
                         },
                         attach_response::Kind::Reported(reported) => if let Some(assignments) = &assignments {
-                            assignments.answered(&reported);
+                            assignments.on_reported(&reported);
                         },
-                        // Opened twice: no harm in it.
+                        // A second `Opened` is harmless.
                         attach_response::Kind::Opened(_) => {}
                     },
                     Ok(_) => return End::Lost("the server closed the stream".to_owned()),
@@ -168,7 +174,7 @@ impl KeepaliveTask {
                     }
                     self.tracker.sent(Instant::now());
                 }
-                word = word(assignments.as_deref()) => if stream.requests.try_send(request(word)).is_err() {
+                report = next_request(assignments.as_deref()) => if stream.requests.try_send(request(report)).is_err() {
                     return End::Lost("the stream no longer accepts requests".to_owned());
                 },
                 () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
@@ -178,27 +184,29 @@ impl KeepaliveTask {
         }
     }
 
-    /// Attaches the same session again, which was lost under `leader_term`; `None` when there is nothing more to keep.
+    /// Resumes the session, whose stream was lost under `leader_term`. Returns `None` if the session has
+    /// ended.
     async fn resume(
         &mut self,
         router: &mut Router,
         leader_term: Option<(Term, NodeId)>,
     ) -> Option<Box<Attached>> {
-        let mut tries = Tries::default();
+        let mut attempts = AttemptCounter::default();
         loop {
-            let Some(attempt) = self.attempt(router, &mut tries, leader_term).await else {
+            let Some(attempt) = self.attempt(router, &mut attempts, leader_term).await else {
                 self.closed();
                 return None;
             };
             match attempt {
-                Attempt::Attached(attached) if self.is_ours(&attached.opened) => {
+                Attempt::Attached(attached) if self.is_same_session(&attached.opened) => {
                     self.tracker
                         .opened(attached.sent, Duration::from_millis(attached.opened.ttl_ms));
                     self.publish();
                     return Some(attached);
                 }
                 Attempt::Attached(other) => {
-                    // Not resumed but opened anew: what was ours is gone, and this one is not wanted.
+                    // The cluster opened a new session instead of resuming ours. Ours is gone, and the new
+                    // one is not wanted.
                     let close = request(attach_request::Kind::Close(v1::CloseSession {}));
                     let _ = other.requests.try_send(close);
                     self.fenced();
@@ -212,21 +220,22 @@ impl KeepaliveTask {
                     self.closed();
                     return None;
                 }
-                Attempt::Refused(error) => {
+                Attempt::Rejected(error) => {
                     tracing::warn!(session = self.id, %error, "cannot resume the session; retrying");
                 }
-                Attempt::Again(why) => {
+                Attempt::Retry(why) => {
                     tracing::debug!(session = self.id, why, "an attempt to resume the session failed")
                 }
             }
         }
     }
 
-    /// One attempt, once a leader is known and after a jittered delay; `None` when the handle is gone.
+    /// Makes one attempt, once a leader is known and after a jittered delay. Returns `None` if the handle is
+    /// gone.
     async fn attempt(
         &mut self,
         router: &mut Router,
-        tries: &mut Tries,
+        attempts: &mut AttemptCounter,
         leader_term: Option<(Term, NodeId)>,
     ) -> Option<Attempt> {
         let open = v1::OpenSession {
@@ -234,7 +243,10 @@ impl KeepaliveTask {
             ttl_ms: millis(self.ttl),
             session_id: self.id,
             epoch: self.epoch,
-            takes_work: self.assignments.as_ref().map(|assignments| assignments.takes()),
+            takes_work: self
+                .assignments
+                .as_ref()
+                .map(|assignments| assignments.take_work()),
         };
         let (core, ttl, within) = (Arc::clone(&self.core), self.ttl, self.resume_within);
         let attempt = async {
@@ -242,10 +254,11 @@ impl KeepaliveTask {
                 return Attempt::Closed;
             };
             let fraction = entropy::random_fraction();
-            let delay = match tries.next(route.belief) {
-                // The one under whom it was lost waits for a short grace only.
+            let delay = match attempts.next(route.leader_version) {
+                // Only a new leader allows the long delay. The leader that lost the stream waits for just a
+                // short grace period.
                 0 if !within.is_zero() && self::leader_term(&core) != leader_term => {
-                    moving_delay(within, fraction)
+                    failover_delay(within, fraction)
                 }
                 failures => resume_delay(failures, ttl, fraction),
             };
@@ -256,13 +269,13 @@ impl KeepaliveTask {
             tokio::select! {
                 biased;
                 attempt = &mut attempt => return Some(attempt),
-                () = given_up(&mut self.closing) => return None,
+                () = close_cancelled(&mut self.closing) => return None,
                 close = self.control.recv(), if self.closing.is_none() => self.closing = Some(close?),
             }
         }
     }
 
-    fn is_ours(&self, opened: &v1::SessionOpened) -> bool {
+    fn is_same_session(&self, opened: &v1::SessionOpened) -> bool {
         opened.resumed && opened.session_id == self.id && opened.epoch == self.epoch
     }
 
@@ -275,7 +288,7 @@ impl KeepaliveTask {
         self.tracker.closed();
         self.publish();
         if let Some(close) = self.closing.take() {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = close.send(());
         }
     }
@@ -290,16 +303,16 @@ impl KeepaliveTask {
     }
 }
 
-/// What the worker has to say of its work; never anything of one that takes none.
-async fn word(assignments: Option<&SharedAssignments>) -> attach_request::Kind {
+/// Waits for the next request about assignments. Never returns if the session takes none.
+async fn next_request(assignments: Option<&SharedAssignments>) -> attach_request::Kind {
     match assignments {
-        Some(assignments) => assignments.word().await,
+        Some(assignments) => assignments.next_request().await,
         None => std::future::pending().await,
     }
 }
 
-/// Returns once whoever asked to close the session waits no longer; never while nobody has asked.
-async fn given_up(closing: &mut Option<Close>) {
+/// Returns when the caller of `close` stops waiting. Never returns if there is no such caller.
+async fn close_cancelled(closing: &mut Option<Close>) {
     match closing {
         Some(closing) => closing.closed().await,
         None => std::future::pending().await,

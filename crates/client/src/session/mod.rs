@@ -37,7 +37,7 @@ pub struct OpenSession {
     worker: v1::Worker,
     ttl: Duration,
     states: watch::Sender<SessionState>,
-    /// Absent when the session takes no work.
+    /// `None` if the session takes no assignments.
     assignments: Option<Arc<SharedAssignments>>,
 }
 
@@ -82,8 +82,8 @@ impl OpenSession {
         }
     }
 
-    /// The session takes work, which is kept at `assignments`.
-    pub(crate) fn taking(mut self, assignments: Arc<SharedAssignments>) -> Self {
+    /// Makes the session take assignments, which `assignments` tracks.
+    pub(crate) fn with_assignments(mut self, assignments: Arc<SharedAssignments>) -> Self {
         self.assignments = Some(assignments);
         self
     }
@@ -107,12 +107,12 @@ impl OpenSession {
             return Err(Error::invalid("ttl", message));
         }
         let call_timeout = self.handle.call_timeout();
-        let mut said = String::new();
-        let attached = match timeout(call_timeout, Box::pin(self.attach(&mut said))).await {
+        let mut last_error = String::new();
+        let attached = match timeout(call_timeout, Box::pin(self.attach(&mut last_error))).await {
             Ok(attached) => attached?,
             Err(_) => {
                 let topology = &self.handle.core().topology;
-                let outcome = if said.is_empty() {
+                let outcome = if last_error.is_empty() {
                     Outcome::NotExecuted
                 } else {
                     Outcome::Unknown
@@ -120,16 +120,16 @@ impl OpenSession {
                 return Err(Error::Unavailable {
                     outcome,
                     why: format!(
-                        "could not open a session within {call_timeout:?}; {said}; now {}",
+                        "could not open a session within {call_timeout:?}; {last_error}; now {}",
                         topology.describe()
                     ),
                 });
             }
         };
-        Ok(self.kept(attached))
+        Ok(self.start_keepalive(attached))
     }
 
-    async fn attach(&self, said: &mut String) -> Result<Box<Attached>, Error> {
+    async fn attach(&self, last_error: &mut String) -> Result<Box<Attached>, Error> {
         let core = self.handle.core();
         let mut router = Router::new(&core.topology, Target::Leader);
         let open = v1::OpenSession {
@@ -137,7 +137,10 @@ impl OpenSession {
             ttl_ms: millis(self.ttl),
             session_id: 0,
             epoch: 0,
-            takes_work: self.assignments.as_ref().map(|assignments| assignments.takes()),
+            takes_work: self
+                .assignments
+                .as_ref()
+                .map(|assignments| assignments.take_work()),
         };
         for failures in 0.. {
             let Some(route) = router.next().await else {
@@ -147,18 +150,18 @@ impl OpenSession {
                 0 => Duration::ZERO,
                 _ => resume_delay(failures, self.ttl, entropy::random_fraction()),
             };
-            *said = format!("{} has not responded yet", route.address);
+            *last_error = format!("{} has not responded yet", route.address);
             match attach(&core.topology, &mut router, route, delay, open.clone()).await {
                 Attempt::Attached(attached) => return Ok(attached),
-                Attempt::Again(words) => *said = words,
-                Attempt::Refused(error) => return Err(error),
+                Attempt::Retry(why) => *last_error = why,
+                Attempt::Rejected(error) => return Err(error),
                 Attempt::Fenced | Attempt::Closed => break,
             }
         }
         Err(Error::closed(Outcome::NotExecuted))
     }
 
-    fn kept(self, attached: Box<Attached>) -> Session {
+    fn start_keepalive(self, attached: Box<Attached>) -> Session {
         let opened = attached.opened;
         let (control, requests) = mpsc::channel(1);
         let (confirmed, confirmations) = watch::channel(attached.sent);
@@ -227,14 +230,14 @@ impl Session {
     /// automatically.
     pub async fn close(self) -> Result<(), Error> {
         let (closing, closed) = oneshot::channel();
-        let asked = async {
+        let confirmation = async {
             if self.control.send(closing).await.is_ok() {
-                // The keeper drops it when the session was over anyway.
+                // The keepalive task drops the sender if the session had already ended.
                 let _ = closed.await;
             }
         };
         let call_timeout = self.handle.call_timeout();
-        timeout(call_timeout, asked)
+        timeout(call_timeout, confirmation)
             .await
             .map_err(|_| Error::Unavailable {
                 outcome: Outcome::Unknown,
@@ -281,8 +284,8 @@ impl Sessions {
                 let mut request = v1::ListSessionsRequest::default();
                 request.set_kind(kind.unwrap_or(v1::WorkerKind::Unspecified));
                 request.page = Some(page);
-                let answer = sessions.list(request).await?;
-                Ok((answer.sessions, answer.next_token))
+                let response = sessions.list(request).await?;
+                Ok((response.sessions, response.next_token))
             }
         })
     }

@@ -32,24 +32,24 @@ pub enum SessionState {
 pub(super) struct SessionTracker {
     state: SessionState,
     ttl: Duration,
-    /// When the keep-alives were sent that are not answered yet, oldest first.
-    unanswered: VecDeque<Instant>,
+    /// The send times of the keepalives that await a response, oldest first.
+    in_flight: VecDeque<Instant>,
     sent: Instant,
     confirmed: Instant,
-    /// From where [`MOMENTS_PER_TTL`] are counted; the same for all sessions of a client.
+    /// The instant from which the [`TICKS_PER_TTL`] are counted; the same for all sessions of a client.
     origin: Instant,
 }
 
-/// Keep-alives leave at so many moments in each time to live, and those of a client's other sessions at the same ones. So a connection that carries
-/// hundreds of sessions wakes both ends less often.
-const MOMENTS_PER_TTL: u32 = 30;
+/// Keepalives are sent only on this many ticks per TTL, which all sessions of a client share. A connection
+/// that carries hundreds of sessions then wakes both ends less often.
+const TICKS_PER_TTL: u32 = 30;
 
 impl SessionTracker {
     pub(super) fn new(now: Instant, origin: Instant) -> Self {
         Self {
             state: SessionState::Connecting,
             ttl: Duration::ZERO,
-            unanswered: VecDeque::new(),
+            in_flight: VecDeque::new(),
             sent: now,
             confirmed: now,
             origin,
@@ -60,65 +60,65 @@ impl SessionTracker {
         self.state
     }
 
-    /// The session was opened or resumed; the request for it was sent at `sent`.
+    /// Records that the session was opened or resumed by a request sent at `sent`.
     pub(super) fn opened(&mut self, sent: Instant, ttl: Duration) {
         if self.is_over() {
             return;
         }
         self.state = SessionState::Ready;
-        self.ttl = sane(ttl);
-        self.unanswered.clear();
+        self.ttl = clamp_ttl(ttl);
+        self.in_flight.clear();
         self.sent = sent;
         self.confirmed = sent;
     }
 
-    /// A keep-alive leaves.
+    /// Records that a keepalive was sent.
     pub(super) fn sent(&mut self, now: Instant) {
         self.sent = now;
-        self.unanswered.push_back(now);
+        self.in_flight.push_back(now);
     }
 
-    /// A keep-alive was answered: the oldest, since answers come in order.
-    pub(super) fn kept(&mut self, ttl: Duration) {
-        if let Some(sent) = self.unanswered.pop_front() {
+    /// Records the response to the oldest keepalive in flight; responses arrive in order.
+    pub(super) fn on_kept_alive(&mut self, ttl: Duration) {
+        if let Some(sent) = self.in_flight.pop_front() {
             self.confirmed = sent;
-            self.ttl = sane(ttl);
+            self.ttl = clamp_ttl(ttl);
         }
     }
 
-    /// The stream is gone.
+    /// Records that the stream was lost.
     pub(super) fn lost(&mut self, now: Instant) {
-        self.unanswered.clear();
+        self.in_flight.clear();
         if self.state == SessionState::Ready {
             self.state = SessionState::Jeopardy { since: now };
         }
     }
 
-    /// The cluster says that the session is over.
+    /// Records that the cluster has ended the session.
     pub(super) fn fenced(&mut self) {
         if !self.is_over() {
             self.state = SessionState::Fenced;
         }
     }
 
-    /// The worker ended it.
+    /// Records that the worker has ended the session.
     pub(super) fn closed(&mut self) {
         if !self.is_over() {
             self.state = SessionState::Closed;
         }
     }
 
-    /// When the next keep-alive is due.
+    /// When the next keepalive is due.
     pub(super) fn due(&self) -> Instant {
         let due = self.sent + self.ttl / 3;
-        let step = (self.ttl / MOMENTS_PER_TTL).max(Duration::from_millis(1));
-        let past_moment = due.saturating_duration_since(self.origin).as_nanos() % step.as_nanos();
-        due - Duration::from_nanos(u64::try_from(past_moment).unwrap_or_default())
+        let step = (self.ttl / TICKS_PER_TTL).max(Duration::from_millis(1));
+        let past_tick = due.saturating_duration_since(self.origin).as_nanos() % step.as_nanos();
+        due - Duration::from_nanos(u64::try_from(past_tick).unwrap_or_default())
     }
 
-    /// When a stream that does not answer keep-alives is given up; `None` while all are answered.
+    /// When the stream counts as lost for lack of a response; `None` while no keepalive is in flight.
     pub(super) fn overdue(&self) -> Option<Instant> {
-        self.unanswered.front().map(|sent| *sent + self.ttl * 2 / 3)
+        self.in_flight.front().map(|sent| *sent + self.ttl * 2 / 3)
     }
 
     pub(super) fn confirmed_until(&self) -> Instant {
@@ -130,27 +130,28 @@ impl SessionTracker {
     }
 }
 
-/// No cluster has so many sessions that they need longer to come back.
-const MOVING_MAX: Duration = Duration::from_secs(60);
+/// No cluster has so many sessions that they need longer to resume.
+const FAILOVER_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// A ttl as the cluster may grant it: a wrong one must neither make keep-alives spin nor overflow the clock.
-fn sane(ttl: Duration) -> Duration {
+/// Clamps a TTL to the valid range, so that a bad one neither makes keepalives spin nor overflows the clock.
+fn clamp_ttl(ttl: Duration) -> Duration {
     ttl.clamp(
         Duration::from_millis(SESSION_TTL_MS_MIN),
         Duration::from_millis(SESSION_TTL_MS_MAX),
     )
 }
 
-/// How long to wait before the session is resumed at a new leader, to whom all workers come: some time `within` what the cluster said, by which it
-/// lets each session live longer then, but not at its very beginning; `fraction` in `[0, 1)`.
-pub(super) fn moving_delay(within: Duration, fraction: f64) -> Duration {
-    let within = within.min(MOVING_MAX);
-    let others_first = (within / 2).min(Duration::from_millis(OTHERS_FIRST_MS_MAX));
-    others_first + (within - others_first).mul_f64(fraction)
+/// The delay before resuming at a new leader, to which all workers reconnect. It is a random time up to
+/// `within`, which the cluster sets and adds to each session's TTL. The start of that period is left to other
+/// requests. `fraction` in `[0, 1)` is the jitter.
+pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {
+    let within = within.min(FAILOVER_DELAY_MAX);
+    let earliest = (within / 2).min(Duration::from_millis(OTHERS_FIRST_MS_MAX));
+    earliest + (within - earliest).mul_f64(fraction)
 }
 
-/// How long to wait before the session is resumed at the same leader, or tried again: up to a tenth of a second at first, less for
-/// a short ttl, more with each failure; `fraction` in `[0, 1)`.
+/// The delay before resuming at the same leader, or before a retry. It is at most 100 ms at first, less for a
+/// short TTL, and grows with each failure. `fraction` in `[0, 1)` is the jitter.
 pub(super) fn resume_delay(failures: u32, ttl: Duration, fraction: f64) -> Duration {
     let first = Duration::from_millis(100).min(ttl / 30);
     let grown = first.saturating_mul(1 << failures.min(10));
@@ -167,19 +168,20 @@ mod tests {
     enum Step {
         Opened,
         Sent,
-        Kept,
+        KeptAlive,
         Lost,
         Fenced,
         Closed,
     }
 
     #[test]
-    fn states_and_what_is_confirmed() {
+    fn each_event_updates_the_state_and_the_confirmed_time() {
         use SessionState as S;
-        use Step::{Closed, Fenced, Kept, Lost, Opened, Sent};
+        use Step::{Closed, Fenced, KeptAlive, Lost, Opened, Sent};
         let start = Instant::now();
         let second = |n: u64| start + Duration::from_secs(n);
-        // Steps at seconds; the state, and the second up to which the session is confirmed.
+        // The steps, each with its time in seconds; then the state, and the second up to which the session is
+        // confirmed.
         type Case = (&'static str, &'static [(u64, Step)], S, u64);
         let cases: &[Case] = &[
             ("before it is opened", &[], S::Connecting, 0),
@@ -196,20 +198,20 @@ mod tests {
                 10,
             ),
             (
-                "the answer confirms from the sending",
-                &[(1, Opened), (4, Sent), (6, Kept)],
+                "a response confirms from the send time",
+                &[(1, Opened), (4, Sent), (6, KeptAlive)],
                 S::Ready,
                 13,
             ),
             (
-                "one answer confirms the oldest of two",
-                &[(1, Opened), (4, Sent), (7, Sent), (8, Kept)],
+                "one response confirms the older of two keepalives",
+                &[(1, Opened), (4, Sent), (7, Sent), (8, KeptAlive)],
                 S::Ready,
                 13,
             ),
             (
-                "an answer too many confirms nothing",
-                &[(1, Opened), (6, Kept)],
+                "an extra response confirms nothing",
+                &[(1, Opened), (6, KeptAlive)],
                 S::Ready,
                 10,
             ),
@@ -221,8 +223,8 @@ mod tests {
             ),
             ("resumed", &[(1, Opened), (5, Lost), (7, Opened)], S::Ready, 16),
             (
-                "an answer of the old stream's does not count for the new",
-                &[(1, Opened), (4, Sent), (5, Lost), (7, Opened), (8, Kept)],
+                "a response on the old stream does not count for the new one",
+                &[(1, Opened), (4, Sent), (5, Lost), (7, Opened), (8, KeptAlive)],
                 S::Ready,
                 16,
             ),
@@ -246,7 +248,7 @@ mod tests {
                 match step {
                     Opened => tracker.opened(second(*at), TTL),
                     Sent => tracker.sent(second(*at)),
-                    Kept => tracker.kept(TTL),
+                    KeptAlive => tracker.on_kept_alive(TTL),
                     Lost => tracker.lost(second(*at)),
                     Fenced => tracker.fenced(),
                     Closed => tracker.closed(),
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_alives_every_third_and_patience_for_two() {
+    fn keepalives_are_due_after_a_third_of_the_ttl_and_overdue_after_two_thirds() {
         let start = Instant::now();
         let mut tracker = SessionTracker::new(start, start);
         tracker.opened(start, TTL);
@@ -269,7 +271,7 @@ mod tests {
             (tracker.due(), tracker.overdue()),
             (start + TTL, Some(start + TTL))
         );
-        tracker.kept(TTL);
+        tracker.on_kept_alive(TTL);
         assert_eq!(tracker.overdue(), Some(start + TTL * 4 / 3));
     }
 
@@ -282,11 +284,11 @@ mod tests {
         ] {
             let mut tracker = SessionTracker::new(start, start);
             tracker.opened(start, granted);
-            // A third of it, in whole moments.
-            let due = start + want / MOMENTS_PER_TTL * (MOMENTS_PER_TTL / 3);
+            // A third of the TTL, in whole ticks.
+            let due = start + want / TICKS_PER_TTL * (TICKS_PER_TTL / 3);
             assert_eq!((tracker.due(), tracker.confirmed_until()), (due, start + want));
             tracker.sent(start);
-            tracker.kept(granted);
+            tracker.on_kept_alive(granted);
             assert_eq!(tracker.confirmed_until(), start + want);
         }
     }
@@ -313,15 +315,15 @@ mod tests {
             [166, 800, 1000]
         );
         assert_eq!(millis(9, 60_000, 0.0), 0);
-        let moving =
-            |within_ms, fraction| moving_delay(Duration::from_millis(within_ms), fraction).as_millis();
+        let failover =
+            |within_ms, fraction| failover_delay(Duration::from_millis(within_ms), fraction).as_millis();
         assert_eq!(
             [
-                moving(0, 0.9),
-                moving(10, 0.0),
-                moving(450, 0.0),
-                moving(450, 0.5),
-                moving(u64::MAX, 1.0)
+                failover(0, 0.9),
+                failover(10, 0.0),
+                failover(450, 0.0),
+                failover(450, 0.5),
+                failover(u64::MAX, 1.0)
             ],
             [0, 5, 50, 250, 60_000]
         );

@@ -7,62 +7,69 @@
 
 use std::time::Duration;
 
-/// First delay while no replica is heard.
-const ALONE: Duration = Duration::from_millis(2);
-/// First delay otherwise: a takeover is mostly over by then, and a leader that lives and only lost this connection is missed for no longer.
-const IN_COMPANY: Duration = Duration::from_millis(30);
-/// Longest delay while no replica is heard: a dead one is asked this often.
+/// The first delay while no replica responds.
+const DELAY_FIRST: Duration = Duration::from_millis(2);
+/// The first delay while another replica responds. A failover is usually over by then, and a live leader that
+/// only lost this connection is unreachable for no longer than this.
+const CONNECTED_DELAY_FIRST: Duration = Duration::from_millis(30);
+/// The longest delay while no replica responds.
 pub(super) const DELAY_MAX: Duration = Duration::from_secs(1);
-/// The same otherwise. Whoever is told that it leads again dials it at once.
-const IN_COMPANY_MAX: Duration = Duration::from_secs(4);
-/// A connection that lived this long was a good one: the next delay is a first one.
-const GOOD_LIFE: Duration = Duration::from_secs(1);
+/// The longest delay while another replica responds. A replica that is reported as the leader is dialled at
+/// once.
+const CONNECTED_DELAY_MAX: Duration = Duration::from_secs(4);
+/// A connection that lasted this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// A replica responds at once, so a new connection that is silent for this long is closed.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often that is doubled at most.
-const DOUBLED_MAX: u32 = 3;
+/// How often that timeout is doubled at most.
+const DOUBLINGS_MAX: u32 = 3;
 
 /// The reconnect delay of one address.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     failures: u32,
-    /// Connections in a row without an answer.
-    silent: u32,
+    /// Consecutive connections that got no response.
+    timeouts: u32,
 }
 
 impl Backoff {
-    /// How long the next connection may take until something is heard on it.
+    /// How long the next connection may take to deliver its first response.
     pub(super) fn call_timeout(&self) -> Duration {
-        FIRST_RESPONSE_TIMEOUT * (1 << self.silent.min(DOUBLED_MAX))
+        FIRST_RESPONSE_TIMEOUT * (1 << self.timeouts.min(DOUBLINGS_MAX))
     }
 
-    /// The last connection took longer than that.
-    pub(super) fn heard_nothing(&mut self) {
-        self.silent = self.silent.saturating_add(1);
+    /// Records that the last connection got no response in time.
+    pub(super) fn record_timeout(&mut self) {
+        self.timeouts = self.timeouts.saturating_add(1);
     }
 
-    /// The delay after a connection on which the replica was heard for `life`; `fraction` in `[0, 1)` is the jitter.
-    pub(super) fn after(&mut self, life: Duration, alone: bool, fraction: f64) -> Duration {
-        if !life.is_zero() {
-            self.silent = 0;
+    /// Returns the delay after a connection that worked for `lifetime`. `fraction` in `[0, 1)` is the jitter.
+    pub(super) fn next_delay(
+        &mut self,
+        lifetime: Duration,
+        is_disconnected: bool,
+        fraction: f64,
+    ) -> Duration {
+        if !lifetime.is_zero() {
+            self.timeouts = 0;
         }
-        if life >= GOOD_LIFE {
+        if lifetime >= STABLE_AFTER {
             self.failures = 0;
         }
-        let (first, longest) = if alone {
-            (ALONE, DELAY_MAX)
+        let (first, longest) = if is_disconnected {
+            (DELAY_FIRST, DELAY_MAX)
         } else {
-            (IN_COMPANY, IN_COMPANY_MAX)
+            (CONNECTED_DELAY_FIRST, CONNECTED_DELAY_MAX)
         };
         let doubled = first.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
         doubled.min(longest).mul_f64(0.5 + fraction / 2.0)
     }
 
-    /// The delay for who was told to hurry.
-    pub(super) fn hurried(fraction: f64) -> Duration {
-        ALONE.mul_f64(fraction)
+    /// The delay when the client has no connection to the leader.
+    pub(super) fn urgent_delay(fraction: f64) -> Duration {
+        DELAY_FIRST.mul_f64(fraction)
     }
 }
 
@@ -71,16 +78,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_says_nothing_is_given_longer_until_it_was_heard() {
+    fn the_timeout_of_a_silent_replica_doubles_until_it_responds() {
         let mut backoff = Backoff::default();
         let mut seconds = Vec::new();
         for _ in 0..5 {
             seconds.push(backoff.call_timeout().as_secs());
-            backoff.heard_nothing();
-            backoff.after(Duration::ZERO, false, 0.0);
+            backoff.record_timeout();
+            backoff.next_delay(Duration::ZERO, false, 0.0);
         }
         assert_eq!(seconds, [2, 4, 8, 16, 16]);
-        backoff.after(Duration::from_millis(1), false, 0.0);
+        backoff.next_delay(Duration::from_millis(1), false, 0.0);
         assert_eq!(backoff.call_timeout().as_secs(), 2);
     }
 
@@ -92,12 +99,12 @@ mod tests {
         type Case<'a> = (&'a str, &'a [(Duration, bool, f64)], &'a [u128]);
         let cases: &[Case] = &[
             (
-                "doubles while nobody is heard, up to a second",
+                "doubles while no replica responds, up to a second",
                 &[(SHORT, true, 1.0); 12],
                 &[2, 4, 8, 16, 32, 64, 128, 256, 512, 1000, 1000, 1000],
             ),
             (
-                "starts later while somebody is, and ends later",
+                "is longer while another replica responds",
                 &[(SHORT, false, 1.0); 9],
                 &[30, 60, 120, 240, 480, 960, 1920, 3840, 4000],
             ),
@@ -112,7 +119,11 @@ mod tests {
             let mut backoff = Backoff::default();
             let got: Vec<u128> = inputs
                 .iter()
-                .map(|(life, alone, fraction)| backoff.after(*life, *alone, *fraction).as_millis())
+                .map(|(lifetime, is_disconnected, fraction)| {
+                    backoff
+                        .next_delay(*lifetime, *is_disconnected, *fraction)
+                        .as_millis()
+                })
                 .collect();
             assert_eq!(&got, want, "{name}");
         }

@@ -1,13 +1,13 @@
 //! The connection to one address, with the topology stream that shows whether the replica is alive.
 //!
-//! A connection that breaks or falls silent is replaced by a new channel, so no request waits behind another's
-//! connection attempt. The host name is resolved each time.
+//! A connection that breaks or falls silent is replaced by a new channel, so no request waits behind
+//! another's connection attempt. The host name is resolved each time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_host::{Mishap, Network, channel_endpoint, connect_lazy_noting, entropy};
+use quorate_host::{Mishap, Network, channel_endpoint, connect_lazy_monitored, entropy};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -17,29 +17,41 @@ use super::report::ReplicaReport;
 use crate::status_text::describe_status;
 use crate::transport::Transport;
 
-/// A connection on which nothing came for this long is asked whether it lives. Replicas repeat what they said every four seconds, so
-/// healthy ones are not asked: tens of thousands of connections would keep both ends busy with that.
+/// A connection that is silent for this long is pinged. Replicas repeat their report every four seconds, so
+/// healthy ones are never pinged: with tens of thousands of connections, pings would keep both ends busy.
 const PING_AFTER: Duration = Duration::from_secs(5);
-/// Answers repeat; after three times as long the stream is dead.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// A stream is dead after three report intervals of silence, unless it waits behind other responses on a slow
+/// link.
 const SILENCE_MAX: Duration = Duration::from_secs(12);
 
-/// Keeps the link to `address` until the task is aborted.
-pub(super) async fn keep(topology: Arc<Topology>, network: Arc<dyn Network>, address: Arc<str>) {
+/// Keeps a connection to `address` until the task is aborted.
+pub(super) async fn maintain(topology: Arc<Topology>, network: Arc<dyn Network>, address: Arc<str>) {
     let mut urgency = topology.urgency();
     let mut backoff = Backoff::default();
     loop {
-        let mut heard = None;
-        let why = attend(&topology, &network, &address, &mut backoff, &mut heard).await;
-        let life = heard.map_or(Duration::ZERO, |heard: Instant| heard.elapsed());
+        let mut first_response_at = None;
+        let why = watch_replica(
+            &topology,
+            &network,
+            &address,
+            &mut backoff,
+            &mut first_response_at,
+        )
+        .await;
+        let lifetime = first_response_at.map_or(Duration::ZERO, |first_response_at: Instant| {
+            first_response_at.elapsed()
+        });
         tracing::debug!(%address, why, "no connection to a replica");
-        topology.lost(&address, why);
-        // Our own loss is no reason to hurry: a replica that breaks every connection would be dialled in a loop.
+        topology.on_lost(&address, why);
+        // Ignore the urgency that this loss caused, or a replica that breaks every connection would be
+        // dialled in a tight loop.
         urgency.mark_unchanged();
-        let delay = backoff.after(life, topology.hears_nobody(), entropy::random_fraction());
+        let delay = backoff.next_delay(lifetime, topology.is_disconnected(), entropy::random_fraction());
         tokio::select! {
             biased;
             changed = urgency.changed() => match changed {
-                Ok(()) => sleep(delay.min(Backoff::hurried(entropy::random_fraction()))).await,
+                Ok(()) => sleep(delay.min(Backoff::urgent_delay(entropy::random_fraction()))).await,
                 Err(_) => sleep(DELAY_MAX).await,
             },
             () = sleep(delay) => {}
@@ -47,29 +59,36 @@ pub(super) async fn keep(topology: Arc<Topology>, network: Arc<dyn Network>, add
     }
 }
 
-/// Listens to the replica at `address` until it can be heard no more; returns why, and notes when it was `heard` first.
-async fn attend(
+/// Reads the topology stream of the replica at `address` until it fails, and returns the reason. Sets
+/// `first_response_at` when the replica first responds.
+async fn watch_replica(
     topology: &Topology,
     network: &Arc<dyn Network>,
     address: &Arc<str>,
     backoff: &mut Backoff,
-    heard: &mut Option<Instant>,
+    first_response_at: &mut Option<Instant>,
 ) -> String {
     let call_timeout = backoff.call_timeout();
     let endpoint = match channel_endpoint(address, call_timeout / 2) {
-        Ok(endpoint) => endpoint.http2_keep_alive_interval(PING_AFTER),
+        Ok(endpoint) => endpoint,
         Err(error) => return format!("is not a valid address ({error})"),
     };
-    let mishap = Mishap::default();
-    let channel = connect_lazy_noting(&endpoint, Arc::clone(network), &mishap);
-    let transport = Transport::new(channel, topology.login.clone());
+    let connection_error = Mishap::default();
+    let (channel, traffic) = connect_lazy_monitored(
+        endpoint,
+        Arc::clone(network),
+        &connection_error,
+        PING_AFTER,
+        PING_TIMEOUT,
+    );
+    let transport = Transport::new(channel, topology.login.clone(), traffic);
     let mut client = v1::cluster_client::ClusterClient::new(transport.clone());
-    let link = topology.next_link();
+    let connection_id = topology.next_connection_id();
     let opening = async {
         let response = client
             .watch_topology(v1::WatchTopologyRequest { hurried: false })
             .await?;
-        topology.opened(response.metadata());
+        topology.on_headers(response.metadata());
         let mut stream = response.into_inner();
         let first = stream.message().await?;
         Ok::<_, Status>((stream, first))
@@ -78,27 +97,31 @@ async fn attend(
     let (mut stream, mut message) = match timeout(call_timeout, opening).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(status)) => {
-            // Nobody accepted for so long.
+            // The connection attempt timed out.
             if began.elapsed() >= call_timeout / 2 {
-                backoff.heard_nothing();
+                backoff.record_timeout();
             }
-            return mishap.explain(describe_status(&status));
+            return connection_error.explain(describe_status(&status));
         }
         Err(_) => {
-            backoff.heard_nothing();
+            backoff.record_timeout();
             return format!("no response within {call_timeout:?}");
         }
     };
-    *heard = Some(Instant::now());
+    *first_response_at = Some(Instant::now());
     loop {
-        let Some(said) = message else {
+        let Some(report) = message else {
             return "closed the topology stream".to_owned();
         };
-        topology.answered(address, link, &transport, ReplicaReport::read(said));
-        message = match timeout(SILENCE_MAX, stream.message()).await {
-            Ok(Ok(message)) => message,
-            Ok(Err(status)) => return mishap.explain(describe_status(&status)),
-            Err(_) => return format!("sent nothing for {SILENCE_MAX:?}"),
+        topology.on_report(address, connection_id, &transport, ReplicaReport::read(report));
+        message = match transport
+            .traffic
+            .unless_stalled(SILENCE_MAX, stream.message())
+            .await
+        {
+            Some(Ok(message)) => message,
+            Some(Err(status)) => return connection_error.explain(describe_status(&status)),
+            None => return format!("sent nothing for {SILENCE_MAX:?}"),
         };
     }
 }

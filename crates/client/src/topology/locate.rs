@@ -1,7 +1,8 @@
 //! Reaches a replica whose host name is stale, as a replaced pod's is while DNS caches its old address.
 //!
-//! The name is always dialled first. If that does not succeed soon, a connected replica is asked for the IP address at
-//! which it reaches the other. TLS still verifies the name, and the topology stream shows the cluster and the node.
+//! The name is always dialled first. If that does not succeed soon, a connected replica is asked for the IP
+//! address at which it reaches the other. TLS still verifies the name, and the topology stream shows the
+//! cluster and the node.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,22 +19,23 @@ use super::Topology;
 
 /// A header of `WatchTopology`, once for each other member with a host name: `HOST:PORT=IP`.
 const MEMBER_IP: &str = "quorate-member-ip";
-/// How long the name has before a replica is asked. A failover is over by then, so the requests do not slow it down.
+/// How long the host name is dialled before a replica is asked. A failover is over by then, so these requests
+/// do not slow it down.
 const HEAD_START: Duration = Duration::from_millis(100);
 const LOCATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Topology {
     /// Notes from the headers of a topology stream whether the replicas report IP addresses.
-    pub(super) fn opened(&self, headers: &MetadataMap) {
+    pub(super) fn on_headers(&self, headers: &MetadataMap) {
         self.reports_ips
             .fetch_or(headers.contains_key(MEMBER_IP), Ordering::Relaxed);
     }
 
-    /// Whether `address` is a member's, by host name, and another replica may know where that is.
+    /// Whether `address` is a member's host name, and a connected replica may know its IP address.
     fn may_locate(&self, address: &str) -> bool {
         self.reports_ips.load(Ordering::Relaxed)
             && address.parse::<SocketAddr>().is_err()
-            && !self.hears_nobody()
+            && !self.is_disconnected()
             && self
                 .members()
                 .iter()
@@ -62,25 +64,25 @@ fn find(headers: &MetadataMap, address: &str) -> Option<SocketAddr> {
 pub(super) struct Locating {
     /// Weak, because the topology owns the channels that dial through this.
     pub(super) topology: Weak<Topology>,
-    pub(super) below: Arc<dyn Network>,
+    pub(super) inner: Arc<dyn Network>,
 }
 
 impl Locating {
     async fn dial_ip(&self, address: &str) -> Option<Stream> {
         sleep(HEAD_START).await;
         let found = self.topology.upgrade()?.locate(address).await?;
-        let dialling = self.below.dial_place(found, address);
+        let dialling = self.inner.dial_place(found, address);
         timeout(LOCATE_TIMEOUT, dialling).await.ok()?.ok()
     }
 }
 
 impl Network for Locating {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        self.below.resolve(address)
+        self.inner.resolve(address)
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        let mut by_name = self.below.dial(address);
+        let mut by_name = self.inner.dial(address);
         if !self
             .topology
             .upgrade()
@@ -105,7 +107,7 @@ impl Network for Locating {
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        self.below.listen(address)
+        self.inner.listen(address)
     }
 }
 

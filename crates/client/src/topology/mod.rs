@@ -1,9 +1,9 @@
 //! Tracks the replicas of the cluster and its leader.
 //!
-//! The client keeps a connection and a topology stream open to every known replica. A failover therefore needs
-//! no new connection and no timer: requests on the broken connection fail at once, and wait for the [`View`]
-//! that names the new leader. A replica gets no requests until its stream responds, because they would queue
-//! behind the connection attempt.
+//! The client keeps a connection and a topology stream open to every known replica. A failover therefore
+//! needs no new connection and no timer: requests on the broken connection fail at once, and wait for the
+//! [`View`] that names the new leader. A replica gets no requests until its stream responds, because they
+//! would queue behind the connection attempt.
 
 mod backoff;
 mod connection;
@@ -31,20 +31,21 @@ use tracker::LeaderTracker;
 use crate::login::Login;
 use crate::transport::Transport;
 
-/// Addresses that are dialled at once, at most: a hostile answer must not make thousands. Later ones are left out.
-const LINKS_MAX: usize = 32;
+/// The most addresses that are dialled at once, so that a hostile report cannot cause thousands of
+/// connections. The rest are ignored.
+const CONNECTIONS_MAX: usize = 32;
 
 /// A connection to a replica that responds.
 #[derive(Debug, Clone)]
 pub(crate) struct Route {
     pub(crate) node: NodeId,
     pub(crate) address: Arc<str>,
-    /// Which connection of all that were made.
-    pub(crate) link: u64,
-    /// The number of the belief that was current; see [`View::belief`].
-    pub(crate) belief: u64,
-    /// Whether it was believed to lead.
-    pub(crate) leads: bool,
+    /// Identifies the connection among all that this client has made.
+    pub(crate) connection_id: u64,
+    /// The [`View::leader_version`] when this route was created.
+    pub(crate) leader_version: u64,
+    /// Whether the replica was the cached leader then.
+    pub(crate) is_leader: bool,
     pub(crate) transport: Transport,
 }
 
@@ -53,13 +54,14 @@ pub(crate) struct Route {
 pub(crate) struct View {
     /// The client was closed.
     pub(crate) closed: bool,
-    /// Counts the times that a leader came to be believed: a leader under a new number is worth trying at once.
-    pub(crate) belief: u64,
-    /// Who is believed to lead, whether or not it answers.
-    pub(crate) believed: Option<Leader>,
-    /// The way to the leader, when it is believed and answers.
+    /// Incremented whenever a leader is cached or confirmed again. A leader with a new version is tried at
+    /// once.
+    pub(crate) leader_version: u64,
+    /// The cached leader, whether or not it responds.
+    pub(crate) cached_leader: Option<Leader>,
+    /// The route to the cached leader, if it responds.
     pub(crate) leader: Option<Route>,
-    /// All replicas that answer, by node id.
+    /// All replicas that respond, in node id order.
     pub(crate) routes: Vec<Route>,
 }
 
@@ -71,7 +73,7 @@ pub(crate) struct Topology {
     leaders: watch::Sender<Option<Leader>>,
     wanted: watch::Sender<BTreeSet<String>>,
     urgency: watch::Sender<u64>,
-    /// Told of each answer of the leader that is late.
+    /// Notified of each late response from the leader.
     late: Notify,
     /// A replica has reported the IP addresses of members that have host names.
     reports_ips: AtomicBool,
@@ -83,7 +85,7 @@ pub(crate) struct Topology {
 struct State {
     tracker: LeaderTracker,
     transports: BTreeMap<Arc<str>, (u64, Transport)>,
-    links_made: u64,
+    last_connection_id: u64,
     closed: bool,
 }
 
@@ -95,7 +97,7 @@ impl Topology {
             state: Mutex::new(State {
                 tracker,
                 transports: BTreeMap::new(),
-                links_made: 0,
+                last_connection_id: 0,
                 closed: false,
             }),
             views: watch::Sender::new(Arc::new(View::default())),
@@ -119,56 +121,62 @@ impl Topology {
         self.lock().tracker.members().to_vec()
     }
 
-    /// What each address said or why it cannot be heard, for an error message.
+    /// Describes the state of each address, for an error message.
     pub(crate) fn describe(&self) -> String {
         self.lock().tracker.describe()
     }
 
-    /// A replica sent us to `leader`.
-    pub(crate) fn hinted(&self, leader: Leader) {
-        self.change(|state| state.tracker.hinted(leader));
+    /// Records that a replica named `leader` as the leader.
+    pub(crate) fn on_hint(&self, leader: Leader) {
+        self.change(|state| state.tracker.on_hint(leader));
     }
 
-    /// Ends everything that looks at views.
+    /// Marks the client as closed, which stops every task and call that watches the views.
     pub(crate) fn close(&self) {
         self.change(|state| state.closed = true);
     }
 
-    fn answered(&self, address: &Arc<str>, link: u64, transport: &Transport, heard: ReplicaReport) {
+    fn on_report(
+        &self,
+        address: &Arc<str>,
+        connection_id: u64,
+        transport: &Transport,
+        report: ReplicaReport,
+    ) {
         self.change(|state| {
-            if state.tracker.answered(address, heard) {
+            if state.tracker.on_report(address, report) {
                 state
                     .transports
-                    .insert(Arc::clone(address), (link, transport.clone()));
+                    .insert(Arc::clone(address), (connection_id, transport.clone()));
             } else {
                 state.transports.remove(address);
             }
         });
     }
 
-    fn lost(&self, address: &str, why: String) {
+    fn on_lost(&self, address: &str, why: String) {
         self.change(|state| {
             state.transports.remove(address);
-            state.tracker.lost(address, why);
+            state.tracker.on_lost(address, why);
         });
     }
 
-    fn dropped(&self, address: &str) {
+    fn on_dropped(&self, address: &str) {
         self.change(|state| {
             state.transports.remove(address);
-            state.tracker.dropped(address);
+            state.tracker.on_dropped(address);
         });
     }
 
-    /// Nobody is heard: whoever comes back first is the way to the others.
-    fn hears_nobody(&self) -> bool {
+    /// Whether no replica responds. The first one to return then leads the client to the others.
+    fn is_disconnected(&self) -> bool {
         self.lock().transports.is_empty()
     }
 
-    fn next_link(&self) -> u64 {
+    fn next_connection_id(&self) -> u64 {
         let mut state = self.lock();
-        state.links_made += 1;
-        state.links_made
+        state.last_connection_id += 1;
+        state.last_connection_id
     }
 
     fn urgency(&self) -> watch::Receiver<u64> {
@@ -176,17 +184,17 @@ impl Topology {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it holds the lock; if it did, beliefs are still better than none.
+        // Nothing panics while it holds the lock. If something did, the cached state would still be useful.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the state and publishes what came of it, all under the lock, so that views appear in their order.
+    /// Changes the state and publishes the result under the same lock, so that views appear in order.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
         let view = state.view();
         self.views.send_if_modified(|old| {
-            let modified = !old.shows_the_same_as(&view);
+            let modified = !old.is_same_as(&view);
             if modified {
                 *old = Arc::new(view);
             }
@@ -209,36 +217,41 @@ fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
 
 impl State {
     fn view(&self) -> View {
-        let believed = self.tracker.leader().cloned();
-        let belief = self.tracker.belief();
-        let routes = self.tracker.speaking().into_iter().filter_map(|node| {
-            let (address, (link, transport)) =
+        let cached_leader = self.tracker.leader().cloned();
+        let leader_version = self.tracker.leader_version();
+        let routes = self.tracker.responding().into_iter().filter_map(|node| {
+            let (address, (connection_id, transport)) =
                 self.transports.get_key_value(self.tracker.address_of(node)?)?;
             Some(Route {
                 node,
                 address: Arc::clone(address),
-                link: *link,
-                belief,
-                leads: believed.as_ref().is_some_and(|leader| leader.node == node),
+                connection_id: *connection_id,
+                leader_version,
+                is_leader: cached_leader.as_ref().is_some_and(|leader| leader.node == node),
                 transport: transport.clone(),
             })
         });
         let routes: Vec<Route> = routes.collect();
         View {
             closed: self.closed,
-            belief,
-            leader: routes.iter().find(|route| route.leads).cloned(),
-            believed,
+            leader_version,
+            leader: routes.iter().find(|route| route.is_leader).cloned(),
+            cached_leader,
             routes,
         }
     }
 }
 
 impl View {
-    fn shows_the_same_as(&self, other: &Self) -> bool {
-        let links = |view: &Self| view.routes.iter().map(|r| (r.link, r.leads)).collect::<Vec<_>>();
-        let rest = |view: &Self| (view.closed, view.belief, view.believed.is_some());
-        rest(self) == rest(other) && links(self) == links(other)
+    fn is_same_as(&self, other: &Self) -> bool {
+        let connections = |view: &Self| {
+            view.routes
+                .iter()
+                .map(|r| (r.connection_id, r.is_leader))
+                .collect::<Vec<_>>()
+        };
+        let rest = |view: &Self| (view.closed, view.leader_version, view.cached_leader.is_some());
+        rest(self) == rest(other) && connections(self) == connections(other)
     }
 }
 
@@ -248,38 +261,43 @@ pub(crate) async fn closed(views: &mut watch::Receiver<Arc<View>>) {
     let _ = views.wait_for(|view| view.closed).await;
 }
 
-/// Keeps a link to each wanted address until the topology is closed; owns and joins their tasks.
-pub(crate) async fn keep_links(topology: Arc<Topology>, network: Arc<dyn Network>) {
+/// Keeps a connection to each wanted address until the topology is closed. Owns and joins their tasks.
+pub(crate) async fn maintain_connections(topology: Arc<Topology>, network: Arc<dyn Network>) {
     let network: Arc<dyn Network> = Arc::new(Locating {
         topology: Arc::downgrade(&topology),
-        below: network,
+        inner: network,
     });
     let mut wanted = topology.wanted.subscribe();
     let mut views = topology.views();
-    let mut links: JoinSet<()> = JoinSet::new();
-    let mut kept: BTreeMap<String, AbortHandle> = BTreeMap::new();
+    let mut tasks: JoinSet<()> = JoinSet::new();
+    let mut running: BTreeMap<String, AbortHandle> = BTreeMap::new();
     loop {
-        let mut now = wanted.borrow_and_update().clone();
-        if now.len() > LINKS_MAX {
+        let mut addresses = wanted.borrow_and_update().clone();
+        if addresses.len() > CONNECTIONS_MAX {
             tracing::warn!(
-                addresses = now.len(),
-                "too many replica addresses; connecting to only {LINKS_MAX} of them"
+                addresses = addresses.len(),
+                "too many replica addresses; connecting to only {CONNECTIONS_MAX} of them"
             );
-            now = now.into_iter().take(LINKS_MAX).collect();
+            addresses = addresses.into_iter().take(CONNECTIONS_MAX).collect();
         }
-        let (stay, go): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            kept.into_iter().partition(|(address, _)| now.contains(address));
-        kept = stay;
-        for (address, link) in go {
-            link.abort();
-            // Only once the task is gone can it not report any more.
-            while !link.is_finished() && links.join_next().await.is_some() {}
-            topology.dropped(&address);
+        let (retained, removed): (BTreeMap<_, _>, BTreeMap<_, _>) = running
+            .into_iter()
+            .partition(|(address, _)| addresses.contains(address));
+        running = retained;
+        for (address, task) in removed {
+            task.abort();
+            // Wait for the task to end, so that it cannot report the address again.
+            while !task.is_finished() && tasks.join_next().await.is_some() {}
+            topology.on_dropped(&address);
         }
-        for address in now {
-            kept.entry(address).or_insert_with_key(|address| {
+        for address in addresses {
+            running.entry(address).or_insert_with_key(|address| {
                 let (topology, network) = (Arc::clone(&topology), Arc::clone(&network));
-                links.spawn(connection::keep(topology, network, Arc::from(address.as_str())))
+                tasks.spawn(connection::maintain(
+                    topology,
+                    network,
+                    Arc::from(address.as_str()),
+                ))
             });
         }
         tokio::select! {
@@ -290,9 +308,9 @@ pub(crate) async fn keep_links(topology: Arc<Topology>, network: Arc<dyn Network
             },
         }
     }
-    links.shutdown().await;
+    tasks.shutdown().await;
     // Handles of a closed client may live on; its connections must not.
-    for address in kept.keys() {
-        topology.dropped(address);
+    for address in running.keys() {
+        topology.on_dropped(address);
     }
 }

@@ -1,10 +1,10 @@
-//! Validates a replica's report of the members and the leader: addresses are well-formed, and the member count
-//! is bounded.
+//! Validates a replica's report of the members and the leader: addresses are well-formed, and the member
+//! count is bounded.
 
 use quorate_api::v1;
 use quorate_types::{ClusterId, NodeId, Term, check_address};
 
-/// Members that are looked at; a group has one to five voters and a few learners. Others are ignored.
+/// A cluster has one to five voters and a few learners. Members beyond this number are ignored.
 pub(super) const MEMBERS_MAX: usize = 16;
 
 /// The leader, as reported by a replica.
@@ -19,12 +19,13 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// The order of leaders in time. openraft lets two candidates of one term win after another, the larger id last.
+    /// Orders leaders in time. openraft lets two candidates win the same term in turn, the one with the
+    /// larger id last.
     pub(super) fn rank(&self) -> (Term, NodeId) {
         (self.term, self.node)
     }
 
-    /// A leader from a hint; `None` when the hint's address is none.
+    /// Converts a hint. Returns `None` if its address is invalid.
     pub(crate) fn from_hint(hint: &v1::LeaderHint) -> Option<Self> {
         check_address(&hint.address).ok()?;
         Some(Self {
@@ -38,7 +39,7 @@ impl Leader {
 /// What one replica reports about the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ReplicaReport {
-    /// Absent while the replica belongs to no group.
+    /// `None` while the replica belongs to no cluster.
     pub(super) cluster: Option<ClusterId>,
     pub(super) node: NodeId,
     pub(super) term: Term,
@@ -81,16 +82,16 @@ mod tests {
     }
 
     #[test]
-    fn hostile_answers_lose_what_is_wrong_with_them() {
+    fn invalid_parts_of_a_report_are_dropped() {
         let long = format!("{}:1", "a".repeat(300));
-        let heard = ReplicaReport::read(v1::Topology {
+        let report = ReplicaReport::read(v1::Topology {
             cluster_id: vec![1; 15],
             leader: hint("http://evil/"),
             members: vec![member(""), member("a:1"), member(&long), member("no port")],
             ..Default::default()
         });
-        assert_eq!((heard.cluster, heard.leader), (None, None));
-        assert_eq!(heard.members, [member("a:1")]);
+        assert_eq!((report.cluster, report.leader), (None, None));
+        assert_eq!(report.members, [member("a:1")]);
 
         let many = v1::Topology {
             cluster_id: vec![1; 16],
@@ -98,14 +99,14 @@ mod tests {
             members: vec![member("a:1"); 100_000],
             ..Default::default()
         };
-        let heard = ReplicaReport::read(many);
-        assert_eq!(heard.members.len(), MEMBERS_MAX);
-        assert_eq!(heard.leader.map(|l| l.rank()), Some((Term(7), NodeId(2))));
-        assert!(heard.cluster.is_some());
+        let report = ReplicaReport::read(many);
+        assert_eq!(report.members.len(), MEMBERS_MAX);
+        assert_eq!(report.leader.map(|l| l.rank()), Some((Term(7), NodeId(2))));
+        assert!(report.cluster.is_some());
     }
 
     #[test]
-    fn a_replica_without_a_group_has_no_cluster() {
+    fn a_replica_that_has_not_joined_reports_no_cluster() {
         for bytes in [vec![], vec![0; 16]] {
             let forming = v1::Topology {
                 cluster_id: bytes,

@@ -18,24 +18,24 @@ use super::report::{Leader, MEMBERS_MAX, ReplicaReport};
 pub(super) struct LeaderTracker {
     seeds: BTreeSet<String>,
     cluster: Option<ClusterId>,
-    links: BTreeMap<String, Link>,
+    states: BTreeMap<String, AddressState>,
     members: Vec<v1::MemberInfo>,
-    /// What the member list was taken from: the speaker's term, and whether it led.
-    members_of: (Term, bool),
-    claim: Option<Leader>,
-    doubted: bool,
-    belief: u64,
+    /// The source of the member list: the reporting replica's term, and whether it was the leader.
+    members_rank: (Term, bool),
+    best_leader: Option<Leader>,
+    is_in_doubt: bool,
+    leader_version: u64,
     urgency: u64,
 }
 
-/// What is known of one address.
+/// The state of one address.
 #[derive(Debug, Default)]
-struct Link {
-    /// The replica that answers there now.
-    speaks: Option<NodeId>,
-    /// Why none does.
-    trouble: Option<String>,
-    /// A seed whose replica was reached at its own address.
+struct AddressState {
+    /// The replica that responds at this address.
+    responder: Option<NodeId>,
+    /// Why no replica responds.
+    last_error: Option<String>,
+    /// This is a seed whose replica responds at its advertised address.
     retired: bool,
 }
 
@@ -44,19 +44,20 @@ impl LeaderTracker {
         Self {
             seeds: seeds.into_iter().collect(),
             cluster: None,
-            links: BTreeMap::new(),
+            states: BTreeMap::new(),
             members: Vec::new(),
-            members_of: (Term(0), false),
-            claim: None,
-            doubted: false,
-            belief: 0,
+            members_rank: (Term(0), false),
+            best_leader: None,
+            is_in_doubt: false,
+            leader_version: 0,
             urgency: 0,
         }
     }
 
-    /// A replica answered at `address`. False when nothing of it can be used; [`Self::describe`] then says why.
-    pub(super) fn answered(&mut self, address: &str, heard: ReplicaReport) -> bool {
-        let trouble = match (self.cluster, heard.cluster) {
+    /// Applies a report received at `address`. Returns false if it is unusable; [`Self::describe`] then says
+    /// why.
+    pub(super) fn on_report(&mut self, address: &str, report: ReplicaReport) -> bool {
+        let last_error = match (self.cluster, report.cluster) {
             (_, None) => Some("has not joined a cluster yet".to_owned()),
             (Some(ours), Some(theirs)) if ours != theirs => Some(format!(
                 "belongs to cluster {theirs}, but this client talks to {ours}; create a new client for \
@@ -67,49 +68,50 @@ impl LeaderTracker {
                 None
             }
         };
-        if trouble.is_some() {
-            self.silenced(address, trouble);
+        if last_error.is_some() {
+            self.mark_unresponsive(address, last_error);
             return false;
         }
-        let link = self.links.entry(address.to_owned()).or_default();
-        link.speaks = Some(heard.node);
-        link.trouble = None;
-        self.learn_members(&heard);
-        self.learn_leader(&heard);
+        let state = self.states.entry(address.to_owned()).or_default();
+        state.responder = Some(report.node);
+        state.last_error = None;
+        self.learn_members(&report);
+        self.learn_leader(&report);
         self.retire_seeds();
         true
     }
 
-    /// The connection to `address` broke, or could not be made.
-    pub(super) fn lost(&mut self, address: &str, why: String) {
-        self.silenced(address, Some(why));
+    /// Records that the connection to `address` broke or could not be made.
+    pub(super) fn on_lost(&mut self, address: &str, why: String) {
+        self.mark_unresponsive(address, Some(why));
     }
 
-    /// Nobody dials `address` any more.
-    pub(super) fn dropped(&mut self, address: &str) {
-        self.silenced(address, None);
-        let keep = self.links.get(address).is_some_and(|link| link.retired);
+    /// Records that `address` is no longer dialled.
+    pub(super) fn on_dropped(&mut self, address: &str) {
+        self.mark_unresponsive(address, None);
+        let keep = self.states.get(address).is_some_and(|state| state.retired);
         if !keep {
-            self.links.remove(address);
+            self.states.remove(address);
         }
     }
 
-    /// A replica of this cluster sent us to `leader`.
-    pub(super) fn hinted(&mut self, leader: Leader) {
-        self.claimed(leader, None);
+    /// Records that a replica of this cluster named `leader` as the leader.
+    pub(super) fn on_hint(&mut self, leader: Leader) {
+        self.consider_leader(leader, None);
     }
 
     /// The leader, unless it is in doubt.
     pub(super) fn leader(&self) -> Option<&Leader> {
-        self.claim.as_ref().filter(|_| !self.doubted)
+        self.best_leader.as_ref().filter(|_| !self.is_in_doubt)
     }
 
-    /// Counts the times that a leader came to be believed.
-    pub(super) fn belief(&self) -> u64 {
-        self.belief
+    /// Incremented whenever a newer leader is cached, or a leader in doubt confirms that it leads.
+    pub(super) fn leader_version(&self) -> u64 {
+        self.leader_version
     }
 
-    /// Counts the times that the way to the leader was lost: who waits to redial should do so now.
+    /// Incremented whenever the client is left without a connection to the leader. Pending redials then start
+    /// at once.
     pub(super) fn urgency(&self) -> u64 {
         self.urgency
     }
@@ -118,27 +120,27 @@ impl LeaderTracker {
         &self.members
     }
 
-    /// The replica that answers at `address`.
-    pub(super) fn speaks_at(&self, address: &str) -> Option<NodeId> {
-        self.links.get(address)?.speaks
+    /// The replica that responds at `address`.
+    pub(super) fn responder_at(&self, address: &str) -> Option<NodeId> {
+        self.states.get(address)?.responder
     }
 
-    /// Where `node` answers: at its own address, else wherever it does.
+    /// The address at which `node` responds, preferably its advertised one.
     pub(super) fn address_of(&self, node: NodeId) -> Option<&str> {
-        let at_home = self
+        let advertised = self
             .advertised(node)
-            .filter(|home| self.speaks_at(home) == Some(node));
-        at_home.or_else(|| {
-            let mut links = self.links.iter();
-            links
-                .find(|(_, link)| link.speaks == Some(node))
+            .filter(|address| self.responder_at(address) == Some(node));
+        advertised.or_else(|| {
+            let mut states = self.states.iter();
+            states
+                .find(|(_, state)| state.responder == Some(node))
                 .map(|(address, _)| address.as_str())
         })
     }
 
-    /// The replicas that answer, in the order of their ids.
-    pub(super) fn speaking(&self) -> BTreeSet<NodeId> {
-        self.links.values().filter_map(|link| link.speaks).collect()
+    /// The replicas that respond, in id order.
+    pub(super) fn responding(&self) -> BTreeSet<NodeId> {
+        self.states.values().filter_map(|state| state.responder).collect()
     }
 
     /// The addresses to hold a connection to.
@@ -148,20 +150,20 @@ impl LeaderTracker {
             .iter()
             .map(|member| member.client_address.clone())
             .collect();
-        if let Some(claim) = &self.claim {
-            wanted.insert(claim.address.clone());
+        if let Some(best_leader) = &self.best_leader {
+            wanted.insert(best_leader.address.clone());
         }
-        let reached = self.home_speaks();
+        let reached = self.any_advertised_responds();
         let all_reached = !self.members.is_empty()
             && self
                 .members
                 .iter()
-                .all(|member| self.speaks_at(&member.client_address).is_some());
+                .all(|member| self.responder_at(&member.client_address).is_some());
         for seed in &self.seeds {
-            let link = self.links.get(seed);
-            let useful = match link.and_then(|link| link.speaks) {
-                Some(node) => self.speaks_elsewhere(node, seed).is_none(),
-                None => !all_reached && !link.is_some_and(|link| link.retired),
+            let state = self.states.get(seed);
+            let useful = match state.and_then(|state| state.responder) {
+                Some(node) => self.other_responding_address(node, seed).is_none(),
+                None => !all_reached && !state.is_some_and(|state| state.retired),
             };
             if !reached || useful {
                 wanted.insert(seed.clone());
@@ -173,90 +175,92 @@ impl LeaderTracker {
     /// One clause for each address, for an error message.
     pub(super) fn describe(&self) -> String {
         let addresses: BTreeSet<&str> = self
-            .links
+            .states
             .keys()
             .map(String::as_str)
             .chain(self.seeds.iter().map(String::as_str))
             .collect();
         let clauses = addresses
             .into_iter()
-            .map(|address| match self.links.get(address) {
-                Some(Link {
-                    speaks: Some(node), ..
+            .map(|address| match self.states.get(address) {
+                Some(AddressState {
+                    responder: Some(node),
+                    ..
                 }) => format!("{address} responds as node {node}"),
-                Some(Link {
-                    trouble: Some(why), ..
+                Some(AddressState {
+                    last_error: Some(why),
+                    ..
                 }) => format!("{address}: {why}"),
-                Some(Link { retired: true, .. }) => format!("{address} is known by another address"),
+                Some(AddressState { retired: true, .. }) => format!("{address} is known by another address"),
                 _ => format!("{address} has not responded yet"),
             });
         clauses.collect::<Vec<_>>().join("; ")
     }
 
-    fn silenced(&mut self, address: &str, trouble: Option<String>) {
-        let link = self.links.entry(address.to_owned()).or_default();
-        let spoke = link.speaks.take();
-        link.trouble = trouble;
-        if !self.home_speaks() {
-            self.links.values_mut().for_each(|link| link.retired = false);
+    fn mark_unresponsive(&mut self, address: &str, last_error: Option<String>) {
+        let state = self.states.entry(address.to_owned()).or_default();
+        let responder = state.responder.take();
+        state.last_error = last_error;
+        if !self.any_advertised_responds() {
+            self.states.values_mut().for_each(|state| state.retired = false);
         }
-        let leader_lost = spoke.is_some_and(|node| {
+        let leader_lost = responder.is_some_and(|node| {
             self.leader().is_some_and(|leader| leader.node == node) && self.address_of(node).is_none()
         });
         if leader_lost {
-            self.doubted = true;
+            self.is_in_doubt = true;
             self.urgency += 1;
         }
     }
 
-    fn learn_members(&mut self, heard: &ReplicaReport) {
-        let leads = heard
+    fn learn_members(&mut self, report: &ReplicaReport) {
+        let leads = report
             .leader
             .as_ref()
-            .is_some_and(|leader| leader.node == heard.node);
-        if heard.members.is_empty() || (heard.term, leads) < self.members_of {
+            .is_some_and(|leader| leader.node == report.node);
+        if report.members.is_empty() || (report.term, leads) < self.members_rank {
             return;
         }
-        self.members_of = (heard.term, leads);
-        self.members.clone_from(&heard.members);
+        self.members_rank = (report.term, leads);
+        self.members.clone_from(&report.members);
     }
 
-    fn learn_leader(&mut self, heard: &ReplicaReport) {
-        if let Some(leader) = &heard.leader {
-            self.claimed(leader.clone(), Some(heard.node));
+    fn learn_leader(&mut self, report: &ReplicaReport) {
+        if let Some(leader) = &report.leader {
+            self.consider_leader(leader.clone(), Some(report.node));
         }
-        let leads = heard
+        let leads = report
             .leader
             .as_ref()
-            .is_some_and(|leader| leader.node == heard.node);
+            .is_some_and(|leader| leader.node == report.node);
         let denies = self
             .leader()
-            .is_some_and(|leader| leader.node == heard.node && !leads && heard.term >= leader.term);
+            .is_some_and(|leader| leader.node == report.node && !leads && report.term >= leader.term);
         if denies {
-            self.doubted = true;
+            self.is_in_doubt = true;
         }
     }
 
-    fn claimed(&mut self, leader: Leader, by: Option<NodeId>) {
-        let known = self.claim.as_ref().map(Leader::rank);
+    fn consider_leader(&mut self, leader: Leader, reporter: Option<NodeId>) {
+        let known = self.best_leader.as_ref().map(Leader::rank);
         let newer = known.is_none_or(|known| leader.rank() > known);
-        let own_word = by == Some(leader.node) && known == Some(leader.rank());
-        if newer || (own_word && self.doubted) {
-            self.belief += 1;
-            self.doubted = false;
+        let is_own_report = reporter == Some(leader.node) && known == Some(leader.rank());
+        if newer || (is_own_report && self.is_in_doubt) {
+            self.leader_version += 1;
+            self.is_in_doubt = false;
         }
         if newer && self.address_of(leader.node).is_none() {
             self.urgency += 1;
         }
-        if newer || own_word {
-            self.claim = Some(leader);
+        if newer || is_own_report {
+            self.best_leader = Some(leader);
         }
     }
 
-    /// Whether any replica answers at the address that it advertises.
-    fn home_speaks(&self) -> bool {
+    /// Whether any replica responds at its advertised address.
+    fn any_advertised_responds(&self) -> bool {
         let mut members = self.members.iter();
-        members.any(|member| self.speaks_at(&member.client_address).is_some())
+        members.any(|member| self.responder_at(&member.client_address).is_some())
     }
 
     fn advertised(&self, node: NodeId) -> Option<&str> {
@@ -266,10 +270,10 @@ impl LeaderTracker {
             .map(|member| member.client_address.as_str())
     }
 
-    /// The address that `node` advertises, when it answers there and that is not `seed`.
-    fn speaks_elsewhere(&self, node: NodeId, seed: &str) -> Option<&str> {
+    /// The advertised address of `node`, if it responds there and that address is not `seed`.
+    fn other_responding_address(&self, node: NodeId, seed: &str) -> Option<&str> {
         self.advertised(node)
-            .filter(|home| *home != seed && self.speaks_at(home) == Some(node))
+            .filter(|address| *address != seed && self.responder_at(address) == Some(node))
     }
 
     fn retire_seeds(&mut self) {
@@ -277,13 +281,13 @@ impl LeaderTracker {
             .seeds
             .iter()
             .filter(|seed| {
-                self.speaks_at(seed)
-                    .is_some_and(|node| self.speaks_elsewhere(node, seed).is_some())
+                self.responder_at(seed)
+                    .is_some_and(|node| self.other_responding_address(node, seed).is_some())
             })
             .cloned()
             .collect();
         for seed in known {
-            self.links.entry(seed).or_default().retired = true;
+            self.states.entry(seed).or_default().retired = true;
         }
     }
 }

@@ -2,26 +2,28 @@
 
 use super::*;
 
-/// A replica's answer, in short: who speaks, its term, and who leads with which term according to it.
-fn says(node: u64, term: u64, leader: Option<(u64, u64)>) -> ReplicaReport {
+/// A report: the reporting node, its term, and the leader's node and term according to it.
+fn report_of(node: u64, term: u64, leader: Option<(u64, u64)>) -> ReplicaReport {
     ReplicaReport {
         cluster: Some(ClusterId(1)),
         node: NodeId(node),
         term: Term(term),
         leader: leader.map(|(node, term)| leads(node, term)),
-        members: (1..=3).map(|node| member(node, &home(node))).collect(),
+        members: (1..=3)
+            .map(|node| member(node, &advertised_address(node)))
+            .collect(),
     }
 }
 
 fn leads(node: u64, term: u64) -> Leader {
     Leader {
         node: NodeId(node),
-        address: home(node),
+        address: advertised_address(node),
         term: Term(term),
     }
 }
 
-fn home(node: u64) -> String {
+fn advertised_address(node: u64) -> String {
     format!("n{node}:1")
 }
 
@@ -34,83 +36,102 @@ fn member(node: u64, address: &str) -> v1::MemberInfo {
 }
 
 #[derive(Clone)]
-enum See {
-    /// Said at the speaker's own address.
-    Says(ReplicaReport),
+enum Event {
+    /// A report received at the replica's advertised address.
+    Report(ReplicaReport),
     /// The connection to this node's address broke.
     Lost(u64),
     /// A redirect.
     Hint(u64, u64),
 }
 
-fn seen(steps: &[See]) -> LeaderTracker {
-    let mut tracker = LeaderTracker::new([home(1), home(2), home(3)]);
+fn tracker_after(steps: &[Event]) -> LeaderTracker {
+    let mut tracker = LeaderTracker::new([
+        advertised_address(1),
+        advertised_address(2),
+        advertised_address(3),
+    ]);
     for step in steps {
         match step.clone() {
-            See::Says(heard) => drop(tracker.answered(&home(heard.node.0), heard)),
-            See::Lost(node) => tracker.lost(&home(node), "reset".to_owned()),
-            See::Hint(node, term) => tracker.hinted(leads(node, term)),
+            Event::Report(report) => drop(tracker.on_report(&advertised_address(report.node.0), report)),
+            Event::Lost(node) => tracker.on_lost(&advertised_address(node), "reset".to_owned()),
+            Event::Hint(node, term) => tracker.on_hint(leads(node, term)),
         }
     }
     tracker
 }
 
 #[test]
-fn who_is_believed_to_lead() {
-    use See::{Hint, Lost, Says};
-    // The leader's node and term, and how many beliefs there have been.
-    type Case = (&'static str, Vec<See>, Option<(u64, u64)>, u64);
+fn the_cached_leader_follows_reports_losses_and_redirects() {
+    use Event::{Hint, Lost, Report};
+    // The expected leader's node and term, and the leader version.
+    type Case = (&'static str, Vec<Event>, Option<(u64, u64)>, u64);
     let cases: Vec<Case> = vec![
-        ("nobody has spoken", vec![], None, 0),
-        ("nobody leads", vec![Says(says(1, 5, None))], None, 0),
+        ("no reports", vec![], None, 0),
+        ("no leader", vec![Report(report_of(1, 5, None))], None, 0),
         (
-            "one word is enough",
-            vec![Says(says(2, 5, Some((1, 5))))],
+            "one report is enough",
+            vec![Report(report_of(2, 5, Some((1, 5))))],
             Some((1, 5)),
             1,
         ),
         (
-            "said twice is believed once",
-            vec![Says(says(1, 5, Some((1, 5)))), Says(says(2, 5, Some((1, 5))))],
+            "a repeated report does not raise the version",
+            vec![
+                Report(report_of(1, 5, Some((1, 5)))),
+                Report(report_of(2, 5, Some((1, 5)))),
+            ],
             Some((1, 5)),
             1,
         ),
         (
-            "of two that disagree the higher term is right, spoken first",
-            vec![Says(says(2, 6, Some((2, 6)))), Says(says(1, 5, Some((1, 5))))],
+            "the higher term wins when it is reported first",
+            vec![
+                Report(report_of(2, 6, Some((2, 6)))),
+                Report(report_of(1, 5, Some((1, 5)))),
+            ],
             Some((2, 6)),
             1,
         ),
         (
-            "of two that disagree the higher term is right, spoken last",
-            vec![Says(says(1, 5, Some((1, 5)))), Says(says(2, 6, Some((2, 6))))],
+            "the higher term wins when it is reported last",
+            vec![
+                Report(report_of(1, 5, Some((1, 5)))),
+                Report(report_of(2, 6, Some((2, 6)))),
+            ],
             Some((2, 6)),
             2,
         ),
         (
             "within a term the larger id came later",
-            vec![Says(says(3, 5, Some((3, 5)))), Says(says(1, 5, Some((1, 5))))],
+            vec![
+                Report(report_of(3, 5, Some((3, 5)))),
+                Report(report_of(1, 5, Some((1, 5)))),
+            ],
             Some((3, 5)),
             1,
         ),
         (
             "a replica that has lost sight of the leader changes nothing",
-            vec![Says(says(1, 5, Some((1, 5)))), Says(says(3, 9, None))],
+            vec![
+                Report(report_of(1, 5, Some((1, 5)))),
+                Report(report_of(3, 9, None)),
+            ],
             Some((1, 5)),
             1,
         ),
         (
-            "a broken connection is a doubt",
-            vec![Says(says(1, 5, Some((1, 5)))), Lost(1)],
+            "a broken connection puts the leader in doubt",
+            vec![Report(report_of(1, 5, Some((1, 5)))), Lost(1)],
             None,
             1,
         ),
         (
-            "the others' word does not end the doubt",
+            "reports of other replicas do not end the doubt",
             vec![
-                Says(says(1, 5, Some((1, 5)))),
+                Report(report_of(1, 5, Some((1, 5)))),
                 Lost(1),
-                Says(says(2, 5, Some((1, 5)))),
+                Report(report_of(2, 5, Some((1, 5)))),
                 Hint(1, 5),
             ],
             None,
@@ -119,19 +140,19 @@ fn who_is_believed_to_lead() {
         (
             "an older leader does not end the doubt",
             vec![
-                Says(says(1, 5, Some((1, 5)))),
+                Report(report_of(1, 5, Some((1, 5)))),
                 Lost(1),
-                Says(says(2, 5, Some((2, 4)))),
+                Report(report_of(2, 5, Some((2, 4)))),
             ],
             None,
             1,
         ),
         (
-            "its own word ends the doubt",
+            "the leader's own report ends the doubt",
             vec![
-                Says(says(1, 5, Some((1, 5)))),
+                Report(report_of(1, 5, Some((1, 5)))),
                 Lost(1),
-                Says(says(1, 5, Some((1, 5)))),
+                Report(report_of(1, 5, Some((1, 5)))),
             ],
             Some((1, 5)),
             2,
@@ -139,18 +160,18 @@ fn who_is_believed_to_lead() {
         (
             "a higher term ends the doubt",
             vec![
-                Says(says(1, 5, Some((1, 5)))),
+                Report(report_of(1, 5, Some((1, 5)))),
                 Lost(1),
-                Says(says(3, 6, Some((3, 6)))),
+                Report(report_of(3, 6, Some((3, 6)))),
             ],
             Some((3, 6)),
             2,
         ),
         (
-            "the loss of another replica is no doubt",
+            "the loss of another replica causes no doubt",
             vec![
-                Says(says(1, 5, Some((1, 5)))),
-                Says(says(2, 5, Some((1, 5)))),
+                Report(report_of(1, 5, Some((1, 5)))),
+                Report(report_of(2, 5, Some((1, 5)))),
                 Lost(2),
             ],
             Some((1, 5)),
@@ -158,71 +179,89 @@ fn who_is_believed_to_lead() {
         ),
         (
             "the leader denies it",
-            vec![Says(says(1, 5, Some((1, 5)))), Says(says(1, 6, None))],
+            vec![
+                Report(report_of(1, 5, Some((1, 5)))),
+                Report(report_of(1, 6, None)),
+            ],
             None,
             1,
         ),
         (
-            "what the leader said before it led is no denial",
-            vec![Says(says(2, 6, Some((1, 6)))), Says(says(1, 5, None))],
+            "the leader's report from an earlier term is no denial",
+            vec![
+                Report(report_of(2, 6, Some((1, 6)))),
+                Report(report_of(1, 5, None)),
+            ],
             Some((1, 6)),
             1,
         ),
-        ("a redirect is believed", vec![Hint(2, 6)], Some((2, 6)), 1),
+        ("a redirect is accepted", vec![Hint(2, 6)], Some((2, 6)), 1),
         (
             "an older redirect is not",
-            vec![Says(says(1, 5, Some((1, 5)))), Hint(2, 4)],
+            vec![Report(report_of(1, 5, Some((1, 5)))), Hint(2, 4)],
             Some((1, 5)),
             1,
         ),
     ];
-    for (name, steps, want, belief) in cases {
-        let tracker = seen(&steps);
+    for (name, steps, want, leader_version) in cases {
+        let tracker = tracker_after(&steps);
         let leader = tracker.leader().map(|leader| (leader.node.0, leader.term.0));
-        assert_eq!((leader, tracker.belief()), (want, belief), "{name}");
+        assert_eq!(
+            (leader, tracker.leader_version()),
+            (want, leader_version),
+            "{name}"
+        );
     }
 }
 
 #[test]
-fn it_is_urgent_when_the_way_to_the_leader_is_lost() {
-    use See::{Hint, Lost, Says};
-    let cases: Vec<(&str, Vec<See>, u64)> = vec![
-        ("a leader that answers", vec![Says(says(1, 5, Some((1, 5))))], 0),
+fn redialling_is_urgent_when_the_leader_has_no_connection() {
+    use Event::{Hint, Lost, Report};
+    let cases: Vec<(&str, Vec<Event>, u64)> = vec![
         (
-            "a leader known from another",
-            vec![Says(says(2, 5, Some((1, 5))))],
+            "a leader that responds",
+            vec![Report(report_of(1, 5, Some((1, 5))))],
+            0,
+        ),
+        (
+            "a leader reported by another replica",
+            vec![Report(report_of(2, 5, Some((1, 5))))],
             1,
         ),
         (
-            "and lost before it answered",
-            vec![Says(says(2, 5, Some((1, 5)))), Lost(1)],
+            "and lost before it responded",
+            vec![Report(report_of(2, 5, Some((1, 5)))), Lost(1)],
             1,
         ),
         (
             "a leader lost",
-            vec![Says(says(1, 5, Some((1, 5)))), Lost(1), Lost(1)],
+            vec![Report(report_of(1, 5, Some((1, 5)))), Lost(1), Lost(1)],
             1,
         ),
-        ("a follower lost", vec![Says(says(2, 5, None)), Lost(2)], 0),
+        ("a follower lost", vec![Report(report_of(2, 5, None)), Lost(2)], 0),
         (
-            "a new leader that answers already",
-            vec![Says(says(2, 5, None)), Hint(2, 6)],
+            "a new leader that already responds",
+            vec![Report(report_of(2, 5, None)), Hint(2, 6)],
             0,
         ),
     ];
     for (name, steps, want) in cases {
-        assert_eq!(seen(&steps).urgency(), want, "{name}");
+        assert_eq!(tracker_after(&steps).urgency(), want, "{name}");
     }
 }
 
 #[test]
-fn the_first_cluster_that_answers_is_the_only_one() {
-    let mut tracker = seen(&[See::Says(says(1, 5, Some((1, 5))))]);
-    let mut foreign = says(2, 9, Some((2, 9)));
+fn only_the_first_cluster_that_responds_is_accepted() {
+    let mut tracker = tracker_after(&[Event::Report(report_of(1, 5, Some((1, 5))))]);
+    let mut foreign = report_of(2, 9, Some((2, 9)));
     foreign.cluster = Some(ClusterId(2));
-    assert!(!tracker.answered(&home(2), foreign));
+    assert!(!tracker.on_report(&advertised_address(2), foreign));
     assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(1)));
-    assert_eq!(tracker.speaks_at(&home(2)), None, "it gets no requests");
+    assert_eq!(
+        tracker.responder_at(&advertised_address(2)),
+        None,
+        "it gets no requests"
+    );
     assert!(
         tracker
             .describe()
@@ -231,43 +270,52 @@ fn the_first_cluster_that_answers_is_the_only_one() {
         tracker.describe()
     );
 
-    let mut forming = says(3, 0, None);
+    let mut forming = report_of(3, 0, None);
     forming.cluster = None;
-    assert!(!tracker.answered(&home(3), forming));
+    assert!(!tracker.on_report(&advertised_address(3), forming));
     assert!(tracker.describe().contains("n3:1: has not joined a cluster yet"));
 }
 
 #[test]
 fn members_come_from_the_leader_and_the_latest_term() {
-    let with = |mut heard: ReplicaReport, address: &str| {
-        heard.members = vec![member(7, address)];
-        heard
+    let with = |mut report: ReplicaReport, address: &str| {
+        report.members = vec![member(7, address)];
+        report
     };
-    let mut tracker = seen(&[]);
+    let mut tracker = tracker_after(&[]);
     let known = |tracker: &LeaderTracker| tracker.members().first().map(|m| m.client_address.clone());
-    tracker.answered(&home(2), with(says(2, 5, Some((1, 5))), "follower:1"));
+    tracker.on_report(
+        &advertised_address(2),
+        with(report_of(2, 5, Some((1, 5))), "follower:1"),
+    );
     assert_eq!(known(&tracker).as_deref(), Some("follower:1"));
-    tracker.answered(&home(1), with(says(1, 5, Some((1, 5))), "leader:1"));
+    tracker.on_report(
+        &advertised_address(1),
+        with(report_of(1, 5, Some((1, 5))), "leader:1"),
+    );
     assert_eq!(known(&tracker).as_deref(), Some("leader:1"));
-    tracker.answered(&home(2), with(says(2, 5, Some((1, 5))), "late:1"));
+    tracker.on_report(
+        &advertised_address(2),
+        with(report_of(2, 5, Some((1, 5))), "late:1"),
+    );
     assert_eq!(
         known(&tracker).as_deref(),
         Some("leader:1"),
         "a follower may lag behind"
     );
-    tracker.answered(&home(2), with(says(2, 6, None), "later:1"));
+    tracker.on_report(&advertised_address(2), with(report_of(2, 6, None), "later:1"));
     assert_eq!(known(&tracker).as_deref(), Some("later:1"));
-    let mut empty = says(2, 7, None);
+    let mut empty = report_of(2, 7, None);
     empty.members.clear();
-    tracker.answered(&home(2), empty);
+    tracker.on_report(&advertised_address(2), empty);
     assert_eq!(
         known(&tracker).as_deref(),
         Some("later:1"),
-        "an empty list is none"
+        "an empty list is ignored"
     );
 }
 
-/// Beliefs with other names for seeds than the members advertise.
+/// A tracker whose seeds may differ from the advertised addresses.
 fn with_seeds(seeds: &[&str]) -> LeaderTracker {
     LeaderTracker::new(seeds.iter().map(|seed| (*seed).to_owned()))
 }
@@ -277,26 +325,26 @@ fn dialled(tracker: &LeaderTracker) -> Vec<String> {
 }
 
 #[test]
-fn a_seed_by_another_name_is_dialled_until_its_replica_answers_at_home() {
+fn a_seed_is_dialled_until_its_replica_responds_at_its_advertised_address() {
     let mut tracker = with_seeds(&["seed:9"]);
     assert_eq!(dialled(&tracker), ["seed:9"]);
-    tracker.answered("seed:9", says(1, 5, Some((1, 5))));
+    tracker.on_report("seed:9", report_of(1, 5, Some((1, 5))));
     assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1", "seed:9"]);
     assert_eq!(tracker.address_of(NodeId(1)), Some("seed:9"));
 
-    tracker.answered("n2:1", says(2, 5, Some((1, 5))));
+    tracker.on_report("n2:1", report_of(2, 5, Some((1, 5))));
     assert!(
         dialled(&tracker).contains(&"seed:9".to_owned()),
         "node 1 is reached only through it"
     );
-    tracker.answered("n1:1", says(1, 5, Some((1, 5))));
+    tracker.on_report("n1:1", report_of(1, 5, Some((1, 5))));
     assert_eq!(tracker.address_of(NodeId(1)), Some("n1:1"));
     assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
-    tracker.dropped("seed:9");
+    tracker.on_dropped("seed:9");
     assert_eq!(
         tracker.leader().map(|l| l.node),
         Some(NodeId(1)),
-        "it answers at home"
+        "it responds at its advertised address"
     );
     assert_eq!(
         dialled(&tracker),
@@ -304,47 +352,47 @@ fn a_seed_by_another_name_is_dialled_until_its_replica_answers_at_home() {
         "it is known by another name"
     );
 
-    tracker.lost("n1:1", "reset".to_owned());
+    tracker.on_lost("n1:1", "reset".to_owned());
     assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
-    tracker.lost("n2:1", "reset".to_owned());
+    tracker.on_lost("n2:1", "reset".to_owned());
     assert_eq!(
         dialled(&tracker),
         ["n1:1", "n2:1", "n3:1", "seed:9"],
-        "no member answers: begin anew"
+        "no member responds, so the seeds are dialled again"
     );
 }
 
 #[test]
 fn a_dead_seed_is_dialled_while_some_member_is_missing() {
     let mut tracker = with_seeds(&["dead:9", "n1:1"]);
-    tracker.lost("dead:9", "refused".to_owned());
-    tracker.answered("n1:1", says(1, 5, Some((1, 5))));
-    tracker.answered("n2:1", says(2, 5, Some((1, 5))));
+    tracker.on_lost("dead:9", "refused".to_owned());
+    tracker.on_report("n1:1", report_of(1, 5, Some((1, 5))));
+    tracker.on_report("n2:1", report_of(2, 5, Some((1, 5))));
     assert_eq!(dialled(&tracker), ["dead:9", "n1:1", "n2:1", "n3:1"]);
-    tracker.answered("n3:1", says(3, 5, Some((1, 5))));
+    tracker.on_report("n3:1", report_of(3, 5, Some((1, 5))));
     assert_eq!(dialled(&tracker), ["n1:1", "n2:1", "n3:1"]);
 }
 
 #[test]
 fn replicas_that_are_reached_only_through_seeds_stay_reachable() {
     let mut tracker = with_seeds(&["gate:1", "gate:2"]);
-    tracker.answered("gate:1", says(1, 5, Some((2, 5))));
-    tracker.answered("gate:2", says(2, 5, Some((2, 5))));
+    tracker.on_report("gate:1", report_of(1, 5, Some((2, 5))));
+    tracker.on_report("gate:2", report_of(2, 5, Some((2, 5))));
     for node in 1..=3 {
-        tracker.lost(&home(node), "no route".to_owned());
+        tracker.on_lost(&advertised_address(node), "no route".to_owned());
     }
     assert_eq!(tracker.address_of(NodeId(2)), Some("gate:2"));
     assert_eq!(tracker.leader().map(|l| l.node), Some(NodeId(2)));
-    assert_eq!(tracker.speaking().len(), 2);
-    tracker.lost("gate:2", "reset".to_owned());
+    assert_eq!(tracker.responding().len(), 2);
+    tracker.on_lost("gate:2", "reset".to_owned());
     assert_eq!(tracker.leader(), None);
 }
 
 #[test]
-fn what_is_known_of_each_address_stands_in_the_description() {
+fn the_description_gives_the_state_of_each_address() {
     let mut tracker = with_seeds(&["n1:1", "n2:1", "n9:1"]);
-    tracker.answered("n1:1", says(1, 5, None));
-    tracker.lost("n2:1", "connection refused".to_owned());
+    tracker.on_report("n1:1", report_of(1, 5, None));
+    tracker.on_lost("n2:1", "connection refused".to_owned());
     assert_eq!(
         tracker.describe(),
         "n1:1 responds as node 1; n2:1: connection refused; n9:1 has not responded yet"

@@ -13,30 +13,31 @@ pub(super) struct Cursor {
     kinds: Vec<i32>,
     on_compaction: OnCompaction,
     phase: Phase,
-    /// The caller knows that everything which existed has been delivered; told once, not at every stream that resumes.
+    /// `Synced` has been delivered. It is delivered once, not again for each resumed stream.
     synced: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Phase {
-    /// The state that exists is being delivered.
+    /// The initial state is being delivered.
     State {
-        /// Some of it is in the caller's hands already.
+        /// The caller has already received part of it.
         delivered: bool,
     },
-    /// Changes are, from this revision on; 0 while the first message has not said where "now" is.
+    /// Changes are being delivered, starting at revision `next`. It is 0 until the first message reports the
+    /// current revision.
     Changes { next: u64 },
-    /// Nothing more comes.
-    Over,
+    /// The watch has ended.
+    Ended,
 }
 
-/// What a message means.
+/// The result of applying a message.
 #[derive(Debug, PartialEq)]
 pub(super) enum Step {
-    /// These come out, perhaps none.
+    /// The items to deliver; there may be none.
     Items(Vec<WatchItem>),
-    /// The replica cannot go on, or said something impossible: resume elsewhere.
-    Elsewhere(String),
+    /// The replica cannot continue or sent an invalid message, so the watch must resume on another.
+    ResumeElsewhere(String),
 }
 
 impl Cursor {
@@ -56,12 +57,12 @@ impl Cursor {
         }
     }
 
-    /// The request that continues from here at any replica; `None` when nothing more comes.
+    /// The request that resumes the watch on any replica; `None` if the watch has ended.
     pub(super) fn request(&self) -> Option<v1::WatchRequest> {
         let (with_state, from_revision) = match self.phase {
             Phase::State { .. } => (true, 0),
             Phase::Changes { next } => (false, next),
-            Phase::Over => return None,
+            Phase::Ended => return None,
         };
         Some(v1::WatchRequest {
             from_revision,
@@ -71,32 +72,33 @@ impl Cursor {
         })
     }
 
-    /// Grows as changes are delivered.
+    /// The next revision to deliver, or 0 unless changes are being delivered.
     pub(super) fn position(&self) -> u64 {
         match self.phase {
-            Phase::State { .. } | Phase::Over => 0,
+            Phase::State { .. } | Phase::Ended => 0,
             Phase::Changes { next } => next,
         }
     }
 
-    /// The stream is gone. The state cannot be continued in its middle: the caller is told to begin anew.
-    pub(super) fn broken(&mut self) -> Option<WatchItem> {
+    /// Handles a broken stream. A partly delivered state cannot be resumed, so the caller then gets a
+    /// `Reset`.
+    pub(super) fn on_broken(&mut self) -> Option<WatchItem> {
         match &mut self.phase {
             Phase::State { delivered } if *delivered => {
                 *delivered = false;
                 Some(WatchItem::Reset)
             }
-            Phase::State { .. } | Phase::Changes { .. } | Phase::Over => None,
+            Phase::State { .. } | Phase::Changes { .. } | Phase::Ended => None,
         }
     }
 
-    /// Takes a replica's message.
-    pub(super) fn take(&mut self, message: v1::WatchResponse) -> Step {
+    /// Applies a message from a replica.
+    pub(super) fn apply(&mut self, message: v1::WatchResponse) -> Step {
         if let Some(cancelled) = message.cancelled {
             return self.cancelled(&cancelled);
         }
         let first_synced = message.synced && !self.synced;
-        self.synced |= first_synced && !matches!(self.phase, Phase::Over);
+        self.synced |= first_synced && !matches!(self.phase, Phase::Ended);
         match &mut self.phase {
             Phase::State { delivered } => {
                 *delivered |= !message.events.is_empty();
@@ -109,8 +111,8 @@ impl Cursor {
                 Step::Items(with_synced(events, first_synced, message.revision))
             }
             Phase::Changes { next } => {
-                if let Some(why) = disorder(&message) {
-                    return Step::Elsewhere(why);
+                if let Some(why) = order_violation(&message) {
+                    return Step::ResumeElsewhere(why);
                 }
                 let mut fresh = message.events;
                 fresh.retain(|event| event.revision >= *next);
@@ -121,18 +123,18 @@ impl Cursor {
                     message.revision,
                 ))
             }
-            Phase::Over => Step::Items(vec![]),
+            Phase::Ended => Step::Items(vec![]),
         }
     }
 
     fn cancelled(&mut self, cancelled: &v1::WatchCancelled) -> Step {
         let floor = cancelled.compacted_below;
         if floor == 0 {
-            return Step::Elsewhere(cancelled.why.clone());
+            return Step::ResumeElsewhere(cancelled.why.clone());
         }
         match self.on_compaction {
             OnCompaction::End => {
-                self.phase = Phase::Over;
+                self.phase = Phase::Ended;
                 Step::Items(vec![WatchItem::Compacted { floor }])
             }
             OnCompaction::Restart => {
@@ -153,8 +155,8 @@ fn with_synced(events: Option<WatchItem>, synced: bool, revision: u64) -> Vec<Wa
     events.into_iter().chain(synced).collect()
 }
 
-/// What is wrong with the order inside a message of changes.
-fn disorder(message: &v1::WatchResponse) -> Option<String> {
+/// Describes how a message of changes breaks the revision order, if it does.
+fn order_violation(message: &v1::WatchResponse) -> Option<String> {
     let revisions = || message.events.iter().map(|event| event.revision);
     if !revisions().is_sorted() {
         return Some("the replica sent events out of revision order".to_owned());
@@ -195,8 +197,9 @@ mod tests {
         }
     }
 
-    /// Items in short: revisions of events, "s" for synced, "r" for reset, "c" for compacted, "!" for elsewhere.
-    fn short(taken: Step) -> String {
+    /// Formats a step: the revisions of events, "s" for synced, "r" for reset, "c" for compacted, and "!" for
+    /// resuming elsewhere.
+    fn describe_step(step: Step) -> String {
         let item = |item: &WatchItem| match item {
             WatchItem::Events { events, .. } => {
                 let revisions: Vec<String> = events.iter().map(|e| e.revision.to_string()).collect();
@@ -206,13 +209,13 @@ mod tests {
             WatchItem::Reset => "r".to_owned(),
             WatchItem::Compacted { floor } => format!("c{floor}"),
         };
-        match taken {
+        match step {
             Step::Items(items) => items.iter().map(item).collect::<Vec<_>>().join(" "),
-            Step::Elsewhere(_) => "!".to_owned(),
+            Step::ResumeElsewhere(_) => "!".to_owned(),
         }
     }
 
-    fn shown(request: Option<v1::WatchRequest>) -> String {
+    fn describe_request(request: Option<v1::WatchRequest>) -> String {
         request.map_or("over".to_owned(), |request| match request.with_state {
             true => "state".to_owned(),
             false => format!("from {}", request.from_revision),
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_come_out_once_and_in_order() {
+    fn changes_are_delivered_once_and_in_order() {
         use OnCompaction::{End, Restart};
         type Case = (
             &'static str,
@@ -261,7 +264,14 @@ mod tests {
                 &["s41"],
                 "from 42",
             ),
-            ("now is not known yet", from(0), End, vec![], &[], "from 0"),
+            (
+                "the current revision is not known yet",
+                from(0),
+                End,
+                vec![],
+                &[],
+                "from 0",
+            ),
             (
                 "what another replica delivered is left out",
                 from(5),
@@ -283,7 +293,7 @@ mod tests {
                 "from 10",
             ),
             (
-                "a replica that is behind does not take the watch back",
+                "a replica that is behind does not rewind the watch",
                 from(5),
                 End,
                 vec![message(9, &[9], false), message(6, &[6], false)],
@@ -291,7 +301,7 @@ mod tests {
                 "from 10",
             ),
             (
-                "disorder",
+                "events out of order",
                 from(5),
                 End,
                 vec![message(7, &[7, 6], false)],
@@ -299,7 +309,7 @@ mod tests {
                 "from 5",
             ),
             (
-                "an event beyond what is complete",
+                "an event after the message's revision",
                 from(5),
                 End,
                 vec![message(7, &[8], false)],
@@ -319,7 +329,7 @@ mod tests {
                 "from 11",
             ),
             (
-                "history is gone",
+                "the history was compacted",
                 from(5),
                 End,
                 vec![cancelled(8), message(9, &[9], false)],
@@ -327,7 +337,7 @@ mod tests {
                 "over",
             ),
             (
-                "history is gone, and the state is taken instead",
+                "the history was compacted, and the watch restarts with the state",
                 from(5),
                 Restart,
                 vec![cancelled(8), message(9, &[2], true), message(9, &[9], false)],
@@ -353,23 +363,26 @@ mod tests {
         ];
         for (name, request, on_compaction, messages, want, resume) in cases {
             let mut cursor = Cursor::new(request, on_compaction);
-            let got: Vec<String> = messages.into_iter().map(|m| short(cursor.take(m))).collect();
+            let got: Vec<String> = messages
+                .into_iter()
+                .map(|m| describe_step(cursor.apply(m)))
+                .collect();
             assert_eq!(got, want, "{name}");
-            assert_eq!(shown(cursor.request()), resume, "{name}");
+            assert_eq!(describe_request(cursor.request()), resume, "{name}");
         }
     }
 
     #[test]
-    fn a_state_that_breaks_off_begins_anew_and_says_so() {
+    fn an_interrupted_state_restarts_with_a_reset() {
         let mut cursor = Cursor::new(state(), OnCompaction::End);
-        assert_eq!(cursor.broken(), None, "nothing was delivered");
-        cursor.take(message(9, &[1], false));
-        assert_eq!(cursor.broken(), Some(WatchItem::Reset));
-        assert_eq!(cursor.broken(), None, "once");
-        assert_eq!(shown(cursor.request()), "state");
-        cursor.take(message(9, &[1], true));
+        assert_eq!(cursor.on_broken(), None, "nothing was delivered");
+        cursor.apply(message(9, &[1], false));
+        assert_eq!(cursor.on_broken(), Some(WatchItem::Reset));
+        assert_eq!(cursor.on_broken(), None, "once");
+        assert_eq!(describe_request(cursor.request()), "state");
+        cursor.apply(message(9, &[1], true));
         assert_eq!(
-            (cursor.broken(), shown(cursor.request())),
+            (cursor.on_broken(), describe_request(cursor.request())),
             (None, "from 10".to_owned())
         );
     }

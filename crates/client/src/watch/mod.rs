@@ -34,15 +34,16 @@ pub struct Watch(BoxStream<'static, Result<WatchItem, Error>>);
 
 impl Watch {
     pub(crate) fn new(handle: Handle, request: v1::WatchRequest, on_compaction: OnCompaction) -> Self {
-        let watching = WatchDriver::new(&handle.core().topology, request, on_compaction);
-        // The client is held, so that its tasks go on while there is a watch; `None` after an error.
-        let state = (handle, Some(watching));
+        let driver = WatchDriver::new(&handle.core().topology, request, on_compaction);
+        // The handle keeps the client's tasks running while the watch exists. The driver is `None` after an
+        // error.
+        let state = (handle, Some(driver));
         Self(
-            stream::unfold(state, |(handle, watching)| async move {
-                let mut watching = watching?;
-                let item = watching.next().await?;
-                let watching = item.is_ok().then_some(watching);
-                Some((item, (handle, watching)))
+            stream::unfold(state, |(handle, driver)| async move {
+                let mut driver = driver?;
+                let item = driver.next().await?;
+                let driver = item.is_ok().then_some(driver);
+                Some((item, (handle, driver)))
             })
             .boxed(),
         )
@@ -67,13 +68,13 @@ pub(crate) struct WatchDriver {
     router: Router,
     cursor: Cursor,
     source: Option<(Route, Streaming<v1::WatchResponse>)>,
-    /// What was heard and not taken yet.
+    /// Items that were received but not yet delivered.
     pub(crate) ready: VecDeque<WatchItem>,
     complete_at: Option<Instant>,
-    /// The revision that somebody waits for.
-    wish: u64,
-    /// The open stream has said something.
-    has_spoken: bool,
+    /// The revision that a caller waits for.
+    wanted_revision: u64,
+    /// The open stream has delivered a message.
+    has_received: bool,
 }
 
 impl WatchDriver {
@@ -84,8 +85,8 @@ impl WatchDriver {
             source: None,
             ready: VecDeque::new(),
             complete_at: None,
-            wish: 0,
-            has_spoken: false,
+            wanted_revision: 0,
+            has_received: false,
         }
     }
 
@@ -100,32 +101,35 @@ impl WatchDriver {
         }
     }
 
-    /// Opens a stream or hears a message, which may have made something ready; `None` when nothing more comes.
+    /// Opens a stream or receives one message, which may add items to `ready`. Returns `None` if the watch
+    /// has ended.
     pub(crate) async fn advance(&mut self) -> Option<Result<(), Error>> {
         let mut request = self.cursor.request()?;
-        request.tell_revision = self.wish;
+        request.tell_revision = self.wanted_revision;
         Some(match self.source.take() {
-            Some((route, stream)) => self.listen(route, stream).await,
+            Some((route, stream)) => self.receive(route, stream).await,
             None => self.open(request).await,
         })
     }
 
-    /// Whether there is a stream that can be left for another without a loss. One that was just opened is to speak first.
+    /// Whether the stream can be replaced without losing anything. A new stream must deliver a message first.
     pub(crate) fn can_reopen(&self) -> bool {
-        self.source.is_some() && self.has_spoken && self.revision().is_some()
+        self.source.is_some() && self.has_received && self.revision().is_some()
     }
 
-    /// Opens another stream with the next step, which tells as soon as `wish` is reached.
-    pub(crate) fn reopen(&mut self, wish: u64) {
-        (self.source, self.wish, self.has_spoken) = (None, wish, false);
+    /// Makes the next step open a new stream, on which the replica reports as soon as it reaches
+    /// `wanted_revision`.
+    pub(crate) fn reopen(&mut self, wanted_revision: u64) {
+        (self.source, self.wanted_revision, self.has_received) = (None, wanted_revision, false);
     }
 
-    /// All changes up to this revision were heard; `None` before the first, and while the state is being delivered.
+    /// All changes up to this revision were received. `None` before the first message, and while the state is
+    /// being delivered.
     pub(crate) fn revision(&self) -> Option<u64> {
         self.cursor.position().checked_sub(1)
     }
 
-    /// All changes that the cluster had made by then were heard, while the network is healthy.
+    /// All changes made before this time were received, provided that the network is healthy.
     pub(crate) fn complete_at(&self) -> Option<Instant> {
         self.complete_at
     }
@@ -143,10 +147,10 @@ impl WatchDriver {
         {
             AttemptResult::Completed(Ok(stream)) => {
                 self.source = Some((route, stream.into_inner()));
-                self.has_spoken = false;
+                self.has_received = false;
                 Ok(())
             }
-            AttemptResult::Completed(Err(status)) => self.judge(&route, &status),
+            AttemptResult::Completed(Err(status)) => self.handle_failure(&route, &status),
             AttemptResult::Superseded => {
                 self.router.failed(&route);
                 Ok(())
@@ -155,52 +159,53 @@ impl WatchDriver {
         }
     }
 
-    async fn listen(&mut self, route: Route, mut stream: Streaming<v1::WatchResponse>) -> Result<(), Error> {
+    async fn receive(&mut self, route: Route, mut stream: Streaming<v1::WatchResponse>) -> Result<(), Error> {
         let before = self.cursor.position();
         match self.router.run_attempt(&route, stream.message()).await {
-            AttemptResult::Completed(Ok(Some(message))) => match self.take(message) {
+            AttemptResult::Completed(Ok(Some(message))) => match self.apply(message) {
                 Step::Items(items) => {
                     self.ready.extend(items);
-                    // Only progress counts: a replica that greets and breaks off again must not be asked in a loop.
+                    // Only progress resets the backoff, or a replica that responds once and then disconnects
+                    // would be retried in a tight loop.
                     if self.cursor.position() > before {
-                        self.router.forgive();
+                        self.router.reset_backoff();
                     }
                     self.source = Some((route, stream));
                 }
-                Step::Elsewhere(why) => {
+                Step::ResumeElsewhere(why) => {
                     tracing::warn!(address = %route.address, why, "resuming the watch on another replica");
-                    self.gone(&route);
+                    self.on_stream_lost(&route);
                 }
             },
-            AttemptResult::Completed(Ok(None)) | AttemptResult::Superseded => self.gone(&route),
+            AttemptResult::Completed(Ok(None)) | AttemptResult::Superseded => self.on_stream_lost(&route),
             AttemptResult::Completed(Err(status)) => {
-                self.ready.extend(self.cursor.broken());
-                return self.judge(&route, &status);
+                self.ready.extend(self.cursor.on_broken());
+                return self.handle_failure(&route, &status);
             }
             AttemptResult::Closed => return Err(Error::closed(Outcome::NotExecuted)),
         }
         Ok(())
     }
 
-    fn take(&mut self, message: v1::WatchResponse) -> Step {
-        self.has_spoken = true;
+    fn apply(&mut self, message: v1::WatchResponse) -> Step {
+        self.has_received = true;
         let (revision, contact) = (message.revision, message.leader_contact_ms);
-        let taken = self.cursor.take(message);
-        // One that is behind what was heard elsewhere cannot say what is the latest.
+        let step = self.cursor.apply(message);
+        // A replica that is behind the watch cannot show that the watch is up to date.
         if let Some(contact_ms) = contact.filter(|_| self.revision() == Some(revision)) {
             let at = Instant::now().checked_sub(Duration::from_millis(contact_ms));
             self.complete_at = self.complete_at.max(at);
         }
-        taken
+        step
     }
 
-    fn gone(&mut self, route: &Route) {
-        self.ready.extend(self.cursor.broken());
+    fn on_stream_lost(&mut self, route: &Route) {
+        self.ready.extend(self.cursor.on_broken());
         self.router.failed(route);
     }
 
-    /// Decides what to do after a replica has failed with `status`.
-    fn judge(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
+    /// Decides whether to resume elsewhere after a replica has failed with `status`.
+    fn handle_failure(&mut self, route: &Route, status: &Status) -> Result<(), Error> {
         match Failure::of(status) {
             Failure::Final(error) | Failure::Foreign(error) => return Err(error),
             Failure::Overloaded { .. }

@@ -16,9 +16,10 @@ use crate::assignments::{Shard, SharedAssignments};
 use crate::client::Client;
 use crate::error::Error;
 
-/// Time to live of a worker's session. It matters only when a worker falls silent without its connection breaking.
+/// The default TTL of a worker's session. It matters only if a worker falls silent while its connection stays
+/// open.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
-/// Works that are taken at once.
+/// How many assignments are taken concurrently by default.
 const CONCURRENCY_DEFAULT: usize = 16;
 
 /// Configures and starts a [`Worker`]. See [`Worker::builder`].
@@ -102,8 +103,8 @@ impl WorkerBuilder {
     /// Sets how many assignments are taken concurrently, and how many are released concurrently (16 each by
     /// default).
     #[must_use]
-    pub fn concurrency(mut self, works: usize) -> Self {
-        self.concurrency = works.max(1);
+    pub fn concurrency(mut self, limit: usize) -> Self {
+        self.concurrency = limit.max(1);
         self
     }
 
@@ -118,8 +119,8 @@ impl WorkerBuilder {
         R: Future<Output = Result<T, HandlerError>> + Send + 'static,
         T: Into<Taken>,
     {
-        self.handlers.on_assign = Box::new(move |work, fence| {
-            let taking = on_assign(work, fence);
+        self.handlers.on_assign = Box::new(move |assignment, fence| {
+            let taking = on_assign(assignment, fence);
             async move { taking.await.map(Into::into) }.boxed()
         });
         self
@@ -146,7 +147,7 @@ impl WorkerBuilder {
         F: Fn(v1::Assignment) -> R + Send + Sync + 'static,
         R: Future<Output = ()> + Send + 'static,
     {
-        self.handlers.on_revoke = Box::new(move |work| on_revoke(work).boxed());
+        self.handlers.on_revoke = Box::new(move |assignment| on_revoke(assignment).boxed());
         self
     }
 
@@ -171,7 +172,7 @@ impl WorkerBuilder {
         let opening = self
             .client
             .session(self.worker, self.ttl)
-            .taking(Arc::clone(&assignments));
+            .with_assignments(Arc::clone(&assignments));
         let session = opening.open().await?;
         let (states, state) = watch::channel(WorkerState::of(*session.state().borrow(), false));
         let runner = HandlerRunner {

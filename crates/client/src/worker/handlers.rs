@@ -49,7 +49,7 @@ type OnFenced = dyn Fn() -> BoxFuture<'static, ()> + Send + Sync;
 /// The handlers of one worker.
 pub(super) struct Handlers {
     pub(super) on_assign: Box<OnAssign>,
-    /// `None`: shards are works like others.
+    /// If `None`, `on_assign` takes shards like any other assignment.
     pub(super) on_lead: Option<Box<OnLead>>,
     pub(super) on_revoke: Box<OnRevoke>,
     pub(super) on_fenced: Box<OnFenced>,

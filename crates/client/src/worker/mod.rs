@@ -56,9 +56,9 @@ pub use state::WorkerState;
 /// # }
 /// ```
 ///
-/// A query node leads shards with `on_lead`. The handler receives a [`Shard`](crate::Shard), whose [`ShardView`](crate::ShardView) lists
-/// where each segment is searched. A search that covers all these locations finds each row exactly once, even
-/// while segments are flushed, compacted or moved:
+/// A query node leads shards with `on_lead`. The handler receives a [`Shard`](crate::Shard), whose
+/// [`ShardView`](crate::ShardView) lists where each segment is searched. A search that covers all these
+/// locations finds each row exactly once, even while segments are flushed, compacted or moved:
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -103,7 +103,7 @@ impl Worker {
     /// Returns the assignments that the worker holds, including the index tasks in progress.
     #[must_use]
     pub fn held(&self) -> Vec<v1::Assignment> {
-        self.assignments.look(AssignmentTracker::held)
+        self.assignments.inspect(AssignmentTracker::held)
     }
 
     /// Reports that the worker lost an assignment, and why. The cluster reassigns it, possibly to this
@@ -120,18 +120,18 @@ impl Worker {
     /// See [`Session::close`].
     pub async fn drain(self, within: Duration) -> Result<usize, Error> {
         let mut states = self.states.clone();
-        let over = states.wait_for(|state| state.is_over());
-        let emptied = async {
+        let ended = states.wait_for(|state| state.is_over());
+        let drained = async {
             tokio::select! {
                 () = self.assignments.drained() => {}
-                _ = over => {}
+                _ = ended => {}
             }
         };
-        // Whether it is in time or not, the count tells.
-        let _ = timeout(within, emptied).await;
-        let left = self.assignments.look(AssignmentTracker::len);
+        // The count below shows whether the drain finished in time.
+        let _ = timeout(within, drained).await;
+        let remaining = self.assignments.inspect(AssignmentTracker::len);
         self.session.close().await?;
-        Ok(left)
+        Ok(remaining)
     }
 
     /// Ends the session immediately and drops running handlers. The cluster reassigns the work.

@@ -15,7 +15,7 @@ use super::state::WorkerState;
 use crate::assignments::{Action, ActionResult, Key, Shard, SharedAssignments, key};
 use crate::session::SessionState;
 
-/// What is told of one index has room in a message.
+/// The largest index result that fits into a report message.
 const BUILT_BYTES_MAX: usize = 512 * 1024;
 
 /// The task that turns assignment changes into handler calls.
@@ -25,25 +25,25 @@ pub(super) struct HandlerRunner {
     pub(super) fence: Fence,
     pub(super) session: watch::Receiver<SessionState>,
     pub(super) states: watch::Sender<WorkerState>,
-    /// Handlers of each sort at once.
+    /// How many handlers of each kind, taking and releasing, may run at once.
     pub(super) concurrency: usize,
 }
 
-/// Handlers that run.
+/// The handlers that are running.
 #[derive(Default)]
 struct RunningHandlers {
     running: JoinSet<ActionResult>,
     takes: BTreeMap<Key, AbortHandle>,
-    works: BTreeMap<Id, Key>,
+    keys: BTreeMap<Id, Key>,
 }
 
 impl RunningHandlers {
-    fn leaves(&self) -> usize {
-        self.works.len() - self.takes.len()
+    fn release_count(&self) -> usize {
+        self.keys.len() - self.takes.len()
     }
 
     fn ended(&mut self, ended: Result<(Id, ActionResult), JoinError>) -> Option<(Key, ActionResult)> {
-        let (id, done) = match ended {
+        let (id, result) = match ended {
             Ok(ended) => ended,
             Err(error) if error.is_cancelled() => (error.id(), ActionResult::Interrupted),
             Err(error) => (
@@ -51,11 +51,11 @@ impl RunningHandlers {
                 ActionResult::Failed("the handler panicked".to_owned()),
             ),
         };
-        let key = self.works.remove(&id)?;
-        let took = self.takes.remove(&key).is_some();
-        // Whoever panics while it lets go has let go.
-        let done = if took { done } else { ActionResult::Left };
-        Some((key, done))
+        let key = self.keys.remove(&id)?;
+        let was_take = self.takes.remove(&key).is_some();
+        // The assignment counts as released even if `on_revoke` panicked.
+        let result = if was_take { result } else { ActionResult::Released };
+        Some((key, result))
     }
 }
 
@@ -67,29 +67,29 @@ impl HandlerRunner {
         loop {
             let state = *self.session.borrow_and_update();
             let state = WorkerState::of(state, draining);
-            // Whoever was in jeopardy for less than a moment is told as well.
+            // Notify subscribers even of a jeopardy that was too brief for this loop to see.
             let changed_meanwhile = std::mem::take(&mut changed);
             self.states
                 .send_if_modified(|known| std::mem::replace(known, state) != state || changed_meanwhile);
             if state.is_over() {
                 break;
             }
-            let (takes, leaves) = (
+            let (may_take, may_release) = (
                 active.takes.len() < self.concurrency,
-                active.leaves() < self.concurrency,
+                active.release_count() < self.concurrency,
             );
             tokio::select! {
                 biased;
-                news = self.session.changed() => match news {
+                notified = self.session.changed() => match notified {
                     Ok(()) => changed = true,
                     Err(_) => break,
                 },
                 Some(ended) = active.running.join_next_with_id() => {
-                    if let Some((key, done)) = active.ended(ended) {
-                        self.assignments.done(key, done);
+                    if let Some((key, result)) = active.ended(ended) {
+                        self.assignments.on_result(key, result);
                     }
                 }
-                action = self.assignments.action(takes, leaves) => self.begin(&mut active, action),
+                action = self.assignments.next_action(may_take, may_release) => self.begin(&mut active, action),
                 now = self.assignments.draining(draining) => draining = now,
             }
         }
@@ -100,35 +100,35 @@ impl HandlerRunner {
     }
 
     fn begin(&self, active: &mut RunningHandlers, action: Action) {
-        let (told, takes) = match action {
+        let (assignment, is_take) = match action {
             Action::Interrupt(key) => {
                 if let Some(take) = active.takes.get(&key) {
                     take.abort();
                 }
                 return;
             }
-            Action::Take(told) => (told, true),
-            Action::Leave(told) => (told, false),
+            Action::Take(assignment) => (assignment, true),
+            Action::Release(assignment) => (assignment, false),
         };
-        let Some(key) = told.work.as_ref().map(key) else {
+        let Some(key) = assignment.work.as_ref().map(key) else {
             return;
         };
         let handlers = Arc::clone(&self.handlers);
         let fence = self.fence;
         let is_led = handlers.on_lead.is_some() && key.0 == i32::from(v1::WorkKind::QueryChannel);
-        let handle = if takes && is_led {
-            let shard = self.assignments.shard(key, told);
+        let handle = if is_take && is_led {
+            let shard = self.assignments.shard(key, assignment);
             active.running.spawn(lead(handlers, shard, fence))
-        } else if takes {
-            active.running.spawn(take(handlers, told, fence))
+        } else if is_take {
+            active.running.spawn(take(handlers, assignment, fence))
         } else {
             active.running.spawn(async move {
-                (handlers.on_revoke)(told).await;
-                ActionResult::Left
+                (handlers.on_revoke)(assignment).await;
+                ActionResult::Released
             })
         };
-        active.works.insert(handle.id(), key);
-        if takes {
+        active.keys.insert(handle.id(), key);
+        if is_take {
             active.takes.insert(key, handle);
         }
     }
@@ -145,9 +145,9 @@ async fn lead(handlers: Arc<Handlers>, shard: Shard, fence: Fence) -> ActionResu
     }
 }
 
-async fn take(handlers: Arc<Handlers>, told: v1::Assignment, fence: Fence) -> ActionResult {
-    let generation = told.generation;
-    match (handlers.on_assign)(told, fence).await {
+async fn take(handlers: Arc<Handlers>, assignment: v1::Assignment, fence: Fence) -> ActionResult {
+    let generation = assignment.generation;
+    match (handlers.on_assign)(assignment, fence).await {
         Ok(Taken::Held) => ActionResult::Taken { generation },
         Ok(Taken::Built(built)) if built.encoded_len() > BUILT_BYTES_MAX => {
             ActionResult::Failed("the index has too many files to report".to_owned())

@@ -22,14 +22,14 @@ impl<T> InFlightWrites<T> {
         }
     }
 
-    /// Adds a write and gives it its tag.
+    /// Adds a write and returns its tag.
     pub(super) fn add(&mut self, write: T) -> u64 {
         self.last_tag += 1;
         self.by_tag.insert(self.last_tag, write);
         self.last_tag
     }
 
-    /// Takes out the write with this tag; `None` when it was answered already or never sent.
+    /// Removes the write with this tag. Returns `None` if it already has its response or was never sent.
     pub(super) fn take(&mut self, tag: u64) -> Option<T> {
         self.by_tag.remove(&tag)
     }
@@ -47,7 +47,7 @@ impl<T> InFlightWrites<T> {
         self.by_tag.iter().map(|(tag, write)| (*tag, write))
     }
 
-    /// Drops the writes that nobody waits for.
+    /// Keeps only the writes for which `wanted` is true.
     pub(super) fn retain(&mut self, wanted: impl Fn(&T) -> bool) {
         self.by_tag.retain(|_, write| wanted(write));
     }
@@ -56,7 +56,7 @@ impl<T> InFlightWrites<T> {
         self.by_tag.is_empty()
     }
 
-    /// Takes out all writes.
+    /// Removes and returns all writes.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = T> + use<T> {
         std::mem::take(&mut self.by_tag).into_values()
     }
@@ -67,25 +67,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_is_sent_again_in_its_order() {
-        let mut unanswered = InFlightWrites::new();
+    fn remaining_writes_keep_their_submission_order() {
+        let mut in_flight = InFlightWrites::new();
         let tags: Vec<u64> = ["a", "b", "c", "d"]
             .into_iter()
-            .map(|w| unanswered.add(w))
+            .map(|w| in_flight.add(w))
             .collect();
         assert_eq!(tags, [1, 2, 3, 4]);
         assert_eq!(
-            (unanswered.take(2), unanswered.take(2), unanswered.take(9)),
+            (in_flight.take(2), in_flight.take(2), in_flight.take(9)),
             (Some("b"), None, None)
         );
-        unanswered.retain(|write| *write != "c");
-        assert_eq!(unanswered.all().collect::<Vec<_>>(), [(1, &"a"), (4, &"d")]);
+        in_flight.retain(|write| *write != "c");
+        assert_eq!(in_flight.all().collect::<Vec<_>>(), [(1, &"a"), (4, &"d")]);
         assert_eq!(
-            unanswered.add("e"),
+            in_flight.add("e"),
             5,
-            "a tag that is free again still names the old write to a slow server"
+            "tags are never reused, because a slow server may still respond to the old write"
         );
-        assert_eq!(unanswered.take_all().collect::<Vec<_>>(), ["a", "d", "e"]);
-        assert!(unanswered.is_empty());
+        assert_eq!(in_flight.take_all().collect::<Vec<_>>(), ["a", "d", "e"]);
+        assert!(in_flight.is_empty());
     }
 }

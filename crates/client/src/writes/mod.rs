@@ -21,14 +21,14 @@ use tonic::Status;
 use crate::call::{Failure, check_size};
 use crate::error::{Error, Outcome};
 use crate::handle::Handle;
-use crate::request_ids::{REQUEST_IDS_MAX, never_known};
+use crate::request_ids::{REQUEST_IDS_MAX, always_unknown_error};
 use crate::status_text::describe_status;
 use crate::write_request::Numbered;
 use in_flight::IN_FLIGHT_MAX;
 use sender::{DeliveryCount, QueuedWrite, Reply, Submission, WriteSender};
 
-/// Before a write whose outcome the replica could not tell is sent again.
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// The delay before a write is sent again after a redirect or an unknown outcome.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A write stream, for many concurrent writes that are committed in batches.
 ///
@@ -76,15 +76,15 @@ impl Writes {
     /// or the client cannot register, before the deadline. The returned future fails like any other write.
     pub async fn send<W: Numbered>(&self, write: W) -> Result<PendingWrite<W::Answer>, Error> {
         check_size(&write)?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let call_timeout = self.handle.call_timeout();
-        let deadline = begun + call_timeout;
+        let deadline = started + call_timeout;
         let admitted = async {
             let slot = Arc::clone(&self.slots).acquire_owned().await;
             let slot = slot.map_err(|_| Error::closed(Outcome::NotExecuted))?;
-            Ok((slot, self.handle.core().request_ids.number(deadline).await?))
+            Ok((slot, self.handle.core().request_ids.next_id(deadline).await?))
         };
-        let (slot, number) = match timeout_at(deadline, Box::pin(admitted)).await {
+        let (slot, request_id) = match timeout_at(deadline, Box::pin(admitted)).await {
             Ok(admitted) => admitted?,
             Err(_) => {
                 return Err(Error::Unavailable {
@@ -98,24 +98,24 @@ impl Writes {
             }
         };
         let deliveries = Arc::new(DeliveryCount::default());
-        let order = QueuedWrite {
+        let queued = QueuedWrite {
             write: write.streamed(),
-            number,
-            numbers: 1,
+            request_id,
+            ids_used: 1,
             deliveries: Arc::clone(&deliveries),
             _slot: slot,
         };
-        let reply = self.submit(order)?;
-        let answer = self.clone().answer::<W>(reply, deliveries, deadline);
-        Ok(PendingWrite(Box::pin(answer)))
+        let reply = self.submit(queued)?;
+        let response = self.clone().await_response::<W>(reply, deliveries, deadline);
+        Ok(PendingWrite(Box::pin(response)))
     }
 
-    fn submit(&self, order: QueuedWrite) -> Result<oneshot::Receiver<Reply>, Error> {
-        let deliveries = Arc::clone(&order.deliveries);
+    fn submit(&self, queued: QueuedWrite) -> Result<oneshot::Receiver<Reply>, Error> {
+        let deliveries = Arc::clone(&queued.deliveries);
         let (reply, receiver) = oneshot::channel();
         self.submissions
             .try_send(Submission {
-                order,
+                queued,
                 reply,
                 since: Instant::now(),
             })
@@ -123,29 +123,29 @@ impl Writes {
         Ok(receiver)
     }
 
-    async fn answer<W: Numbered>(
+    async fn await_response<W: Numbered>(
         self,
         mut reply: oneshot::Receiver<Reply>,
         deliveries: Arc<DeliveryCount>,
         deadline: Instant,
     ) -> Result<W::Answer, Error> {
-        let answered = async {
+        let attempts = async {
             loop {
-                let (order, said) = (&mut reply)
+                let (queued, result) = (&mut reply)
                     .await
                     .map_err(|_| Error::closed(deliveries.outcome()))?;
-                match said {
-                    Ok(answer) => {
-                        return W::answer(answer).ok_or_else(|| {
+                match result {
+                    Ok(response) => {
+                        return W::answer(response).ok_or_else(|| {
                             Error::protocol(format!("{} got a response for another type of write", W::NAME))
                         });
                     }
-                    Err(status) => reply = self.again(W::NAME, order, &status, deadline).await?,
+                    Err(status) => reply = self.retry(W::NAME, queued, &status, deadline).await?,
                 }
             }
         };
-        match timeout_at(deadline, Box::pin(answered)).await {
-            Ok(answer) => answer,
+        match timeout_at(deadline, Box::pin(attempts)).await {
+            Ok(response) => response,
             Err(_) => Err(Error::Unavailable {
                 outcome: deliveries.outcome(),
                 why: format!(
@@ -158,30 +158,33 @@ impl Writes {
         }
     }
 
-    /// Sends a write again that failed with `status`, when that is safe and useful.
-    async fn again(
+    /// Sends a write again after it failed with `status`, if that is safe and useful.
+    async fn retry(
         &self,
         name: &str,
-        mut order: QueuedWrite,
+        mut queued: QueuedWrite,
         status: &Status,
         deadline: Instant,
     ) -> Result<oneshot::Receiver<Reply>, Error> {
         let failure = Failure::of(status);
-        // Apart from the copy that was answered just now.
-        let unknown = order.deliveries.open() > 1;
+        // Whether a copy other than the one that just failed may have been executed.
+        let unknown = queued.deliveries.unknown_count() > 1;
         if !failure.may_be_executed() {
-            order.deliveries.come_back();
+            queued.deliveries.record_not_executed();
         }
         match failure {
             Failure::Overloaded { retry_after } => {
                 sleep(retry_after.mul_f64(1.0 + entropy::random_fraction())).await;
             }
             Failure::Redirected(_) | Failure::Lost => {
-                sleep(AGAIN_AFTER.mul_f64(0.75 + entropy::random_fraction() / 2.0)).await;
+                sleep(RETRY_AFTER.mul_f64(0.75 + entropy::random_fraction() / 2.0)).await;
             }
             Failure::ClientUnknown | Failure::RequestForgotten => {
                 if matches!(failure, Failure::ClientUnknown) {
-                    self.handle.core().request_ids.forgotten(&order.number);
+                    self.handle
+                        .core()
+                        .request_ids
+                        .on_client_evicted(&queued.request_id);
                 }
                 if unknown {
                     return Err(Error::Unavailable {
@@ -189,11 +192,11 @@ impl Writes {
                         why: format!("{name}: the cluster evicted this client while the write was in flight"),
                     });
                 }
-                if order.numbers == REQUEST_IDS_MAX {
-                    return Err(never_known(name));
+                if queued.ids_used == REQUEST_IDS_MAX {
+                    return Err(always_unknown_error(name));
                 }
-                order.numbers += 1;
-                order.number = self.handle.core().request_ids.number(deadline).await?;
+                queued.ids_used += 1;
+                queued.request_id = self.handle.core().request_ids.next_id(deadline).await?;
             }
             Failure::Final(Error::Invalid { .. } | Error::Denied { .. }) | Failure::Foreign(_) if unknown => {
                 return Err(Error::Unavailable {
@@ -206,6 +209,6 @@ impl Writes {
             }
             Failure::Final(error) | Failure::Foreign(error) => return Err(error),
         }
-        self.submit(order)
+        self.submit(queued)
     }
 }

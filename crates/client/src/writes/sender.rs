@@ -20,59 +20,60 @@ use crate::error::Outcome;
 use crate::request_ids::RequestIdGuard;
 use crate::topology::{LATE_AFTER, Route};
 use crate::transport::{RESPONSE_BYTES_MAX, Transport};
-use crate::write_request::renumbered;
+use crate::write_request::streamed_with_id;
 
 /// A write with its request id and its slot in the stream.
 #[derive(Debug)]
 pub(super) struct QueuedWrite {
     pub(super) write: v1::write_request::Write,
-    pub(super) number: RequestIdGuard,
-    /// How many numbers it has had.
-    pub(super) numbers: u32,
+    pub(super) request_id: RequestIdGuard,
+    /// How many request ids the write has used.
+    pub(super) ids_used: u32,
     pub(super) deliveries: Arc<DeliveryCount>,
-    /// Its place among the unanswered, free again when the order is dropped.
+    /// Its slot among the writes in flight, which is freed when the write is dropped.
     pub(super) _slot: OwnedSemaphorePermit,
 }
 
-/// An order that waits for its answer.
+/// A write that awaits its response.
 #[derive(Debug)]
 pub(super) struct Submission {
-    pub(super) order: QueuedWrite,
+    pub(super) queued: QueuedWrite,
     pub(super) reply: oneshot::Sender<Reply>,
     pub(super) since: Instant,
 }
 
-/// The order comes back with what was said.
+/// The write, returned to its caller with the response or error.
 pub(super) type Reply = (QueuedWrite, Result<Answer, Status>);
 
 /// A write may have been executed if more copies were sent than were reported as not executed.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryCount {
-    left: AtomicU32,
-    came_back: AtomicU32,
+    sent: AtomicU32,
+    not_executed: AtomicU32,
 }
 
 impl DeliveryCount {
-    pub(super) fn leave(&self) {
-        self.left.fetch_add(1, Ordering::AcqRel);
+    pub(super) fn record_sent(&self) {
+        self.sent.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub(super) fn come_back(&self) {
-        self.came_back.fetch_add(1, Ordering::AcqRel);
+    pub(super) fn record_not_executed(&self) {
+        self.not_executed.fetch_add(1, Ordering::AcqRel);
     }
 
     pub(super) fn outcome(&self) -> Outcome {
-        match self.open() {
+        match self.unknown_count() {
             0 => Outcome::NotExecuted,
             _ => Outcome::Unknown,
         }
     }
 
-    /// Copies whose fate is not known.
-    pub(super) fn open(&self) -> u32 {
-        // Copies leave before they come back: read in the other order, a race can only make it look unknown.
-        let came_back = self.came_back.load(Ordering::Acquire);
-        self.left.load(Ordering::Acquire).saturating_sub(came_back)
+    /// The number of copies that were sent and not reported as not executed.
+    pub(super) fn unknown_count(&self) -> u32 {
+        // Load `not_executed` first. A copy is counted as sent before that, so a race can only make the
+        // result too high.
+        let not_executed = self.not_executed.load(Ordering::Acquire);
+        self.sent.load(Ordering::Acquire).saturating_sub(not_executed)
     }
 }
 
@@ -80,18 +81,18 @@ impl DeliveryCount {
 pub(super) struct WriteSender {
     core: Arc<Core>,
     submissions: mpsc::Receiver<Submission>,
-    unanswered: InFlightWrites<Submission>,
-    /// The last stream has brought answers.
-    went_well: bool,
+    in_flight: InFlightWrites<Submission>,
+    /// The last stream delivered at least one response.
+    got_response: bool,
 }
 
-/// Why a stream is over.
+/// Why a stream ended.
 enum End {
-    /// Nobody is left who could want an answer.
-    Unwanted,
-    /// It was not opened.
-    Refused(Status),
-    /// It ended while writes were under way.
+    /// All handles and pending writes were dropped.
+    Abandoned,
+    /// The stream could not be opened.
+    OpenFailed(Status),
+    /// The stream broke after it was opened.
     Broken(Status),
 }
 
@@ -100,45 +101,46 @@ impl WriteSender {
         Self {
             core,
             submissions,
-            unanswered: InFlightWrites::new(),
-            went_well: false,
+            in_flight: InFlightWrites::new(),
+            got_response: false,
         }
     }
 
-    /// Runs until the client is closed or nobody holds the stream or waits for an answer.
+    /// Runs until the client is closed, or all handles and pending writes are dropped.
     pub(super) async fn run(mut self) {
         let mut router = Router::new(&self.core.topology, Target::Leader).repeatable();
         while let Some(route) = self.next_route(&mut router).await {
             let served = Box::pin(self.serve(&route));
             let result = router.run_attempt(&route, served).await;
-            if std::mem::take(&mut self.went_well) {
-                router.forgive();
+            if std::mem::take(&mut self.got_response) {
+                router.reset_backoff();
             }
             match result {
-                AttemptResult::Completed(End::Unwanted) | AttemptResult::Closed => return,
-                AttemptResult::Completed(End::Refused(status)) => {
-                    self.refused(&mut router, &route, &status).await
+                AttemptResult::Completed(End::Abandoned) | AttemptResult::Closed => return,
+                AttemptResult::Completed(End::OpenFailed(status)) => {
+                    self.on_open_failed(&mut router, &route, &status).await
                 }
-                // What became of the writes under way is not known, whatever the status says: they are sent again.
+                // Whatever the status says, the outcome of the writes in flight is unknown, so they are sent
+                // again.
                 AttemptResult::Completed(End::Broken(status)) => {
-                    self.turn_away(Failure::of(&status), &mut router, &route).await;
+                    self.reroute(Failure::of(&status), &mut router, &route).await;
                 }
                 AttemptResult::Superseded => {}
             }
         }
     }
 
-    /// Waits for something to write and somebody to write it to.
+    /// Waits until there is a write to send and a replica to send it to.
     async fn next_route(&mut self, router: &mut Router) -> Option<Route> {
-        self.unanswered.retain(|submission| !submission.reply.is_closed());
-        if self.unanswered.is_empty() {
+        self.in_flight.retain(|submission| !submission.reply.is_closed());
+        if self.in_flight.is_empty() {
             let mut views = self.core.topology.views();
             let first = tokio::select! {
                 biased;
                 () = crate::topology::closed(&mut views) => None,
                 first = self.submissions.recv() => first,
             };
-            self.unanswered.add(first?);
+            self.in_flight.add(first?);
         }
         let next = router.next();
         tokio::pin!(next);
@@ -146,31 +148,31 @@ impl WriteSender {
             tokio::select! {
                 biased;
                 route = &mut next => return route,
-                submission = self.submissions.recv() => { self.unanswered.add(submission?); }
+                submission = self.submissions.recv() => { self.in_flight.add(submission?); }
             }
         }
     }
 
-    /// One stream, from its opening to its end.
+    /// Opens one stream and serves it until it ends.
     async fn serve(&mut self, route: &Route) -> End {
-        // As many as can be unanswered: sending never has to wait.
+        // The channel holds all writes that can be in flight, so sending never waits.
         let (requests, outgoing) = mpsc::channel(IN_FLIGHT_MAX);
-        for (tag, submission) in self.unanswered.all() {
+        for (tag, submission) in self.in_flight.all() {
             send(&requests, tag, submission);
         }
         let client = v1::writes_client::WritesClient::<Transport>::new(route.transport.clone());
         let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
-        let mut answers = match client.write(ReceiverStream::new(outgoing)).await {
-            Ok(answers) => answers.into_inner(),
-            Err(status) => return End::Refused(status),
+        let mut responses = match client.write(ReceiverStream::new(outgoing)).await {
+            Ok(responses) => responses.into_inner(),
+            Err(status) => return End::OpenFailed(status),
         };
         let late = sleep(LATE_AFTER);
         tokio::pin!(late);
         loop {
             tokio::select! {
                 biased;
-                answer = answers.message() => match answer {
-                    Ok(Some(answer)) => if let Some(end) = self.answered(answer) {
+                response = responses.message() => match response {
+                    Ok(Some(response)) => if let Some(end) = self.on_response(response) {
                         return end;
                     },
                     Ok(None) => return End::Broken(Status::unavailable("the write stream was closed")),
@@ -178,84 +180,85 @@ impl WriteSender {
                 },
                 submission = self.submissions.recv() => {
                     let Some(submission) = submission else {
-                        return End::Unwanted;
+                        return End::Abandoned;
                     };
-                    let tag = self.unanswered.add(submission);
-                    if let Some(submission) = self.unanswered.get(tag) {
+                    let tag = self.in_flight.add(submission);
+                    if let Some(submission) = self.in_flight.get(tag) {
                         send(&requests, tag, submission);
                     }
                 }
-                () = &mut late, if !self.unanswered.is_empty() => late.as_mut().reset(self.next_look()),
+                () = &mut late, if !self.in_flight.is_empty() => late.as_mut().reset(self.check_late()),
             }
         }
     }
 
-    /// Tells the topology when an answer is late; returns when to look again.
-    fn next_look(&self) -> Instant {
+    /// Notifies the topology if the oldest response is late. Returns when to check again.
+    fn check_late(&self) -> Instant {
         let now = Instant::now();
-        let due = self.unanswered.oldest().map(|oldest| oldest.since + LATE_AFTER);
+        let due = self.in_flight.oldest().map(|oldest| oldest.since + LATE_AFTER);
         match due {
             Some(due) if due > now => due,
             _ => {
-                self.core.topology.is_late();
+                self.core.topology.report_late();
                 now + LATE_AFTER
             }
         }
     }
 
-    /// Hands an answer to who waits for it. A redirect concerns the whole stream, and ends it.
-    fn answered(&mut self, response: v1::WriteResponse) -> Option<End> {
+    /// Passes a response to its caller. A redirect applies to the whole stream, and ends it.
+    fn on_response(&mut self, response: v1::WriteResponse) -> Option<End> {
         use v1::write_response::Answer::Error;
         let tag = response.tag;
-        let said = match response.answer {
+        let result = match response.answer {
             Some(Error(bytes)) => Err(decode_status(&bytes)
                 .unwrap_or_else(|_| Status::unknown("cannot decode a response on the write stream"))),
             Some(answer) => Ok(answer),
             None => Err(Status::unknown("a response on the write stream is empty")),
         };
-        if let Err(status) = &said
+        if let Err(status) = &result
             && let Failure::Redirected(_) = Failure::of(status)
         {
-            if let Some(submission) = self.unanswered.get(tag) {
-                submission.order.deliveries.come_back();
+            if let Some(submission) = self.in_flight.get(tag) {
+                submission.queued.deliveries.record_not_executed();
             }
             return Some(End::Broken(status.clone()));
         }
-        match self.unanswered.take(tag) {
-            // Who gave up has dropped the receiver; the order goes with it.
+        match self.in_flight.take(tag) {
+            // If the caller has given up, the send fails and the write is dropped.
             Some(submission) => {
-                self.went_well = true;
-                drop(submission.reply.send((submission.order, said)));
+                self.got_response = true;
+                drop(submission.reply.send((submission.queued, result)));
             }
             None => tracing::warn!(tag, "a response on the write stream matches no pending write"),
         }
         None
     }
 
-    /// Decides what to do after a stream was not opened. A replica that says so itself has executed nothing from it.
-    async fn refused(&mut self, router: &mut Router, route: &Route, status: &Status) {
+    /// Handles a stream that could not be opened. A replica that redirects it or reports overload has
+    /// executed none of its writes.
+    async fn on_open_failed(&mut self, router: &mut Router, route: &Route, status: &Status) {
         match Failure::of(status) {
             failure @ (Failure::Redirected(_) | Failure::Overloaded { .. }) => {
-                self.unanswered
+                self.in_flight
                     .all()
-                    .for_each(|(_, submission)| submission.order.deliveries.come_back());
-                self.turn_away(failure, router, route).await;
+                    .for_each(|(_, submission)| submission.queued.deliveries.record_not_executed());
+                self.reroute(failure, router, route).await;
             }
             Failure::Lost => router.failed(route),
-            Failure::Foreign(_) if !route.leads => router.failed(route),
+            Failure::Foreign(_) if !route.is_leader => router.failed(route),
             Failure::ClientUnknown | Failure::RequestForgotten | Failure::Final(_) | Failure::Foreign(_) => {
-                // It holds for each of the writes, and whoever waits for one judges it.
-                for submission in self.unanswered.take_all() {
-                    drop(submission.reply.send((submission.order, Err(status.clone()))));
+                // The error applies to every write, and each caller decides whether to retry.
+                for submission in self.in_flight.take_all() {
+                    drop(submission.reply.send((submission.queued, Err(status.clone()))));
                 }
             }
         }
     }
 
-    async fn turn_away(&self, failure: Failure, router: &mut Router, route: &Route) {
+    async fn reroute(&self, failure: Failure, router: &mut Router, route: &Route) {
         match failure {
             Failure::Redirected(hint) => router.redirected(route, hint, &self.core.topology),
-            Failure::Overloaded { retry_after } => router.rest(route, retry_after).await,
+            Failure::Overloaded { retry_after } => router.back_off(route, retry_after).await,
             _ => router.failed(route),
         }
     }
@@ -264,12 +267,13 @@ impl WriteSender {
 fn send(requests: &mpsc::Sender<v1::WriteRequest>, tag: u64, submission: &Submission) {
     let QueuedWrite {
         write,
-        number,
+        request_id,
         deliveries,
         ..
-    } = &submission.order;
-    deliveries.leave();
-    let write = Some(renumbered(write, number.request_id()));
-    // It cannot be full, since all unanswered writes fit; if the stream is gone, the next one sends them again.
+    } = &submission.queued;
+    deliveries.record_sent();
+    let write = Some(streamed_with_id(write, request_id.request_id()));
+    // The channel cannot be full, because all writes in flight fit. If the stream is gone, the next one sends
+    // the write again.
     let _ = requests.try_send(v1::WriteRequest { tag, write });
 }

@@ -1,4 +1,4 @@
-//! What a caller gets: answers, refusals, and errors only when nothing else can be had.
+//! Unary calls: responses, rejections, and the errors that retries cannot hide.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, database, leader_lost};
 use crate::model::{address, not_leader, overloaded, refused};
 use crate::replica::Rule;
 
-/// Less than any pause of the client: what takes no longer has waited for no timer.
+/// Shorter than any pause of the client, so a call that is this fast has waited for no timer.
 const AT_ONCE: Duration = Duration::from_millis(25);
 
 fn has(name: &str) -> v1::HasCollectionRequest {
@@ -23,24 +23,24 @@ fn has(name: &str) -> v1::HasCollectionRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_reads_go_to_any_replica_or_the_one_that_is_meant() {
+async fn stale_reads_go_to_any_replica_or_to_the_named_one() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().collections = vec!["books".to_owned()];
     cluster.kill(1);
-    cluster[2].think(1, None);
-    cluster[3].think(1, None);
-    // Nobody leads, and yet there is an answer, with its age.
+    cluster[2].set_leader(1, None);
+    cluster[3].set_leader(1, None);
+    // There is no leader, but the read succeeds and reports its age.
     let stale = client
         .stale_root()
         .has_collection(has("books"))
         .await
-        .expect("answered");
+        .expect("a response");
     assert!(stale.answer.exists);
     assert_eq!(stale.leader_contact, Some(Duration::from_millis(3)));
 
     let second = client.stale_root().at(NodeId(2));
-    second.has_collection(has("books")).await.expect("answered");
+    second.has_collection(has("books")).await.expect("a response");
     let impatient = client
         .with_deadline(Duration::from_millis(200))
         .stale_root()
@@ -64,20 +64,20 @@ async fn overload_is_waited_out() {
     let client = cluster.client();
     client.ready().await.expect("a leader");
     client.ids().allocate(1).await.expect("allocated");
-    cluster[1].script([Rule::Answer(overloaded(200)), Rule::Answer(overloaded(200))]);
-    let begun = Instant::now();
+    cluster[1].script([Rule::Fail(overloaded(200)), Rule::Fail(overloaded(200))]);
+    let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    let waited = begun.elapsed();
+    let waited = started.elapsed();
     assert!(
         waited >= Duration::from_millis(400) && waited < Duration::from_millis(900),
         "{waited:?}"
     );
 
-    cluster[1].script([Rule::Answer(overloaded(u32::MAX))]);
-    let begun = Instant::now();
+    cluster[1].script([Rule::Fail(overloaded(u32::MAX))]);
+    let started = Instant::now();
     let error = client.ids().allocate(1).await.expect_err("too busy");
     assert_eq!(
-        begun.elapsed(),
+        started.elapsed(),
         Duration::from_secs(10),
         "bounded by the deadline"
     );
@@ -93,21 +93,21 @@ async fn overload_is_waited_out() {
     );
     assert!(error.to_string().contains("busy"), "{error}");
 
-    // Another leader need not be waited for.
-    cluster[1].script([Rule::Answer(overloaded(5_000))]);
+    // The client does not wait out the delay once there is another leader.
+    cluster[1].script([Rule::Fail(overloaded(5_000))]);
     let call = tokio::spawn({
         let ids = client.ids();
         async move { ids.allocate(1).await }
     });
     sleep(Duration::from_millis(100)).await;
     cluster.elect(2, 2);
-    let begun = Instant::now();
+    let started = Instant::now();
     call.await.expect("no panic").expect("allocated");
-    assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
+    assert!(started.elapsed() < AT_ONCE, "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusals_come_back_at_once_and_typed() {
+async fn rejections_are_returned_at_once_with_their_reason() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -119,7 +119,7 @@ async fn refusals_come_back_at_once_and_typed() {
     assert_eq!(error.reason(), Some(v1::Reason::DatabaseExists));
     assert!(matches!(error, Error::Refused { milvus_code: 7, .. }), "{error}");
 
-    cluster[1].script([Rule::Answer(refused(v1::Reason::CollectionNotFound))]);
+    cluster[1].script([Rule::Fail(refused(v1::Reason::CollectionNotFound))]);
     let error = client
         .root()
         .has_collection(has("books"))
@@ -137,17 +137,17 @@ async fn a_leader_that_does_not_know_the_call_is_a_protocol_error_at_once() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
-    let begun = Instant::now();
+    let started = Instant::now();
     let error = client
         .root()
         .list_databases(v1::ListDatabasesRequest::default())
         .await;
     assert!(matches!(error, Err(Error::Protocol { .. })), "{error:?}");
-    assert!(begun.elapsed() < AT_ONCE);
+    assert!(started.elapsed() < AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_too_large_is_not_sent() {
+async fn an_oversized_request_is_not_sent() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let huge = database(&"x".repeat(2_000_000));
@@ -174,13 +174,13 @@ async fn transient_failures_of_any_code_do_not_reach_the_caller() {
         not_leader(None),
     ];
     for failure in failures {
-        let words = failure.to_string();
-        cluster[1].script([Rule::Answer(failure)]);
+        let description = failure.to_string();
+        cluster[1].script([Rule::Fail(failure)]);
         client
             .root()
             .has_collection(has("books"))
             .await
-            .unwrap_or_else(|error| panic!("{words}: {error}"));
+            .unwrap_or_else(|error| panic!("{description}: {error}"));
     }
 }
 
@@ -191,9 +191,9 @@ async fn a_leader_that_only_the_client_cannot_reach_is_reported_with_what_was_tr
     client.ids().allocate(1).await.expect("allocated");
     cluster.kill(1);
     leader_lost(&client).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let error = client.ids().allocate(1).await.expect_err("no way to the leader");
-    assert_eq!(begun.elapsed(), Duration::from_secs(10));
+    assert_eq!(started.elapsed(), Duration::from_secs(10));
     let text = error.to_string();
     assert!(
         matches!(
@@ -218,7 +218,7 @@ async fn a_leader_that_only_the_client_cannot_reach_is_reported_with_what_was_tr
         "{} dials",
         cluster.network.dials(&address(1))
     );
-    // It comes back under the same term.
+    // The leader returns in the same term.
     cluster.restart(1).await;
     client.ids().allocate(1).await.expect("allocated");
 }
@@ -242,11 +242,11 @@ async fn listings_cross_pages_and_a_change_of_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn status_is_asked_of_the_replica_that_is_meant() {
+async fn status_goes_to_the_named_replica() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     for node in 1..=3 {
-        let status = client.cluster().status(NodeId(node)).await.expect("answered");
+        let status = client.cluster().status(NodeId(node)).await.expect("a response");
         assert_eq!(status.name, format!("q{node}"));
     }
     cluster.kill(2);
@@ -256,7 +256,7 @@ async fn status_is_asked_of_the_replica_that_is_meant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_whose_answer_is_lost_succeeds_when_another_leads() {
+async fn a_transfer_whose_response_is_lost_succeeds_when_the_leader_changes() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -282,7 +282,7 @@ async fn a_transfer_whose_answer_is_lost_succeeds_when_another_leads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_is_not_asked_of_who_took_over_instead() {
+async fn a_transfer_is_not_retried_at_another_replica_that_took_over() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -300,18 +300,18 @@ async fn a_transfer_is_not_asked_of_who_took_over_instead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_lost_a_transfer_is_asked_again() {
+async fn a_transfer_whose_response_is_lost_is_retried_at_the_same_leader() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
-    cluster[1].script([Rule::Answer(Status::unavailable("a proxy broke"))]);
+    cluster[1].script([Rule::Fail(Status::unavailable("a proxy broke"))]);
     let transferred = client.cluster().transfer_leadership(Some(NodeId(3))).await;
     assert_eq!(transferred.expect("transferred").node, NodeId(3));
     assert_eq!(cluster[1].rules_left(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_before_there_is_a_cluster_wait_for_it() {
+async fn calls_wait_until_the_cluster_starts() {
     let cluster = Cluster::three().await;
     for node in 1..=3 {
         cluster.kill(node);
@@ -325,8 +325,8 @@ async fn calls_before_there_is_a_cluster_wait_for_it() {
     for node in 1..=3 {
         cluster.restart(node).await;
     }
-    let answered = timeout(Duration::from_secs(3), call)
+    let result = timeout(Duration::from_secs(3), call)
         .await
         .expect("within the back-off");
-    answered.expect("no panic").expect("allocated");
+    result.expect("no panic").expect("allocated");
 }

@@ -1,13 +1,13 @@
-//! The catalog's services of a scripted replica: three calls that the model knows; the others are not implemented.
+//! The catalog services of a scripted replica. Only the three calls that the model supports are implemented.
 
 use quorate_api::v1;
 use tonic::{Request, Response, Status};
 
-use crate::model::{Done, Model, Wish};
+use crate::model::{Model, WriteOp, WriteResult};
 use crate::replica::Replica;
 
 macro_rules! root {
-    ($($method:ident($request:ident) -> $answer:ident;)*) => {
+    ($($method:ident($request:ident) -> $response:ident;)*) => {
         #[tonic::async_trait]
         impl v1::root_server::Root for Replica {
             async fn create_database(
@@ -15,9 +15,9 @@ macro_rules! root {
                 request: Request<v1::CreateDatabaseRequest>,
             ) -> Result<Response<v1::CreateDatabaseResponse>, Status> {
                 let request = request.into_inner();
-                match self.write(request.request, Wish::Database(request.name)).await? {
-                    Done::Database(database) => Ok(Response::new(database)),
-                    _ => Err(Status::internal("another write had this number")),
+                match self.write(request.request, WriteOp::Database(request.name)).await? {
+                    WriteResult::Database(database) => Ok(Response::new(database)),
+                    _ => Err(Status::internal("another write had this request id")),
                 }
             }
 
@@ -29,7 +29,7 @@ macro_rules! root {
                 self.run(|model| Ok(v1::HasCollectionResponse { exists: exists(model), position: None })).await
             }
 
-            /// Two rows a page, whatever was asked.
+            /// Returns two rows per page, whatever the request asks for.
             async fn list_collections(
                 &self,
                 request: Request<v1::ListCollectionsRequest>,
@@ -48,7 +48,7 @@ macro_rules! root {
             }
 
             $(
-                async fn $method(&self, _: Request<v1::$request>) -> Result<Response<v1::$answer>, Status> {
+                async fn $method(&self, _: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
                     Err(Status::unimplemented("not in this model"))
                 }
             )*
@@ -81,7 +81,7 @@ root! {
 }
 
 macro_rules! stale_root {
-    ($($method:ident($request:ident) -> $answer:ident;)*) => {
+    ($($method:ident($request:ident) -> $response:ident;)*) => {
         #[tonic::async_trait]
         impl v1::stale_root_server::StaleRoot for Replica {
             async fn has_collection(
@@ -95,7 +95,7 @@ macro_rules! stale_root {
             }
 
             $(
-                async fn $method(&self, _: Request<v1::$request>) -> Result<Response<v1::$answer>, Status> {
+                async fn $method(&self, _: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
                     Err(Status::unimplemented("not in this model"))
                 }
             )*

@@ -1,8 +1,8 @@
-//! Random faults against everything at once; each run is a function of its seed.
+//! Injects random faults under all kinds of call at once. Each run is determined by its seed.
 //!
-//! Checked: a write that was answered was executed once, one that is said not to have been executed was not, one of
-//! unknown outcome at most once; a watch sees every change once and in order; a session never loses its epoch. After
-//! the faults stop, everything works again.
+//! The checks: an acknowledged write was executed once, one reported as not executed was not, and one with an
+//! unknown outcome at most once. A watch sees every change once and in order, and a session keeps its epoch.
+//! After the faults stop, everything works again.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -21,7 +21,7 @@ use crate::cluster::{Cluster, database};
 use crate::model::{address, not_leader, overloaded};
 use crate::replica::Rule;
 
-/// Runs, unless the environment asks for more (`QUORATE_SEEDS`).
+/// The number of runs, unless `QUORATE_SEEDS` sets another.
 const SEEDS: u64 = 24;
 const WRITERS: usize = 12;
 const FAULTS_FOR: Duration = Duration::from_secs(20);
@@ -30,42 +30,42 @@ const FAULTS_FOR: Duration = Duration::from_secs(20);
 #[derive(Debug, PartialEq, Eq)]
 struct Trace {
     arrived: Vec<(Vec<u8>, u64, u64)>,
-    answered: usize,
+    acknowledged: usize,
     not_executed: usize,
     unknown: usize,
     faults: usize,
 }
 
-fn below(n: u64) -> u64 {
+fn random_below(n: u64) -> u64 {
     entropy::random_u64() % n
 }
 
 fn ms(least: u64, most: u64) -> Duration {
-    Duration::from_millis(least + below(most - least))
+    Duration::from_millis(least + random_below(most - least))
 }
 
-/// Breaks things until the time is over, then leaves a healthy cluster. Returns how many faults there were.
+/// Injects faults until the time is over, and then leaves a healthy cluster. Returns the number of faults.
 async fn faults(cluster: &Cluster) -> usize {
     let until = Instant::now() + FAULTS_FOR;
     let (mut leader, mut term, mut count) = (1, 1, 0);
     while Instant::now() < until {
         sleep(ms(20, 800)).await;
         count += 1;
-        let other = 1 + (leader + below(2)) % 3;
-        match below(8) {
+        let other = 1 + (leader + random_below(2)) % 3;
+        match random_below(8) {
             0..=2 => {
                 cluster.kill(leader);
                 let dead = leader;
                 for node in (1..=3).filter(|node| *node != dead) {
-                    cluster[node].think(term, None);
+                    cluster[node].set_leader(term, None);
                 }
                 sleep(ms(1, 1_500)).await;
                 (leader, term) = (other, term + 1);
                 for node in (1..=3).filter(|node| *node != dead) {
-                    cluster[node].think(term, Some(leader));
+                    cluster[node].set_leader(term, Some(leader));
                 }
                 sleep(ms(1, 2_000)).await;
-                cluster[dead].think(term, Some(leader));
+                cluster[dead].set_leader(term, Some(leader));
                 cluster.restart(dead).await;
             }
             3 => {
@@ -73,53 +73,58 @@ async fn faults(cluster: &Cluster) -> usize {
                 cluster.elect(leader, term);
             }
             4 => {
-                // The leader's host falls silent; the others elect, and it comes back with its old opinion.
+                // The leader's host falls silent and the others elect a new leader. It then returns, still as
+                // the old leader.
                 cluster.network.freeze(&address(leader), true);
                 sleep(ms(300, 1_500)).await;
                 let silent = leader;
                 (leader, term) = (other, term + 1);
                 for node in (1..=3).filter(|node| *node != silent) {
-                    cluster[node].think(term, Some(leader));
+                    cluster[node].set_leader(term, Some(leader));
                 }
                 sleep(ms(1, 4_000)).await;
                 cluster.network.freeze(&address(silent), false);
                 sleep(ms(1, 100)).await;
-                cluster[silent].think(term, Some(leader));
+                cluster[silent].set_leader(term, Some(leader));
             }
-            5 => cluster.network.cut(&address(1 + below(3))),
+            5 => cluster.network.cut(&address(1 + random_below(3))),
             6 => cluster.model().evict(),
-            _ => cluster[leader].script((0..below(6)).map(|_| match below(5) {
+            _ => cluster[leader].script((0..random_below(6)).map(|_| match random_below(5) {
                 0 => Rule::ExecuteThenHang,
-                1 => Rule::ExecuteThenAnswer(Status::unavailable("lost")),
-                2 => Rule::Answer(overloaded(30)),
-                3 => Rule::Answer(not_leader(None)),
+                1 => Rule::ExecuteThenFail(Status::unavailable("lost")),
+                2 => Rule::Fail(overloaded(30)),
+                3 => Rule::Fail(not_leader(None)),
                 _ => Rule::Hang,
             })),
         }
     }
     for node in 1..=3 {
-        cluster[node].forget_script();
+        cluster[node].clear_script();
     }
-    // What hangs by script hangs for ever; its connection does not.
+    // A scripted hang never ends by itself, so cut its connection.
     for node in 1..=3 {
         cluster.network.cut(&address(node));
     }
     count
 }
 
-/// Creates databases of its own until the time is over; returns the names and what each came to.
+/// Creates its own databases until the time is over. Returns each name with its outcome.
 async fn writer(client: Client, writer: usize, streamed: bool) -> Vec<(String, Result<(), Outcome>)> {
     let until = Instant::now() + FAULTS_FOR;
     let writes = streamed.then(|| client.writes());
     let mut done = Vec::new();
     while Instant::now() < until {
         let name = format!("w{writer}-{}", done.len());
-        // Some give up before an election is over, or another replica is asked: nothing of theirs has left then.
-        let patience = if below(8) == 0 { ms(1, 5) } else { ms(5, 2_000) };
-        let client = client.with_deadline(patience);
+        // Some writes time out before the election ends or another replica is tried, so they are never sent.
+        let call_timeout = if random_below(8) == 0 {
+            ms(1, 5)
+        } else {
+            ms(5, 2_000)
+        };
+        let client = client.with_deadline(call_timeout);
         let created = match &writes {
             Some(writes) => match writes.send(database(&name)).await {
-                Ok(answer) => answer.await,
+                Ok(pending) => pending.await,
                 Err(error) => Err(error),
             },
             None => client.root().create_database(database(&name)).await,
@@ -135,7 +140,7 @@ async fn writer(client: Client, writer: usize, streamed: bool) -> Vec<(String, R
     done
 }
 
-/// Makes history while faults go on, and checks that the watch sees all of it once.
+/// Adds revisions during the faults, and checks that a watch sees each of them once.
 async fn watcher(client: Client, cluster: Arc<Cluster>) {
     let mut watch = client.watch(
         v1::WatchRequest {
@@ -144,6 +149,7 @@ async fn watcher(client: Client, cluster: Arc<Cluster>) {
         },
         OnCompaction::End,
     );
+    let mut seen = 0;
     for revision in 1..=100_u64 {
         cluster.model().history.push(v1::WatchResponse {
             revision,
@@ -154,9 +160,9 @@ async fn watcher(client: Client, cluster: Arc<Cluster>) {
             ..Default::default()
         });
         sleep(ms(1, 300)).await;
-        // The model's watch does not follow: what is new is seen when the stream is made anew.
+        // The model does not push to open watches, so new revisions appear only on a new stream.
         if let Ok(item) = timeout(ms(1, 50), watch.next()).await {
-            check_order(item, &mut 0, revision);
+            check_order(item, &mut seen, revision);
         }
     }
     drop(watch);
@@ -177,11 +183,7 @@ fn check_order(item: Option<Result<WatchItem, Error>>, seen: &mut u64, most: u64
     match item {
         Some(Ok(WatchItem::Events { events, .. })) => {
             for event in events {
-                assert!(
-                    *seen == 0 || event.revision == *seen + 1,
-                    "{} after {seen}",
-                    event.revision
-                );
+                assert!(event.revision == *seen + 1, "{} after {seen}", event.revision);
                 assert!(event.revision <= most);
                 *seen = event.revision;
             }
@@ -204,18 +206,18 @@ async fn run() -> Trace {
     let watching = tokio::spawn(watcher(client.clone(), Arc::clone(&cluster)));
     let count = faults(&cluster).await;
 
-    let (mut answered, mut not_executed, mut unknown) = (0, 0, 0);
+    let (mut acknowledged, mut not_executed, mut unknown) = (0, 0, 0);
     let mut names = BTreeSet::new();
     for done in join_all(writers).await {
         for (name, outcome) in done.expect("no panic") {
             let times = cluster.model().created.get(&name).copied().unwrap_or(0);
             match outcome {
-                Ok(()) => assert_eq!(times, 1, "{name} was answered"),
-                Err(Outcome::NotExecuted) => assert_eq!(times, 0, "{name} was said not to be executed"),
+                Ok(()) => assert_eq!(times, 1, "{name} was acknowledged"),
+                Err(Outcome::NotExecuted) => assert_eq!(times, 0, "{name} was reported as not executed"),
                 Err(Outcome::Unknown) => assert!(times <= 1, "{name} was executed {times} times"),
             }
             match outcome {
-                Ok(()) => answered += 1,
+                Ok(()) => acknowledged += 1,
                 Err(Outcome::NotExecuted) => not_executed += 1,
                 Err(Outcome::Unknown) => unknown += 1,
             }
@@ -224,7 +226,7 @@ async fn run() -> Trace {
     }
     watching.await.expect("the watch saw everything once");
 
-    // Everything heals. The first write may still meet a cluster that has forgotten the client.
+    // Everything recovers. The first write may still find that the cluster has evicted the client.
     let _ = client.ids().allocate(1).await;
     client.ids().allocate(1).await.expect("healed");
     let mut states = session.state();
@@ -243,7 +245,7 @@ async fn run() -> Trace {
         .map(|id| (id.client_id.clone(), id.sequence, id.floor));
     Trace {
         arrived: arrived.collect(),
-        answered,
+        acknowledged,
         not_executed,
         unknown,
         faults: count,
@@ -251,7 +253,7 @@ async fn run() -> Trace {
 }
 
 fn run_with(seed: u64) -> Trace {
-    // A thread of its own, because the seed holds for a thread.
+    // Each run gets its own thread, because the seed is per thread.
     let run = move || {
         entropy::seed(seed);
         let runtime = Builder::new_current_thread()
@@ -270,28 +272,28 @@ fn run_with(seed: u64) -> Trace {
 }
 
 #[test]
-fn random_faults_break_no_promise() {
-    let (mut answered, mut not_executed, mut unknown, mut faults) = (0, 0, 0, 0);
-    let asked = std::env::var("QUORATE_SEEDS")
+fn random_faults_violate_no_guarantee() {
+    let (mut acknowledged, mut not_executed, mut unknown, mut faults) = (0, 0, 0, 0);
+    let configured = std::env::var("QUORATE_SEEDS")
         .ok()
         .and_then(|seeds| seeds.parse().ok());
-    for seed in 0..asked.unwrap_or(SEEDS) {
+    for seed in 0..configured.unwrap_or(SEEDS) {
         let trace = run_with(seed);
-        answered += trace.answered;
+        acknowledged += trace.acknowledged;
         not_executed += trace.not_executed;
         unknown += trace.unknown;
         faults += trace.faults;
     }
-    println!("{faults} faults: {answered} answered, {not_executed} not executed, {unknown} unknown");
-    // A run that broke nothing shows nothing.
-    assert!(faults > 100 && answered > 1_000 && not_executed > 10 && unknown > 10);
+    println!("{faults} faults: {acknowledged} acknowledged, {not_executed} not executed, {unknown} unknown");
+    // The runs prove nothing unless they caused every kind of outcome.
+    assert!(faults > 100 && acknowledged > 1_000 && not_executed > 10 && unknown > 10);
 }
 
-/// The seed of a run whose process has clocks that stand still; see [`traced`].
+/// The variable that passes the seed to the child process; see [`traced`].
 const TRACED: &str = "QUORATE_TRACED_SEED";
 
-/// What a run did, in a process of its own whose clocks stand still: HTTP/2 forgets a stream that was reset a second ago by the system's
-/// clock, so on a slow machine two runs would differ.
+/// Returns the trace of a run in a child process whose clocks are frozen. HTTP/2 discards a reset stream
+/// after one second of system time, so on a slow machine two runs would otherwise differ.
 fn traced(seed: u64) -> String {
     let output = Command::new(std::env::current_exe().expect("this program has a path"))
         .args(["--exact", "chaos::a_run_is_a_function_of_its_seed", "--nocapture"])

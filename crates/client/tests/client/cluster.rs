@@ -1,4 +1,4 @@
-//! A group of scripted replicas on a network inside the test.
+//! A cluster of scripted replicas on an in-memory network.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -44,13 +44,13 @@ impl Cluster {
     /// All replicas agree that `leader` leads in `term`.
     pub(crate) fn elect(&self, leader: u64, term: u64) {
         // The leader knows first, as in Raft.
-        self[leader].think(term, Some(leader));
+        self[leader].set_leader(term, Some(leader));
         for replica in &self.replicas {
-            replica.think(term, Some(leader));
+            replica.set_leader(term, Some(leader));
         }
     }
 
-    /// The replica's process dies: its connections break, its address refuses, the others see no leader.
+    /// Kills a replica: its connections break, and new ones are refused.
     pub(crate) fn kill(&self, node: u64) {
         self.network.kill(&address(node));
     }
@@ -59,7 +59,7 @@ impl Cluster {
         self[node].serve(&self.network, &address(node)).await;
     }
 
-    /// A replica that nobody lists as a member.
+    /// Starts a replica that no member list includes.
     pub(crate) async fn newcomer(&self, node: u64) -> Replica {
         let replica = Replica::new(node, 3, Arc::clone(&self.model));
         replica.serve(&self.network, &address(node)).await;
@@ -102,7 +102,7 @@ pub(crate) async fn leader_lost(client: &Client) {
         .expect("the client lives");
 }
 
-/// A write that the model knows.
+/// A write that the model supports.
 pub(crate) fn database(name: &str) -> v1::CreateDatabaseRequest {
     v1::CreateDatabaseRequest {
         name: name.to_owned(),
@@ -110,7 +110,7 @@ pub(crate) fn database(name: &str) -> v1::CreateDatabaseRequest {
     }
 }
 
-/// Sequences of the executed writes, in order.
+/// The sequence numbers of the executed writes, in order.
 pub(crate) fn sequences(model: impl Deref<Target = Model>) -> Vec<u64> {
     model.executed.iter().map(|(_, sequence)| *sequence).collect()
 }

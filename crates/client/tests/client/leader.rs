@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, leader_lost};
 use crate::model::{address, hint, not_leader};
 use crate::replica::Rule;
 
-/// Less than any pause of the client: what takes no longer has waited for no timer.
+/// Shorter than any pause of the client, so a call that is this fast has waited for no timer.
 const AT_ONCE: Duration = Duration::from_millis(25);
 
 fn has(name: &str) -> v1::HasCollectionRequest {
@@ -47,9 +47,9 @@ async fn a_new_leader_is_pushed_and_requests_go_there_without_a_redirect() {
         .wait_for(|l| l.as_ref().is_some_and(|l| l.node == NodeId(2)))
         .await
         .expect("pushed");
-    let begun = Instant::now();
+    let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert!(begun.elapsed() < AT_ONCE);
+    assert!(started.elapsed() < AT_ONCE);
     assert_eq!(
         cluster.model().arrived.len(),
         2,
@@ -63,24 +63,24 @@ async fn a_redirect_is_followed_at_once() {
     let client = cluster.client();
     client.ready().await.expect("a leader");
     // Only the old and the new leader know yet; nothing has been pushed for the redirect's term.
-    cluster[1].script([Rule::Answer(not_leader(Some(hint(3, 2))))]);
-    cluster[3].think(2, Some(3));
-    let begun = Instant::now();
+    cluster[1].script([Rule::Fail(not_leader(Some(hint(3, 2))))]);
+    cluster[3].set_leader(2, Some(3));
+    let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert!(begun.elapsed() < AT_ONCE);
+    assert!(started.elapsed() < AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_redirect_leads_to_a_replica_that_nobody_has_mentioned_before() {
+async fn a_redirect_to_an_unknown_replica_is_followed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
     let newcomer = cluster.newcomer(4).await;
-    newcomer.think(2, Some(4));
-    cluster[1].script([Rule::Answer(not_leader(Some(hint(4, 2))))]);
-    let begun = Instant::now();
+    newcomer.set_leader(2, Some(4));
+    cluster[1].script([Rule::Fail(not_leader(Some(hint(4, 2))))]);
+    let started = Instant::now();
     client.ids().allocate(1).await.expect("allocated");
-    assert!(begun.elapsed() < AT_ONCE);
+    assert!(started.elapsed() < AT_ONCE);
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,7 +89,7 @@ async fn a_leader_that_was_dead_for_long_is_dialled_at_once() {
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     for _ in 0..5 {
-        // Long dead, it is dialled once a second at most.
+        // A replica that has long been dead is dialled at most once a second.
         cluster.kill(3);
         sleep(Duration::from_secs(60)).await;
         cluster.restart(3).await;
@@ -101,9 +101,9 @@ async fn a_leader_that_was_dead_for_long_is_dialled_at_once() {
             .map_or(0, |leader| leader.term.0)
             + 1;
         cluster.elect(3, term);
-        let begun = Instant::now();
+        let started = Instant::now();
         client.ids().allocate(1).await.expect("allocated");
-        assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
+        assert!(started.elapsed() < AT_ONCE, "{:?}", started.elapsed());
         cluster.restart(1).await;
         cluster.elect(1, term + 1);
     }
@@ -131,7 +131,10 @@ async fn a_replica_whose_topology_falls_silent_is_not_trusted() {
     let client = cluster.client();
     client.ready().await.expect("a leader");
     sleep(Duration::from_secs(60)).await;
-    assert!(client.leader().borrow().is_some(), "it repeats itself");
+    assert!(
+        client.leader().borrow().is_some(),
+        "the replica repeats its report"
+    );
     cluster[1].quiet(true);
     let quiet = Instant::now();
     leader_lost(&client).await;
@@ -140,16 +143,16 @@ async fn a_replica_whose_topology_falls_silent_is_not_trusted() {
         after > Duration::from_secs(6) && after < Duration::from_secs(13),
         "{after:?}"
     );
-    // It answers when it is asked anew.
+    // The replica responds on a new connection.
     client.ids().allocate(1).await.expect("allocated");
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_under_way_survive_the_leaders_death_and_are_executed_once() {
+async fn requests_in_flight_survive_the_leaders_death_and_are_executed_once() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    // Half of them were executed and not answered, half not even that.
+    // Half of the requests are executed without a response; the other half are not executed.
     cluster[1].script((0..20).map(|n| {
         if n % 2 == 0 {
             Rule::ExecuteThenHang
@@ -167,33 +170,33 @@ async fn requests_under_way_survive_the_leaders_death_and_are_executed_once() {
         sleep(Duration::from_millis(1)).await;
     }
     cluster.kill(1);
-    cluster[2].think(1, None);
-    cluster[3].think(1, None);
-    let begun = Instant::now();
+    cluster[2].set_leader(1, None);
+    cluster[3].set_leader(1, None);
+    let started = Instant::now();
     sleep(Duration::from_millis(10)).await;
     cluster.elect(2, 2);
-    let mut given: Vec<u64> = Vec::new();
-    for answer in join_all(calls).await {
-        given.push(answer.expect("no panic").expect("allocated").start);
+    let mut ids_seen: Vec<u64> = Vec::new();
+    for result in join_all(calls).await {
+        ids_seen.push(result.expect("no panic").expect("allocated").start);
     }
     assert!(
-        begun.elapsed() < Duration::from_millis(10) + AT_ONCE,
+        started.elapsed() < Duration::from_millis(10) + AT_ONCE,
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
-    given.sort_unstable();
-    given.dedup();
-    assert_eq!(given.len(), 20, "no id is given twice");
+    ids_seen.sort_unstable();
+    ids_seen.dedup();
+    assert_eq!(ids_seen.len(), 20, "no id is given twice");
     assert_eq!(cluster.model().executed.len(), 21, "no write is executed twice");
 }
 
 #[tokio::test(start_paused = true)]
 async fn of_two_replicas_that_disagree_the_higher_term_is_followed() {
     let cluster = Cluster::leaderless(3).await;
-    cluster[1].think(4, Some(1));
-    cluster[2].think(5, Some(3));
-    cluster[3].think(5, Some(3));
-    // The old leader has the lower term, and would hang whoever believes it.
+    cluster[1].set_leader(4, Some(1));
+    cluster[2].set_leader(5, Some(3));
+    cluster[3].set_leader(5, Some(3));
+    // The old leader has the lower term, and would hang any request that it got.
     cluster[1].script([Rule::Hang, Rule::Hang]);
     let client = cluster.client();
     let mut leader = client.leader();
@@ -207,25 +210,25 @@ async fn of_two_replicas_that_disagree_the_higher_term_is_followed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_leader_that_still_answers_its_stream_is_not_believed_again() {
+async fn an_old_leader_that_keeps_reporting_is_not_followed_again() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
-    cluster[2].think(2, Some(2));
-    cluster[3].think(2, Some(2));
+    cluster[2].set_leader(2, Some(2));
+    cluster[3].set_leader(2, Some(2));
     let mut leader = client.leader();
     leader
         .wait_for(|l| l.as_ref().is_some_and(|l| l.term.0 == 2))
         .await
         .expect("known");
-    // Cut off from its group, it goes on saying that it leads in term 1, every five seconds.
+    // Cut off from the cluster, the old leader reports every five seconds that it leads in term 1.
     sleep(Duration::from_secs(30)).await;
     assert_eq!(leader.borrow().as_ref().map(|l| l.node), Some(NodeId(2)));
     client.ids().allocate(1).await.expect("allocated");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_during_an_election_is_held_by_a_replica_and_then_answered() {
+async fn a_request_during_an_election_is_held_by_a_replica_and_then_served() {
     let cluster = Cluster::leaderless(3).await;
     let client = cluster.client();
     let call = tokio::spawn({
@@ -234,13 +237,13 @@ async fn a_request_during_an_election_is_held_by_a_replica_and_then_answered() {
     });
     sleep(Duration::from_millis(400)).await;
     assert!(!call.is_finished());
-    let begun = Instant::now();
+    let started = Instant::now();
     cluster.elect(3, 7);
-    assert!(!call.await.expect("no panic").expect("answered").exists);
+    assert!(!call.await.expect("no panic").expect("a response").exists);
     assert!(
-        begun.elapsed() < Duration::from_millis(50),
+        started.elapsed() < Duration::from_millis(50),
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
 }
 
@@ -256,27 +259,27 @@ async fn a_leader_that_hangs_is_left_when_another_is_elected() {
     });
     sleep(Duration::from_millis(500)).await;
     cluster.elect(2, 2);
-    let begun = Instant::now();
+    let started = Instant::now();
     let ids = call.await.expect("no panic").expect("allocated");
-    assert_eq!(ids, 2..7, "the recorded answer");
+    assert_eq!(ids, 2..7, "the cached result");
     assert!(
-        begun.elapsed() < Duration::from_millis(50),
+        started.elapsed() < Duration::from_millis(50),
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
     assert_eq!(cluster.model().executed.len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_an_answer_hears_of_a_new_leader_before_the_crowd() {
+async fn a_client_with_a_late_response_learns_of_the_new_leader_early() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
     client.ids().allocate(1).await.expect("allocated");
     for node in 1..=3 {
-        cluster[node].crowded(true);
+        cluster[node].slow_topology(true);
     }
-    // A dead process's connection breaks last of thousands.
+    // The dead leader's connection stays open, as if it were the last of thousands to close.
     cluster[1].script([Rule::Hang, Rule::Hang]);
     let call = tokio::spawn({
         let ids = client.ids();
@@ -289,25 +292,25 @@ async fn who_waits_for_an_answer_hears_of_a_new_leader_before_the_crowd() {
     let write = writes.send(ids).await.expect("sent");
     sleep(Duration::from_millis(8)).await;
     assert_eq!(cluster[1].rules_left(), 0, "both wait for the old leader");
-    let begun = Instant::now();
-    cluster[2].think(2, Some(2));
-    cluster[3].think(2, Some(2));
+    let started = Instant::now();
+    cluster[2].set_leader(2, Some(2));
+    cluster[3].set_leader(2, Some(2));
     call.await.expect("no panic").expect("allocated");
     write.await.expect("allocated");
     assert!(
-        begun.elapsed() < Duration::from_millis(20),
+        started.elapsed() < Duration::from_millis(20),
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_was_asked_for_the_last_leader_is_not_waited_for_when_it_is_the_next_to_die() {
+async fn the_probe_moves_to_another_replica_when_the_probed_one_becomes_the_leader() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     for node in 1..=3 {
-        cluster[node].crowded(true);
+        cluster[node].slow_topology(true);
     }
     for term in 2..30 {
         let (dead, next) = (1 + (term - 2) % 3, 1 + (term - 1) % 3);
@@ -318,14 +321,14 @@ async fn whoever_was_asked_for_the_last_leader_is_not_waited_for_when_it_is_the_
         });
         sleep(Duration::from_millis(8)).await;
         assert_eq!(cluster[dead].rules_left(), 0, "it waits for the old leader");
-        let begun = Instant::now();
+        let started = Instant::now();
         for node in (1..=3).filter(|node| *node != dead) {
-            cluster[node].think(term, Some(next));
+            cluster[node].set_leader(term, Some(next));
         }
         call.await.expect("no panic").expect("allocated");
-        let took = begun.elapsed();
+        let took = started.elapsed();
         assert!(took < Duration::from_millis(20), "{took:?} in term {term}");
-        cluster[dead].think(term, Some(next));
+        cluster[dead].set_leader(term, Some(next));
         sleep(Duration::from_secs(3)).await;
     }
 }
@@ -335,15 +338,15 @@ async fn a_silent_leader_is_noticed_and_left() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    // The host is gone: no connection breaks, nothing is answered.
+    // The host is gone: no connection breaks, and no request gets a response.
     cluster.network.freeze(&address(1), true);
     let call = tokio::spawn({
         let ids = client.ids();
         async move { ids.allocate(1).await }
     });
     sleep(Duration::from_secs(1)).await;
-    cluster[2].think(2, Some(2));
-    cluster[3].think(2, Some(2));
+    cluster[2].set_leader(2, Some(2));
+    cluster[3].set_leader(2, Some(2));
     call.await.expect("no panic").expect("allocated");
     // HTTP/2 pings find the dead connection; then it is only dialled now and then.
     sleep(Duration::from_secs(10)).await;
@@ -358,12 +361,12 @@ async fn a_broken_connection_to_a_living_leader_costs_no_pause() {
     client.ids().allocate(1).await.expect("allocated");
     for _ in 0..3 {
         cluster.network.cut(&address(1));
-        let begun = Instant::now();
+        let started = Instant::now();
         client.ids().allocate(1).await.expect("allocated");
         assert!(
-            begun.elapsed() < Duration::from_millis(40),
+            started.elapsed() < Duration::from_millis(40),
             "{:?}",
-            begun.elapsed()
+            started.elapsed()
         );
         sleep(Duration::from_secs(2)).await;
     }
@@ -374,9 +377,9 @@ async fn replicas_that_point_at_each_other_are_not_asked_in_a_loop() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
-    // The leader denies and names itself, again and again.
-    cluster[1].script((0..1000).map(|_| Rule::Answer(not_leader(Some(hint(1, 1))))));
-    let error = client.ids().allocate(1).await.expect_err("nobody takes it");
+    // The leader keeps redirecting to itself.
+    cluster[1].script((0..1000).map(|_| Rule::Fail(not_leader(Some(hint(1, 1))))));
+    let error = client.ids().allocate(1).await.expect_err("no replica accepts it");
     assert!(
         matches!(
             error,
@@ -387,6 +390,6 @@ async fn replicas_that_point_at_each_other_are_not_asked_in_a_loop() {
         ),
         "{error}"
     );
-    let asked = 1000 - cluster[1].rules_left();
-    assert!(asked < 60, "{asked} times in ten seconds");
+    let attempts = 1000 - cluster[1].rules_left();
+    assert!(attempts < 60, "{attempts} times in ten seconds");
 }

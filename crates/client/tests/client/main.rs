@@ -1,5 +1,5 @@
-//! The client against scripted replicas: everything runs over a network inside the test and on paused time, so that
-//! a test that takes ten seconds of the client's life takes none of ours, and repeats itself exactly.
+//! Tests the client against scripted replicas, on an in-memory network and with paused time. A test that
+//! spans ten seconds therefore runs at once, and is deterministic.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! The catalog in memory, when the cluster has nothing to say.
+//! The catalog cache when the cluster falls silent or has compacted its history.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn new(revision: u64, kind: v1::resource::Kind) -> v1::Event {
     }
 }
 
-/// Says that there is a collection, and that this is the latest.
+/// A watch response that creates a collection and shows that the replica is up to date.
 fn collection(revision: u64, name: &str) -> v1::WatchResponse {
     let database = v1::Database {
         id: 1,
@@ -48,8 +48,8 @@ async fn restart_all(cluster: &Cluster) {
     }
 }
 
-fn refusal(catalog: &Catalog) -> String {
-    let error = catalog.collection("", "books").expect_err("it cannot know");
+fn lookup_error(catalog: &Catalog) -> String {
+    let error = catalog.collection("", "books").expect_err("the cache is stale");
     assert!(matches!(
         error,
         Error::Unavailable {
@@ -61,60 +61,91 @@ fn refusal(catalog: &Catalog) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_catalog_that_is_out_of_touch_says_for_how_long_and_heals() {
+async fn a_stale_catalog_reports_its_age_and_recovers() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().history = vec![collection(5, "books")];
     let catalog = client.catalog();
-    assert!(refusal(&catalog).contains("refresh it first"));
+    assert!(lookup_error(&catalog).contains("refresh it first"));
     assert_eq!((catalog.status().revision, catalog.status().age), (0, None));
 
-    catalog.reached(5).await.expect("it is told");
-    let books = catalog.collection("default", "books").expect("in touch");
+    catalog.reached(5).await.expect("the revision arrives");
+    let books = catalog
+        .collection("default", "books")
+        .expect("the cache is fresh");
     assert_eq!(books.expect("it is there").collection.id, 5);
-    assert!(catalog.collection("", "maps").expect("in touch").is_none());
+    assert!(
+        catalog
+            .collection("", "maps")
+            .expect("the cache is fresh")
+            .is_none()
+    );
     assert_eq!(catalog.status().age, Some(Duration::from_millis(100)));
 
     sleep(Duration::from_secs(20)).await;
     assert_eq!(catalog.status().age, Some(Duration::from_millis(20_100)));
-    let said = refusal(&catalog);
-    assert!(said.contains("for 20.1s"), "{said}");
+    let message = lookup_error(&catalog);
+    assert!(message.contains("for 20.1s"), "{message}");
     let patient = catalog.with_age_max(Duration::MAX);
     assert!(patient.collection("", "books").expect("of any age").is_some());
     let missed = timeout(Duration::from_secs(60), catalog.reached(6)).await;
     let missed = missed
         .expect("within the client's deadline")
-        .expect_err("nobody has it");
+        .expect_err("no replica has the revision");
     assert!(
         missed.to_string().contains("did not reach revision 6 within 10s"),
         "{missed}"
     );
 
-    // Whoever serves it dies; the next one has more to say. All handles are of one catalog.
+    // The watch's replica dies, and the next one has a newer revision. All handles share one cache.
     cluster.model().history.push(collection(6, "maps"));
     restart_all(&cluster).await;
-    client.catalog().reached(6).await.expect("told by another");
-    assert!(catalog.collection("", "maps").expect("in touch").is_some());
-    assert!(catalog.collection("", "books").expect("in touch").is_some());
+    client
+        .catalog()
+        .reached(6)
+        .await
+        .expect("another replica delivers it");
+    assert!(
+        catalog
+            .collection("", "maps")
+            .expect("the cache is fresh")
+            .is_some()
+    );
+    assert!(
+        catalog
+            .collection("", "books")
+            .expect("the cache is fresh")
+            .is_some()
+    );
 
     client.close().await;
     assert!(matches!(catalog.reached(7).await, Err(Error::Unavailable { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_catalog_begins_anew_when_history_is_gone() {
+async fn a_catalog_is_rebuilt_after_a_compaction() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().history = vec![collection(5, "books")];
     let catalog = client.catalog();
-    catalog.reached(5).await.expect("it is told");
+    catalog.reached(5).await.expect("the revision arrives");
     {
         let mut model = cluster.model();
         model.compacted_below = 40;
         model.history = vec![collection(45, "maps")];
     }
     restart_all(&cluster).await;
-    catalog.reached(45).await.expect("told anew");
-    assert!(catalog.collection("", "maps").expect("in touch").is_some());
-    assert!(catalog.collection("", "books").expect("in touch").is_none());
+    catalog.reached(45).await.expect("the state is delivered again");
+    assert!(
+        catalog
+            .collection("", "maps")
+            .expect("the cache is fresh")
+            .is_some()
+    );
+    assert!(
+        catalog
+            .collection("", "books")
+            .expect("the cache is fresh")
+            .is_none()
+    );
 }

@@ -1,4 +1,5 @@
-//! A tiny model of the cluster behind all replicas: it executes each numbered write once, and remembers everything.
+//! A small model of the state that all replicas share. It executes each request id once, and records all
+//! requests.
 
 use std::collections::BTreeMap;
 
@@ -10,44 +11,44 @@ use tonic::{Code, Status};
 /// What all replicas agree on.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
-    clients: BTreeMap<Vec<u8>, Known>,
+    clients: BTreeMap<Vec<u8>, ClientRecord>,
     /// Client and sequence of each execution, in order.
     pub(crate) executed: Vec<(Vec<u8>, u64)>,
     /// How often a database of that name was created.
     pub(crate) created: BTreeMap<String, u32>,
     /// All request ids that arrived, executed or not.
     pub(crate) arrived: Vec<v1::RequestId>,
-    /// Most answers that were kept for a client at any time.
-    pub(crate) answers_kept: usize,
+    /// The most results that were cached for one client at any time.
+    pub(crate) cached_results_max: usize,
     pub(crate) answers_max: u32,
     ids: u64,
     /// Epochs of the live sessions, by id.
     pub(crate) sessions: BTreeMap<u64, u64>,
     pub(crate) sessions_opened: u64,
-    /// Streams of workers.
-    pub(crate) attended: u32,
-    /// How often the last of them ended.
-    pub(crate) deserted: u32,
+    /// The number of open session streams.
+    pub(crate) open_streams: u32,
+    /// How often that number fell to zero.
+    pub(crate) times_without_stream: u32,
     pub(crate) history: Vec<v1::WatchResponse>,
     pub(crate) compacted_below: u64,
     pub(crate) collections: Vec<String>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct ClientRecord {
     floor: u64,
-    answers: BTreeMap<u64, Done>,
+    results: BTreeMap<u64, WriteResult>,
 }
 
-/// The answer to any write, as far as the model knows writes.
+/// The result of a write.
 #[derive(Debug, Clone)]
-pub(crate) enum Done {
+pub(crate) enum WriteResult {
     Ids(v1::AllocIdResponse),
     Database(v1::CreateDatabaseResponse),
     Refused(Reason),
 }
 
-pub(crate) enum Wish {
+pub(crate) enum WriteOp {
     Ids(u64),
     Database(String),
 }
@@ -57,45 +58,45 @@ impl Model {
         self.clients.entry(client.to_vec()).or_default();
     }
 
-    /// Forgets all clients.
+    /// Evicts all clients.
     pub(crate) fn evict(&mut self) {
         self.clients.clear();
     }
 
-    pub(crate) fn execute(&mut self, id: Option<v1::RequestId>, wish: &Wish) -> Result<Done, Status> {
-        let id = id.expect("the client numbers its writes");
+    pub(crate) fn execute(&mut self, id: Option<v1::RequestId>, op: &WriteOp) -> Result<WriteResult, Status> {
+        let id = id.expect("every write has a request id");
         self.arrived.push(id.clone());
-        let Some(known) = self.clients.get_mut(&id.client_id) else {
+        let Some(client_record) = self.clients.get_mut(&id.client_id) else {
             return Err(refused(Reason::ClientUnknown));
         };
-        known.floor = known.floor.max(id.floor);
-        known.answers = known.answers.split_off(&known.floor);
-        if id.sequence < known.floor {
+        client_record.floor = client_record.floor.max(id.floor);
+        client_record.results = client_record.results.split_off(&client_record.floor);
+        if id.sequence < client_record.floor {
             return Err(refused(Reason::RequestForgotten));
         }
-        if let Some(done) = known.answers.get(&id.sequence) {
-            return Ok(done.clone());
+        if let Some(result) = client_record.results.get(&id.sequence) {
+            return Ok(result.clone());
         }
-        let done = match wish {
-            Wish::Ids(count) => {
+        let result = match op {
+            WriteOp::Ids(count) => {
                 self.ids += count;
-                Done::Ids(v1::AllocIdResponse {
+                WriteResult::Ids(v1::AllocIdResponse {
                     first: self.ids - count + 1,
                     count: *count,
                 })
             }
-            Wish::Database(name) if name == "taken" => Done::Refused(Reason::DatabaseExists),
-            Wish::Database(name) => {
+            WriteOp::Database(name) if name == "taken" => WriteResult::Refused(Reason::DatabaseExists),
+            WriteOp::Database(name) => {
                 *self.created.entry(name.clone()).or_default() += 1;
-                Done::Database(v1::CreateDatabaseResponse {
+                WriteResult::Database(v1::CreateDatabaseResponse {
                     database_id: self.executed.len() as u64,
                 })
             }
         };
-        known.answers.insert(id.sequence, done.clone());
-        self.answers_kept = self.answers_kept.max(known.answers.len());
+        client_record.results.insert(id.sequence, result.clone());
+        self.cached_results_max = self.cached_results_max.max(client_record.results.len());
         self.executed.push((id.client_id, id.sequence));
-        Ok(done)
+        Ok(result)
     }
 }
 

@@ -1,4 +1,5 @@
-//! A network inside the test: connections that can be cut and frozen, addresses that refuse or do not resolve.
+//! An in-memory network, whose connections can be cut and frozen and whose addresses can refuse or fail to
+//! resolve.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,14 +13,14 @@ use tokio::task::JoinSet;
 
 const BUFFER: usize = 64 * 1024;
 
-/// Addresses are whatever was listened on before. Clones share the network.
+/// An address exists once something has listened on it. Clones share the network.
 #[derive(Clone, Default)]
-pub(crate) struct Memory(Arc<Mutex<BTreeMap<String, Place>>>);
+pub(crate) struct Memory(Arc<Mutex<BTreeMap<String, Endpoint>>>);
 
-struct Place {
+struct Endpoint {
     /// `None` while nothing listens: dials are refused.
     accepts: Option<mpsc::UnboundedSender<DuplexStream>>,
-    cables: JoinSet<()>,
+    relays: JoinSet<()>,
     frozen: watch::Sender<bool>,
     dials: usize,
 }
@@ -27,13 +28,13 @@ struct Place {
 impl Memory {
     /// Cuts all connections to `address` and refuses new ones, as the kernel does for a killed process.
     pub(crate) fn kill(&self, address: &str) {
-        let mut places = self.0.lock().unwrap();
-        let place = places.get_mut(address).expect("a known address");
-        place.accepts = None;
-        place.cables.abort_all();
+        let mut endpoints = self.0.lock().unwrap();
+        let endpoint = endpoints.get_mut(address).expect("a known address");
+        endpoint.accepts = None;
+        endpoint.relays.abort_all();
     }
 
-    /// Lets nothing through in either direction, without any connection noticing; or lets it through again.
+    /// Stops or resumes all traffic in both directions, without breaking any connection.
     pub(crate) fn freeze(&self, address: &str, frozen: bool) {
         self.0.lock().unwrap()[address].frozen.send_replace(frozen);
     }
@@ -45,7 +46,7 @@ impl Memory {
             .unwrap()
             .get_mut(address)
             .expect("a known address")
-            .cables
+            .relays
             .abort_all();
     }
 
@@ -56,10 +57,10 @@ impl Memory {
 
     /// Connections that are established now.
     pub(crate) fn connections(&self) -> usize {
-        let mut places = self.0.lock().unwrap();
-        let open = places.values_mut().map(|place| {
-            while place.cables.try_join_next().is_some() {}
-            place.cables.len()
+        let mut endpoints = self.0.lock().unwrap();
+        let open = endpoints.values_mut().map(|endpoint| {
+            while endpoint.relays.try_join_next().is_some() {}
+            endpoint.relays.len()
         });
         open.sum()
     }
@@ -73,12 +74,12 @@ impl Network for Memory {
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
-            let mut places = self.0.lock().unwrap();
-            let Some(place) = places.get_mut(address) else {
+            let mut endpoints = self.0.lock().unwrap();
+            let Some(endpoint) = endpoints.get_mut(address) else {
                 return Err(io::Error::other("failed to lookup address information"));
             };
-            place.dials += 1;
-            let Some(accepts) = &place.accepts else {
+            endpoint.dials += 1;
+            let Some(accepts) = &endpoint.accepts else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
             let (ours, left) = duplex(BUFFER);
@@ -86,8 +87,8 @@ impl Network for Memory {
             if accepts.send(theirs).is_err() {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let frozen = place.frozen.subscribe();
-            place.cables.spawn(cable(left, right, frozen));
+            let frozen = endpoint.frozen.subscribe();
+            endpoint.relays.spawn(relay(left, right, frozen));
             Ok(Stream::new(ours))
         })
     }
@@ -95,14 +96,14 @@ impl Network for Memory {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         Box::pin(async move {
             let (accepts, accepted) = mpsc::unbounded_channel();
-            let mut places = self.0.lock().unwrap();
-            let place = places.entry(address.to_owned()).or_insert_with(|| Place {
+            let mut endpoints = self.0.lock().unwrap();
+            let endpoint = endpoints.entry(address.to_owned()).or_insert_with(|| Endpoint {
                 accepts: None,
-                cables: JoinSet::new(),
+                relays: JoinSet::new(),
                 frozen: watch::Sender::new(false),
                 dials: 0,
             });
-            place.accepts = Some(accepts);
+            endpoint.accepts = Some(accepts);
             let address = address.to_owned();
             Ok(Listener::new(Accepting { accepted, address }))
         })
@@ -119,7 +120,7 @@ impl Listen for Accepting {
         Box::pin(async move {
             match self.accepted.recv().await {
                 Some(stream) => Ok(Stream::new(stream)),
-                // Killed: nothing comes any more.
+                // The address was killed, so no more connections arrive.
                 None => std::future::pending().await,
             }
         })
@@ -130,17 +131,17 @@ impl Listen for Accepting {
     }
 }
 
-/// Carries bytes both ways until an end is dropped. Aborting it cuts the connection.
-async fn cable(left: DuplexStream, right: DuplexStream, frozen: watch::Receiver<bool>) {
+/// Relays bytes both ways until one end is dropped. Aborting it cuts the connection.
+async fn relay(left: DuplexStream, right: DuplexStream, frozen: watch::Receiver<bool>) {
     let ((left_in, left_out), (right_in, right_out)) = (split(left), split(right));
     tokio::select! {
         biased;
-        () = carry(left_in, right_out, frozen.clone()) => {}
-        () = carry(right_in, left_out, frozen) => {}
+        () = copy_bytes(left_in, right_out, frozen.clone()) => {}
+        () = copy_bytes(right_in, left_out, frozen) => {}
     }
 }
 
-async fn carry(
+async fn copy_bytes(
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
     mut frozen: watch::Receiver<bool>,

@@ -1,4 +1,4 @@
-//! Writes that are executed once.
+//! Each write is executed at most once.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,11 +17,11 @@ fn lost() -> Status {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_is_given_again_under_the_same_number() {
+async fn a_write_whose_response_is_lost_is_retried_with_the_same_request_id() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 1..11);
-    cluster[1].script([Rule::ExecuteThenAnswer(lost()), Rule::ExecuteThenAnswer(lost())]);
+    cluster[1].script([Rule::ExecuteThenFail(lost()), Rule::ExecuteThenFail(lost())]);
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 11..21);
     assert_eq!(client.ids().allocate(10).await.expect("allocated"), 21..31);
     let model = cluster.model();
@@ -47,7 +47,7 @@ async fn concurrent_callers_share_one_registration() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_gives_up_registering_passes_it_on() {
+async fn when_the_registering_caller_times_out_the_next_one_registers() {
     let cluster = Cluster::leaderless(3).await;
     let client = cluster.client();
     let first = tokio::spawn({
@@ -58,7 +58,7 @@ async fn a_caller_that_gives_up_registering_passes_it_on() {
         let ids = client.ids();
         async move { ids.allocate(1).await }
     });
-    let error = first.await.expect("no panic").expect_err("nobody leads");
+    let error = first.await.expect("no panic").expect_err("there is no leader");
     assert!(
         matches!(
             error,
@@ -74,7 +74,7 @@ async fn a_caller_that_gives_up_registering_passes_it_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn never_more_answers_are_asked_for_than_the_cluster_keeps() {
+async fn the_client_never_needs_more_cached_results_than_the_cluster_keeps() {
     let cluster = Cluster::three().await;
     cluster.model().answers_max = 8;
     let client = cluster.client();
@@ -88,16 +88,20 @@ async fn never_more_answers_are_asked_for_than_the_cluster_keeps() {
         sleep(Duration::from_millis(1)).await;
     }
     let ids = client.ids();
-    let answers = join_all((0..100).map(|_| ids.allocate(1))).await;
-    assert!(answers.iter().all(Result::is_ok));
+    let results = join_all((0..100).map(|_| ids.allocate(1))).await;
+    assert!(results.iter().all(Result::is_ok));
     assert!(stuck.await.expect("no panic").is_err());
     let model = cluster.model();
-    assert!(model.answers_kept < 8, "{} answers were kept", model.answers_kept);
+    assert!(
+        model.cached_results_max < 8,
+        "{} results were cached",
+        model.cached_results_max
+    );
     assert!(model.arrived.iter().all(|id| id.floor <= id.sequence));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_number_of_a_caller_that_gave_up_is_not_used_again_and_is_given_up_to_the_cluster() {
+async fn a_cancelled_write_settles_its_request_id_which_is_never_reused() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -111,7 +115,7 @@ async fn the_number_of_a_caller_that_gave_up_is_not_used_again_and_is_given_up_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_tells_what_is_known() {
+async fn a_timeout_reports_whether_the_write_may_have_been_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -130,7 +134,7 @@ async fn a_deadline_tells_what_is_known() {
     );
     assert!(error.to_string().contains("still in flight"), "{error}");
 
-    cluster[1].script((0..20).map(|_| Rule::Answer(not_leader(None))));
+    cluster[1].script((0..20).map(|_| Rule::Fail(not_leader(None))));
     let error = impatient.allocate(1).await.expect_err("refuses");
     assert!(
         matches!(
@@ -145,13 +149,13 @@ async fn a_deadline_tells_what_is_known() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forgotten_client_registers_again_when_nothing_can_have_been_executed() {
+async fn an_evicted_client_registers_again_if_the_write_was_not_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     cluster.model().evict();
-    // The first attempt was answered "not executed"; only the second meets the forgetful cluster.
-    cluster[1].script([Rule::Answer(not_leader(None))]);
+    // The first attempt is rejected as not executed; only the second finds that the client was evicted.
+    cluster[1].script([Rule::Fail(not_leader(None))]);
     assert_eq!(client.ids().allocate(1).await.expect("allocated"), 2..3);
     let model = cluster.model();
     let clients: Vec<_> = model.executed.iter().map(|(client, _)| client).collect();
@@ -161,15 +165,19 @@ async fn a_forgotten_client_registers_again_when_nothing_can_have_been_executed(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forgotten_client_gives_up_a_write_that_may_have_been_executed() {
+async fn an_evicted_client_does_not_retry_a_write_that_may_have_been_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     cluster[1].script([
-        Rule::ExecuteThenAnswer(lost()),
-        Rule::Answer(refused(v1::Reason::ClientUnknown)),
+        Rule::ExecuteThenFail(lost()),
+        Rule::Fail(refused(v1::Reason::ClientUnknown)),
     ]);
-    let error = client.ids().allocate(1).await.expect_err("cannot be told");
+    let error = client
+        .ids()
+        .allocate(1)
+        .await
+        .expect_err("the outcome is unknown");
     assert!(
         matches!(
             error,
@@ -189,30 +197,34 @@ async fn a_forgotten_client_gives_up_a_write_that_may_have_been_executed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_writes_of_a_forgotten_client_register_once() {
+async fn concurrent_writes_of_an_evicted_client_register_once() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
     cluster.model().evict();
     let ids = client.ids();
-    let answers = join_all((0..30).map(|_| ids.allocate(1))).await;
-    assert!(answers.iter().all(Result::is_ok));
+    let results = join_all((0..30).map(|_| ids.allocate(1))).await;
+    assert!(results.iter().all(Result::is_ok));
     let model = cluster.model();
     let clients: BTreeSet<_> = model.executed.iter().map(|(client, _)| client).collect();
     assert_eq!((clients.len(), model.executed.len()), (2, 31));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forgotten_number_is_replaced_only_when_nothing_can_have_been_executed() {
+async fn an_evicted_request_id_is_replaced_only_if_the_write_was_not_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    cluster[1].script([Rule::Answer(refused(v1::Reason::RequestForgotten))]);
+    cluster[1].script([Rule::Fail(refused(v1::Reason::RequestForgotten))]);
     client.ids().allocate(1).await.expect("allocated");
     assert_eq!(sequences(cluster.model()), [2], "under the next number");
 
-    let forgotten = Rule::Answer(refused(v1::Reason::RequestForgotten));
-    cluster[1].script([Rule::ExecuteThenAnswer(lost()), forgotten]);
-    let error = client.ids().allocate(1).await.expect_err("cannot be told");
+    let forgotten = Rule::Fail(refused(v1::Reason::RequestForgotten));
+    cluster[1].script([Rule::ExecuteThenFail(lost()), forgotten]);
+    let error = client
+        .ids()
+        .allocate(1)
+        .await
+        .expect_err("the outcome is unknown");
     assert!(
         matches!(
             error,
@@ -229,8 +241,12 @@ async fn a_forgotten_number_is_replaced_only_when_nothing_can_have_been_executed
 async fn a_cluster_that_never_knows_the_client_is_a_protocol_error() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    cluster[1].script((0..50).map(|_| Rule::Answer(refused(v1::Reason::ClientUnknown))));
-    let error = client.ids().allocate(1).await.expect_err("absurd");
+    cluster[1].script((0..50).map(|_| Rule::Fail(refused(v1::Reason::ClientUnknown))));
+    let error = client
+        .ids()
+        .allocate(1)
+        .await
+        .expect_err("every registration is rejected");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
     assert!(cluster[1].rules_left() > 40);
 }
@@ -259,9 +275,9 @@ async fn an_attempt_that_was_cancelled_for_a_new_leader_may_have_been_executed()
         while cluster[from].rules_left() > 0 {
             sleep(Duration::from_millis(1)).await;
         }
-        cluster[to].script([Rule::Answer(refused(v1::Reason::ClientUnknown))]);
+        cluster[to].script([Rule::Fail(refused(v1::Reason::ClientUnknown))]);
         cluster.elect(to, to);
-        let error = call.await.expect("no panic").expect_err("cannot be told");
+        let error = call.await.expect("no panic").expect_err("the outcome is unknown");
         assert!(
             matches!(
                 error,

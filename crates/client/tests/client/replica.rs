@@ -1,6 +1,6 @@
 //! Scripted replicas: real gRPC servers of `quorate.v1` over the model.
 //!
-//! Each replica has its own opinion about the leader and can be told to misbehave at its next requests.
+//! Each replica has its own view of the leader, and can be scripted to mishandle its next requests.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -17,18 +17,18 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::model::{Done, Model, Wish, address, hint, not_leader, refused};
+use crate::model::{Model, WriteOp, WriteResult, address, hint, not_leader, refused};
 
-/// Why a request comes to nothing, or what else happens with it.
+/// How a replica mishandles one request.
 #[derive(Debug, Clone)]
 pub(crate) enum Rule {
-    /// Not executed; answered with this.
-    Answer(Status),
-    /// Executed, and answered with this instead of the result.
-    ExecuteThenAnswer(Status),
-    /// Executed, never answered.
+    /// Returns this error without executing the request.
+    Fail(Status),
+    /// Executes the request, and returns this error instead of the result.
+    ExecuteThenFail(Status),
+    /// Executes the request and never responds.
     ExecuteThenHang,
-    /// Neither executed nor answered.
+    /// Neither executes the request nor responds.
     Hang,
 }
 
@@ -37,17 +37,17 @@ pub(crate) enum Rule {
 pub(crate) struct Replica {
     node: u64,
     model: Arc<Mutex<Model>>,
-    opinion: watch::Sender<v1::Topology>,
+    topology: watch::Sender<v1::Topology>,
     rules: Arc<Mutex<VecDeque<Rule>>>,
-    /// Its topology is not repeated.
+    /// The replica does not repeat its topology report.
     quiet: watch::Sender<bool>,
-    /// It has so many listeners that whoever is in no hurry hears of changes a second later.
-    crowded: watch::Sender<bool>,
-    /// What the next write streams are answered instead of being opened.
-    turned_away: Arc<Mutex<VecDeque<Status>>>,
-    /// Keep-alives are not answered.
+    /// Topology streams that are not `hurried` get changes a second late, as if the replica had many clients.
+    slow_topology: watch::Sender<bool>,
+    /// The errors with which the next write streams are rejected.
+    stream_rejections: Arc<Mutex<VecDeque<Status>>>,
+    /// Keepalives get no response.
     mute: watch::Sender<bool>,
-    /// So long it takes to open a session.
+    /// How long opening a session takes.
     delay: watch::Sender<Duration>,
     watches: Arc<Mutex<usize>>,
 }
@@ -60,7 +60,7 @@ impl Replica {
             voter: true,
             ..Default::default()
         });
-        let opinion = v1::Topology {
+        let topology = v1::Topology {
             cluster_id: vec![9; 16],
             node_id: node,
             term: 1,
@@ -70,11 +70,11 @@ impl Replica {
         Self {
             node,
             model,
-            opinion: watch::Sender::new(opinion),
+            topology: watch::Sender::new(topology),
             rules: Arc::default(),
             quiet: watch::Sender::new(false),
-            crowded: watch::Sender::new(false),
-            turned_away: Arc::default(),
+            slow_topology: watch::Sender::new(false),
+            stream_rejections: Arc::default(),
             mute: watch::Sender::new(false),
             delay: watch::Sender::default(),
             watches: Arc::default(),
@@ -97,20 +97,20 @@ impl Replica {
         tokio::spawn(async move { server.await.expect("served") })
     }
 
-    /// Thinks from now on that `leader` leads in `term`, and says so.
-    pub(crate) fn think(&self, term: u64, leader: Option<u64>) {
-        self.opinion.send_modify(|opinion| {
-            opinion.term = term;
-            opinion.leader = leader.map(|node| hint(node, term));
+    /// Makes the replica report that `leader` leads in `term`.
+    pub(crate) fn set_leader(&self, term: u64, leader: Option<u64>) {
+        self.topology.send_modify(|topology| {
+            topology.term = term;
+            topology.leader = leader.map(|node| hint(node, term));
         });
     }
 
-    /// What happens to its next requests.
+    /// Queues rules for the next requests.
     pub(crate) fn script(&self, rules: impl IntoIterator<Item = Rule>) {
         self.rules.lock().unwrap().extend(rules);
     }
 
-    pub(crate) fn forget_script(&self) {
+    pub(crate) fn clear_script(&self) {
         self.rules.lock().unwrap().clear();
     }
 
@@ -122,27 +122,27 @@ impl Replica {
         self.mute.send_replace(mute);
     }
 
-    /// From now on sessions are opened only after this.
+    /// Delays the opening of sessions from now on.
     pub(crate) fn delay(&self, delay: Duration) {
         self.delay.send_replace(delay);
     }
 
-    /// Answers the next write stream with this instead of opening it.
-    pub(crate) fn turn_away(&self, status: Status) {
-        self.turned_away.lock().unwrap().push_back(status);
+    /// Rejects the next write stream with `status`.
+    pub(crate) fn reject_next_stream(&self, status: Status) {
+        self.stream_rejections.lock().unwrap().push_back(status);
     }
 
-    /// Whether it says nothing more about the topology unless its opinion changes.
+    /// Sets whether the replica reports the topology only when it changes.
     pub(crate) fn quiet(&self, quiet: bool) {
         self.quiet.send_replace(quiet);
     }
 
-    /// Whether it tells of a new leader at once only those in a hurry.
-    pub(crate) fn crowded(&self, crowded: bool) {
-        self.crowded.send_replace(crowded);
+    /// Sets whether only `hurried` topology streams get changes at once.
+    pub(crate) fn slow_topology(&self, slow_topology: bool) {
+        self.slow_topology.send_replace(slow_topology);
     }
 
-    /// How many watches it has been asked for.
+    /// The number of watch requests received.
     pub(crate) fn watches(&self) -> usize {
         *self.watches.lock().unwrap()
     }
@@ -151,12 +151,12 @@ impl Replica {
         self.model.lock().unwrap()
     }
 
-    /// Holds a request while nobody is known to lead, then lets it in or redirects it.
+    /// Holds a request while no leader is known, and then admits or redirects it.
     async fn admit(&self) -> Result<(), Status> {
-        let mut opinion = self.opinion.subscribe();
-        let known = opinion.wait_for(|opinion| opinion.leader.is_some());
+        let mut topology = self.topology.subscribe();
+        let known = topology.wait_for(|topology| topology.leader.is_some());
         let leader = match timeout(Duration::from_secs(1), known).await {
-            Ok(Ok(opinion)) => opinion.leader.clone(),
+            Ok(Ok(topology)) => topology.leader.clone(),
             _ => None,
         };
         match leader {
@@ -171,42 +171,42 @@ impl Replica {
     ) -> Result<Response<T>, Status> {
         let rule = self.rules.lock().unwrap().pop_front();
         match rule {
-            Some(Rule::Answer(status)) => return Err(status),
+            Some(Rule::Fail(status)) => return Err(status),
             Some(Rule::Hang) => return std::future::pending().await,
             _ => self.admit().await?,
         }
-        let done = act(&mut self.model());
+        let result = act(&mut self.model());
         match rule {
-            Some(Rule::ExecuteThenAnswer(status)) => Err(status),
+            Some(Rule::ExecuteThenFail(status)) => Err(status),
             Some(Rule::ExecuteThenHang) => std::future::pending().await,
-            _ => done.map(Response::new),
+            _ => result.map(Response::new),
         }
     }
 
-    pub(crate) async fn write(&self, id: Option<v1::RequestId>, wish: Wish) -> Result<Done, Status> {
-        let done = self.run(|model| model.execute(id, &wish)).await?.into_inner();
-        match done {
-            Done::Refused(reason) => Err(refused(reason)),
-            done => Ok(done),
+    pub(crate) async fn write(&self, id: Option<v1::RequestId>, op: WriteOp) -> Result<WriteResult, Status> {
+        let result = self.run(|model| model.execute(id, &op)).await?.into_inner();
+        match result {
+            WriteResult::Refused(reason) => Err(refused(reason)),
+            result => Ok(result),
         }
     }
 }
 
-/// A worker's stream, while it is there.
-struct Attended(Replica);
+/// Counts a session stream as open until it is dropped.
+struct StreamGuard(Replica);
 
-impl Attended {
+impl StreamGuard {
     fn new(replica: &Replica) -> Self {
-        replica.model().attended += 1;
+        replica.model().open_streams += 1;
         Self(replica.clone())
     }
 }
 
-impl Drop for Attended {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
         let mut model = self.0.model();
-        model.attended -= 1;
-        model.deserted += u32::from(model.attended == 0);
+        model.open_streams -= 1;
+        model.times_without_stream += u32::from(model.open_streams == 0);
     }
 }
 
@@ -236,9 +236,9 @@ impl v1::ids_server::Ids for Replica {
         request: Request<v1::AllocIdRequest>,
     ) -> Result<Response<v1::AllocIdResponse>, Status> {
         let request = request.into_inner();
-        match self.write(request.request, Wish::Ids(request.count)).await? {
-            Done::Ids(ids) => Ok(Response::new(ids)),
-            _ => Err(Status::internal("another write had this number")),
+        match self.write(request.request, WriteOp::Ids(request.count)).await? {
+            WriteResult::Ids(ids) => Ok(Response::new(ids)),
+            _ => Err(Status::internal("another write had this request id")),
         }
     }
 }
@@ -251,27 +251,27 @@ impl v1::cluster_server::Cluster for Replica {
         &self,
         request: Request<v1::WatchTopologyRequest>,
     ) -> Result<Response<Self::WatchTopologyStream>, Status> {
-        let is_told_late = !request.get_ref().hurried;
-        let opinion = self.opinion.subscribe();
+        let is_low_priority = !request.get_ref().hurried;
+        let topology = self.topology.subscribe();
         // Repeated every five seconds, as the real one does.
         let every = Duration::from_secs(5);
-        let (quiet, crowded) = (self.quiet.subscribe(), self.crowded.subscribe());
-        let repeated = stream::unfold((opinion, true), move |(mut opinion, first)| {
-            let (quiet, crowded) = (quiet.clone(), crowded.clone());
+        let (quiet, slow_topology) = (self.quiet.subscribe(), self.slow_topology.subscribe());
+        let repeated = stream::unfold((topology, true), move |(mut topology, first)| {
+            let (quiet, slow_topology) = (quiet.clone(), slow_topology.clone());
             async move {
-                while !first && timeout(every, opinion.changed()).await.is_err() && *quiet.borrow() {}
-                if !first && is_told_late && *crowded.borrow() {
+                while !first && timeout(every, topology.changed()).await.is_err() && *quiet.borrow() {}
+                if !first && is_low_priority && *slow_topology.borrow() {
                     sleep(Duration::from_secs(1)).await;
                 }
-                let now = opinion.borrow_and_update().clone();
-                Some((Ok(now), (opinion, false)))
+                let now = topology.borrow_and_update().clone();
+                Some((Ok(now), (topology, false)))
             }
         });
         Ok(Response::new(Box::pin(repeated)))
     }
 
     async fn status(&self, _: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        let topology = Some(self.opinion.borrow().clone());
+        let topology = Some(self.topology.borrow().clone());
         let name = format!("q{}", self.node);
         Ok(Response::new(v1::StatusResponse {
             topology,
@@ -285,7 +285,7 @@ impl v1::cluster_server::Cluster for Replica {
         request: Request<v1::TransferLeadershipRequest>,
     ) -> Result<Response<v1::TransferLeadershipResponse>, Status> {
         let to = request.into_inner().to;
-        let term = self.opinion.borrow().term + 1;
+        let term = self.topology.borrow().term + 1;
         self.run(|_| Ok(())).await?;
         Ok(Response::new(v1::TransferLeadershipResponse {
             leader: Some(hint(to, term)),
@@ -301,11 +301,11 @@ impl v1::sessions_server::Sessions for Replica {
         &self,
         request: Request<Streaming<v1::AttachRequest>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
-        use v1::attach_request::Kind as Asked;
-        use v1::attach_response::Kind as Said;
+        use v1::attach_request::Kind as RequestKind;
+        use v1::attach_response::Kind as ResponseKind;
         let mut requests = request.into_inner();
         let Some(v1::AttachRequest {
-            kind: Some(Asked::Open(open)),
+            kind: Some(RequestKind::Open(open)),
         }) = requests.message().await?
         else {
             return Err(Status::invalid_argument("open first"));
@@ -341,54 +341,54 @@ impl v1::sessions_server::Sessions for Replica {
             .await?
             .into_inner();
         let (id, ttl_ms) = (opened.session_id, opened.ttl_ms);
-        let say = |kind| Ok(v1::AttachResponse { kind: Some(kind) });
+        let respond = |kind| Ok(v1::AttachResponse { kind: Some(kind) });
         let closed = |why: v1::session_closed::Why, leader| {
-            Said::Closed(v1::SessionClosed {
+            ResponseKind::Closed(v1::SessionClosed {
                 why: why.into(),
                 leader,
             })
         };
-        let first = stream::once(async move { say(Said::Opened(opened)) });
-        let attended = Attended::new(self);
-        let opinions = WatchStream::from_changes(self.opinion.subscribe());
+        let first = stream::once(async move { respond(ResponseKind::Opened(opened)) });
+        let stream_guard = StreamGuard::new(self);
+        let topologies = WatchStream::from_changes(self.topology.subscribe());
         enum Input {
             Request(Result<v1::AttachRequest, Status>),
-            Opinion(v1::Topology),
+            Topology(v1::Topology),
         }
-        let inputs = stream::select(requests.map(Input::Request), opinions.map(Input::Opinion));
-        let answers = inputs.scan(false, move |over, input| {
-            if *over {
+        let inputs = stream::select(requests.map(Input::Request), topologies.map(Input::Topology));
+        let responses = inputs.scan(false, move |has_ended, input| {
+            if *has_ended {
                 return std::future::ready(None);
             }
-            let Attended(replica) = &attended;
-            let answer = match input {
+            let StreamGuard(replica) = &stream_guard;
+            let response = match input {
                 Input::Request(Ok(v1::AttachRequest {
-                    kind: Some(Asked::KeepAlive(_)),
-                })) => (!*replica.mute.borrow()).then_some(Said::KeptAlive(v1::KeptAlive {
+                    kind: Some(RequestKind::KeepAlive(_)),
+                })) => (!*replica.mute.borrow()).then_some(ResponseKind::KeptAlive(v1::KeptAlive {
                     ttl_ms,
                     resume_within_ms: 0,
                 })),
                 Input::Request(Ok(v1::AttachRequest {
-                    kind: Some(Asked::Close(_)),
+                    kind: Some(RequestKind::Close(_)),
                 })) => {
                     replica.model().sessions.remove(&id);
-                    *over = true;
+                    *has_ended = true;
                     Some(closed(v1::session_closed::Why::Closed, None))
                 }
-                Input::Opinion(now) if now.leader.as_ref().is_some_and(|l| l.node_id != replica.node) => {
-                    *over = true;
+                Input::Topology(now) if now.leader.as_ref().is_some_and(|l| l.node_id != replica.node) => {
+                    *has_ended = true;
                     Some(closed(v1::session_closed::Why::LeaderChanged, now.leader))
                 }
-                Input::Opinion(_) => None,
+                Input::Topology(_) => None,
                 Input::Request(_) => {
-                    *over = true;
+                    *has_ended = true;
                     None
                 }
             };
-            std::future::ready(Some(answer))
+            std::future::ready(Some(response))
         });
-        let answers = answers.filter_map(move |kind| std::future::ready(kind.map(say)));
-        Ok(Response::new(Box::pin(first.chain(answers))))
+        let responses = responses.filter_map(move |kind| std::future::ready(kind.map(respond)));
+        Ok(Response::new(Box::pin(first.chain(responses))))
     }
 
     async fn list_sessions(
@@ -453,25 +453,27 @@ impl v1::writes_server::Writes for Replica {
         use v1::write_request::Write;
         use v1::write_response::Answer;
         self.admit().await?;
-        if let Some(status) = self.turned_away.lock().unwrap().pop_front() {
+        if let Some(status) = self.stream_rejections.lock().unwrap().pop_front() {
             return Err(status);
         }
         let replica = self.clone();
-        let answers = request.into_inner().then(move |request| {
+        let responses = request.into_inner().then(move |request| {
             let replica = replica.clone();
             async move {
                 let request = request?;
-                let done = match request.write {
-                    Some(Write::AllocId(w)) => Replica::write(&replica, w.request, Wish::Ids(w.count)).await,
+                let result = match request.write {
+                    Some(Write::AllocId(w)) => {
+                        Replica::write(&replica, w.request, WriteOp::Ids(w.count)).await
+                    }
                     Some(Write::CreateDatabase(w)) => {
-                        Replica::write(&replica, w.request, Wish::Database(w.name)).await
+                        Replica::write(&replica, w.request, WriteOp::Database(w.name)).await
                     }
                     _ => Err(Status::unimplemented("not in this model")),
                 };
-                let answer = match done {
-                    Ok(Done::Ids(ids)) => Answer::AllocId(ids),
-                    Ok(Done::Database(database)) => Answer::CreateDatabase(database),
-                    Ok(Done::Refused(_)) => Answer::Error(vec![]),
+                let answer = match result {
+                    Ok(WriteResult::Ids(ids)) => Answer::AllocId(ids),
+                    Ok(WriteResult::Database(database)) => Answer::CreateDatabase(database),
+                    Ok(WriteResult::Refused(_)) => Answer::Error(vec![]),
                     Err(status) => Answer::Error(encode_status(&status)),
                 };
                 Ok(v1::WriteResponse {
@@ -480,6 +482,6 @@ impl v1::writes_server::Writes for Replica {
                 })
             }
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 }

@@ -1,4 +1,4 @@
-//! What may sit at an address besides a replica. Partly over real TCP.
+//! Seeds that are invalid, unreachable or not replicas of this cluster. Some tests use real TCP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::cluster::Cluster;
 use crate::model::address;
 
-fn over(cluster: &Cluster, seeds: &[&str]) -> Client {
+fn client_with(cluster: &Cluster, seeds: &[&str]) -> Client {
     Client::builder(seeds.iter().copied())
         .network(Arc::new(cluster.network.clone()))
         .connect()
@@ -19,7 +19,7 @@ fn over(cluster: &Cluster, seeds: &[&str]) -> Client {
 }
 
 #[tokio::test(start_paused = true)]
-async fn seeds_that_are_no_addresses_are_told_at_once() {
+async fn invalid_seeds_are_rejected_at_once() {
     let many: Vec<String> = (0..17).map(|n| format!("q{n}:1")).collect();
     let cases: &[(&str, Vec<String>)] = &[
         ("none", vec![]),
@@ -40,7 +40,7 @@ async fn seeds_that_are_no_addresses_are_told_at_once() {
 #[tokio::test(start_paused = true)]
 async fn one_good_seed_among_bad_ones_is_enough() {
     let cluster = Cluster::three().await;
-    // One accepts and never answers, one does not resolve, one cannot even stand in a URI.
+    // One accepts and never responds, one does not resolve, and one is not valid in a URI.
     let mut mute = cluster.network.listen("mute:1").await.expect("listening");
     tokio::spawn(async move {
         let mut held = Vec::new();
@@ -48,7 +48,7 @@ async fn one_good_seed_among_bad_ones_is_enough() {
             held.push(stream);
         }
     });
-    let client = over(&cluster, &["mute:1", "nowhere:1", "a%zz:1", "q2:2379"]);
+    let client = client_with(&cluster, &["mute:1", "nowhere:1", "a%zz:1", "q2:2379"]);
     client.ids().allocate(1).await.expect("allocated");
     assert_eq!(client.members().len(), 3);
 }
@@ -56,10 +56,10 @@ async fn one_good_seed_among_bad_ones_is_enough() {
 #[tokio::test(start_paused = true)]
 async fn seeds_that_do_not_resolve_are_named_with_the_reason() {
     let cluster = Cluster::three().await;
-    let client = over(&cluster, &["nowhere:1", "nirvana:2"]).with_deadline(Duration::from_secs(3));
+    let client = client_with(&cluster, &["nowhere:1", "nirvana:2"]).with_deadline(Duration::from_secs(3));
     for error in [
-        client.ready().await.expect_err("nobody"),
-        client.ids().allocate(1).await.expect_err("nobody"),
+        client.ready().await.expect_err("no seed resolves"),
+        client.ids().allocate(1).await.expect_err("no seed resolves"),
     ] {
         let text = error.to_string();
         for part in [
@@ -74,11 +74,11 @@ async fn seeds_that_do_not_resolve_are_named_with_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_port_that_accepts_and_never_answers_is_given_up_and_asked_again() {
+async fn a_port_that_accepts_and_never_responds_times_out_and_is_dialled_again() {
     let cluster = Cluster::leaderless(1).await;
     cluster.elect(1, 1);
     cluster.network.freeze(&address(1), true);
-    let client = over(&cluster, &["q1:2379"]);
+    let client = client_with(&cluster, &["q1:2379"]);
     let error = client
         .with_deadline(Duration::from_secs(5))
         .ready()
@@ -93,19 +93,19 @@ async fn a_port_that_accepts_and_never_answers_is_given_up_and_asked_again() {
 async fn replicas_of_another_cluster_are_not_asked() {
     let cluster = Cluster::three().await;
     let other = Cluster::leaderless(1).await;
-    other[1].think(99, Some(1));
+    other[1].set_leader(99, Some(1));
     let listener = cluster.network.listen("other:1").await.expect("listening");
     let foreign = Foreign;
     let server = tonic::transport::Server::builder()
         .add_service(v1::cluster_server::ClusterServer::new(foreign))
         .serve_with_incoming(quorate_host::incoming(listener));
     tokio::spawn(server);
-    let client = over(&cluster, &["q1:2379"]);
+    let client = client_with(&cluster, &["q1:2379"]);
     client.ready().await.expect("a leader");
     drop(client);
 
-    // Both are seeds: whichever answers first is the cluster, and the other is named as foreign.
-    let client = over(&cluster, &["other:1", "q1:2379"]);
+    // Both are seeds. The first to respond decides the cluster, and the other is reported as foreign.
+    let client = client_with(&cluster, &["other:1", "q1:2379"]);
     tokio::time::sleep(Duration::from_secs(3)).await;
     let error = client
         .with_deadline(Duration::from_secs(1))
@@ -139,8 +139,8 @@ impl v1::cluster_server::Cluster for Foreign {
             term: 99,
             ..Default::default()
         };
-        let said = stream::iter([Ok(topology)]).chain(stream::pending());
-        Ok(tonic::Response::new(said.boxed()))
+        let reports = stream::iter([Ok(topology)]).chain(stream::pending());
+        Ok(tonic::Response::new(reports.boxed()))
     }
 
     async fn status(
@@ -158,7 +158,7 @@ impl v1::cluster_server::Cluster for Foreign {
     }
 }
 
-/// Over TCP: an address where another program answers anything with garbage.
+/// Over TCP: another program at the address responds to everything with garbage.
 #[tokio::test]
 async fn garbage_on_the_port_harms_nothing() {
     let mut listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
@@ -169,13 +169,13 @@ async fn garbage_on_the_port_harms_nothing() {
             &[0xff; 4096],
             b"\0\0\0\x04\0\0\0\0\0",
         ];
-        for answer in garbage.iter().cycle() {
+        for response in garbage.iter().cycle() {
             let Ok(mut stream) = listener.accept().await else {
                 return;
             };
             let mut some = [0; 24];
             let _ = stream.read(&mut some).await;
-            let _ = stream.write_all(answer).await;
+            let _ = stream.write_all(response).await;
             let _ = stream.shutdown().await;
         }
     });
@@ -187,9 +187,8 @@ async fn garbage_on_the_port_harms_nothing() {
     client.close().await;
 }
 
-/// Over TCP: the whole way once.
 #[tokio::test]
-async fn the_same_over_tcp() {
+async fn a_write_succeeds_over_tcp_through_a_seed_that_is_not_the_advertised_address() {
     let cluster = Cluster::leaderless(1).await;
     let listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
     let seed = listener.local_address().expect("an address");

@@ -28,7 +28,7 @@ async fn until(session: &Session, wanted: impl Fn(&SessionState) -> bool) -> Ses
     let state = states
         .wait_for(wanted)
         .await
-        .expect("the keeper lives")
+        .expect("the keepalive task is running")
         .to_owned();
     drop(states);
     state
@@ -39,7 +39,7 @@ fn in_jeopardy(state: &SessionState) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keep_alives_keep_it_ready() {
+async fn keepalives_keep_a_session_ready() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let opening = client.session(worker(), TTL);
@@ -83,7 +83,7 @@ async fn a_change_of_leader_loses_no_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_orderly_handover_moves_the_session() {
+async fn a_leadership_transfer_moves_the_session() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let session = open(&client).await;
@@ -95,7 +95,7 @@ async fn an_orderly_handover_moves_the_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_goes_on_in_jeopardy_even_past_the_ttl_and_the_session_may_come_back() {
+async fn a_session_stays_in_jeopardy_past_its_ttl_and_can_still_be_resumed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let session = open(&client).await;
@@ -105,11 +105,11 @@ async fn work_goes_on_in_jeopardy_even_past_the_ttl_and_the_session_may_come_bac
     sleep(TTL * 5).await;
     assert!(
         in_jeopardy(&session.state().borrow()),
-        "nobody has said that it is over"
+        "the cluster has not ended the session"
     );
     assert!(
         session.confirmed_until() < Instant::now(),
-        "a cautious worker can tell"
+        "the confirmed time has passed"
     );
     for node in 1..=3 {
         cluster.restart(node).await;
@@ -123,7 +123,7 @@ async fn a_session_that_the_cluster_has_ended_is_fenced() {
     let client = cluster.client();
     for reason in [v1::Reason::SessionFenced, v1::Reason::SessionNotFound] {
         let session = open(&client).await;
-        cluster[1].script([Rule::Answer(refused(reason))]);
+        cluster[1].script([Rule::Fail(refused(reason))]);
         cluster.network.cut(&address(1));
         until(&session, |state| *state == SessionState::Fenced).await;
         sleep(TTL).await;
@@ -133,7 +133,7 @@ async fn a_session_that_the_cluster_has_ended_is_fenced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_stops_answering_keep_alives_is_left_in_time() {
+async fn a_stream_whose_keepalives_get_no_response_is_replaced_in_time() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let session = open(&client).await;
@@ -145,22 +145,26 @@ async fn a_leader_that_stops_answering_keep_alives_is_left_in_time() {
     assert_eq!(
         (since - opened).as_secs(),
         9,
-        "a third until the next keep-alive, two thirds of patience"
+        "a third of the TTL until the next keepalive, and two thirds until it is overdue"
     );
-    assert_eq!(cluster.model().deserted, 0, "it would take the worker for dead");
+    assert_eq!(
+        cluster.model().times_without_stream,
+        0,
+        "the leader would consider the worker dead"
+    );
     cluster[1].mute(false);
     until(&session, |state| *state == SessionState::Ready).await;
     sleep(Duration::from_millis(10)).await;
     let model = cluster.model();
     assert_eq!(
-        (model.attended, model.deserted),
+        (model.open_streams, model.times_without_stream),
         (1, 0),
         "it has moved to a new stream"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_hangs_up_on_a_leader_that_takes_its_time() {
+async fn the_client_keeps_waiting_for_a_leader_that_is_slow_to_open_a_session() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster[1].delay(Duration::from_secs(9));
@@ -169,10 +173,14 @@ async fn nobody_hangs_up_on_a_leader_that_takes_its_time() {
     cluster[1].mute(true);
     until(&session, in_jeopardy).await;
     cluster[1].mute(false);
-    let asked = Instant::now();
+    let started = Instant::now();
     until(&session, |state| *state == SessionState::Ready).await;
-    assert!(asked.elapsed() >= Duration::from_secs(9), "{:?}", asked.elapsed());
-    assert_eq!(cluster.model().deserted, 0);
+    assert!(
+        started.elapsed() >= Duration::from_secs(9),
+        "{:?}",
+        started.elapsed()
+    );
+    assert_eq!(cluster.model().times_without_stream, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,14 +190,14 @@ async fn a_silent_leader_is_left_when_another_is_elected() {
     let session = open(&client).await;
     cluster.network.freeze(&address(1), true);
     sleep(Duration::from_secs(1)).await;
-    cluster[2].think(2, Some(2));
-    cluster[3].think(2, Some(2));
+    cluster[2].set_leader(2, Some(2));
+    cluster[3].set_leader(2, Some(2));
     until(&session, in_jeopardy).await;
     until(&session, |state| *state == SessionState::Ready).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn closing_ends_it_at_the_cluster_also_from_jeopardy() {
+async fn closing_ends_the_session_in_the_cluster_even_from_jeopardy() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let session = open(&client).await;
@@ -209,7 +217,7 @@ async fn closing_ends_it_at_the_cluster_also_from_jeopardy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn closing_without_a_leader_ends_at_the_deadline_and_says_so() {
+async fn closing_without_a_leader_fails_at_the_deadline() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let session = client
@@ -222,14 +230,14 @@ async fn closing_without_a_leader_ends_at_the_deadline_and_says_so() {
     for node in 1..=3 {
         cluster.kill(node);
     }
-    let error = session.close().await.expect_err("nobody confirms");
+    let error = session.close().await.expect_err("no leader confirms the close");
     assert!(error.to_string().contains("will expire automatically"), "{error}");
     sleep(Duration::from_secs(1)).await;
     assert_eq!(*states.borrow(), SessionState::Closed);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_opened_is_told() {
+async fn a_session_that_cannot_be_opened_returns_the_cause() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     for ttl in [
@@ -248,20 +256,20 @@ async fn what_cannot_be_opened_is_told() {
             "{error}"
         );
     }
-    cluster[1].script([Rule::Answer(refused(v1::Reason::SessionLimit))]);
+    cluster[1].script([Rule::Fail(refused(v1::Reason::SessionLimit))]);
     let error = client.session(worker(), TTL).open().await.expect_err("too many");
     assert_eq!(error.reason(), Some(v1::Reason::SessionLimit));
 
     for node in 1..=3 {
         cluster.kill(node);
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let error = client
         .session(worker(), TTL)
         .open()
         .await
         .expect_err("no cluster");
-    assert_eq!(begun.elapsed(), Duration::from_secs(10));
+    assert_eq!(started.elapsed(), Duration::from_secs(10));
     assert!(error.to_string().contains("connection refused"), "{error}");
 }
 

@@ -1,4 +1,4 @@
-//! Nothing is left behind.
+//! Closing or dropping a client leaves no task or connection behind.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use crate::cluster::Cluster;
 use crate::model::overloaded;
 use crate::replica::Rule;
 
-/// Connections end when the last task that holds them does; the far end notices a moment later.
+/// Waits for all connections to close. The far end notices shortly after the last task that holds one has
+/// ended.
 async fn no_connections(cluster: &Cluster) -> bool {
     for _ in 0..100 {
         if cluster.network.connections() == 0 {
@@ -49,14 +50,14 @@ async fn dropping_the_last_handle_ends_everything() {
     assert!(no_connections(&cluster).await);
 }
 
-/// Everything else here runs on one thread; races between threads would not show.
+/// The other tests run on one thread, where races between threads cannot occur.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn clients_come_and_go_on_many_threads() {
     let cluster = std::sync::Arc::new(Cluster::three().await);
-    let mut coming = tokio::task::JoinSet::new();
+    let mut tasks = tokio::task::JoinSet::new();
     for n in 0..200_u64 {
         let cluster = std::sync::Arc::clone(&cluster);
-        coming.spawn(async move {
+        tasks.spawn(async move {
             let client = cluster.client_of(&[1 + n % 3]);
             let leader = client.ready().await.expect("a leader");
             assert_eq!(leader.term.0, 1);
@@ -80,14 +81,14 @@ async fn clients_come_and_go_on_many_threads() {
             [one, two]
         });
     }
-    let mut given: Vec<u64> = coming.join_all().await.into_iter().flatten().collect();
-    given.sort_unstable();
-    assert_eq!(given, (1..=400).collect::<Vec<_>>());
+    let mut allocated: Vec<u64> = tasks.join_all().await.into_iter().flatten().collect();
+    allocated.sort_unstable();
+    assert_eq!(allocated, (1..=400).collect::<Vec<_>>());
     assert!(no_connections(&cluster).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn closing_ends_calls_under_way_and_joins_all_tasks() {
+async fn closing_ends_calls_in_flight_and_joins_all_tasks() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ids().allocate(1).await.expect("allocated");
@@ -106,22 +107,22 @@ async fn closing_ends_calls_under_way_and_joins_all_tasks() {
         .await;
     let session = session.expect("opened");
     let writes = client.writes();
-    // One that is told to come back much later must not keep the client waiting.
-    cluster[1].script([Rule::Answer(overloaded(u32::MAX))]);
-    let rest = v1::AllocIdRequest {
+    // A write that is backing off for a long time must not delay the close.
+    cluster[1].script([Rule::Fail(overloaded(u32::MAX))]);
+    let request = v1::AllocIdRequest {
         request: None,
         count: 1,
     };
-    let _resting = writes.send(rest).await.expect("sent");
+    let _backing_off = writes.send(request).await.expect("sent");
     sleep(Duration::from_millis(100)).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     client.close().await;
     assert_eq!(
         *session.state().borrow(),
         SessionState::Closed,
-        "joined, not only told"
+        "the keepalive task has already ended"
     );
-    assert_eq!(begun.elapsed(), Duration::ZERO);
+    assert_eq!(started.elapsed(), Duration::ZERO);
     let error = call.await.expect("no panic").expect_err("closed");
     assert!(
         matches!(

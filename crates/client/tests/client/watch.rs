@@ -1,4 +1,4 @@
-//! Watches across the deaths of replicas.
+//! Watches across replica failures.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn from(from_revision: u64) -> v1::WatchRequest {
     }
 }
 
-/// The revisions of the events up to `last`, and "reset" signs as 0.
+/// The revisions of the events up to `last`, with 0 for each `Reset`.
 async fn revisions(watch: &mut Watch, last: u64) -> Vec<u64> {
     let mut seen = Vec::new();
     while seen.last() != Some(&last) {
@@ -49,7 +49,7 @@ fn kill_the_server(cluster: &Cluster, before: [usize; 3]) -> u64 {
     let node = (1..=3)
         .zip(before)
         .find(|(node, before)| cluster[*node].watches() > *before);
-    let (node, _) = node.expect("somebody serves the watch");
+    let (node, _) = node.expect("a replica serves the watch");
     cluster.kill(node);
     node
 }
@@ -106,14 +106,14 @@ async fn a_replica_that_falls_silent_is_left() {
     assert_eq!(revisions(&mut watch, 1).await, [1]);
     let silent = (1..=3)
         .find(|node| cluster[*node].watches() > 0)
-        .expect("somebody serves it");
+        .expect("a replica serves the watch");
     cluster.network.freeze(&address(silent), true);
     cluster.model().history.push(change(2));
     assert_eq!(revisions(&mut watch, 2).await, [2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_is_not_trusted_any_more_is_left() {
+async fn a_watch_leaves_a_replica_whose_topology_stream_falls_silent() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     client.ready().await.expect("a leader");
@@ -121,16 +121,16 @@ async fn a_replica_that_is_not_trusted_any_more_is_left() {
     let mut watch = client.watch(from(1), OnCompaction::End);
     assert_eq!(revisions(&mut watch, 1).await, [1]);
     cluster.model().history.push(change(2));
-    // Its connection lives, and yet it says nothing of the topology.
+    // The connection stays open, but the replica sends no more topology reports.
     let server = (1..=3)
         .find(|node| cluster[*node].watches() > 0)
-        .expect("somebody serves it");
+        .expect("a replica serves the watch");
     cluster[server].quiet(true);
     assert_eq!(revisions(&mut watch, 2).await, [2]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_whose_history_is_gone_ends() {
+async fn a_watch_on_a_compacted_revision_ends() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     cluster.model().compacted_below = 40;
@@ -141,7 +141,7 @@ async fn a_watch_whose_history_is_gone_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_whose_history_is_gone_begins_anew_when_asked() {
+async fn a_watch_on_a_compacted_revision_restarts_if_configured_to() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     {
@@ -156,7 +156,7 @@ async fn a_watch_whose_history_is_gone_begins_anew_when_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_breaks_off_is_reset() {
+async fn an_interrupted_state_is_reset() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let mut part = change(3);

@@ -17,19 +17,19 @@ fn ids(count: u64) -> v1::AllocIdRequest {
 
 /// Sends `count` allocations of one id each; returns the ids in the order sent.
 async fn allocate(writes: &Writes, count: usize) -> Vec<u64> {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..count {
-        answers.push(writes.send(ids(1)).await.expect("sent"));
+        responses.push(writes.send(ids(1)).await.expect("sent"));
     }
-    let answers = join_all(answers).await;
-    answers
+    let responses = join_all(responses).await;
+    responses
         .into_iter()
-        .map(|answer| answer.expect("answered").first)
+        .map(|response| response.expect("a response").first)
         .collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_writes_are_under_way_and_each_gets_its_own_answer() {
+async fn each_of_many_writes_in_flight_gets_its_own_response() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
@@ -41,14 +41,15 @@ async fn many_writes_are_under_way_and_each_gets_its_own_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unanswered_writes_are_sent_again_to_the_new_leader_and_executed_once() {
+async fn writes_in_flight_are_sent_again_to_the_new_leader_and_executed_once() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
     allocate(&writes, 1).await;
-    // Three are answered, the fourth is executed and never answered, the rest wait behind it.
+    // The first is executed but fails, the second is executed and gets no response, and the rest wait behind
+    // it.
     let lost = Status::unavailable("");
-    cluster[1].script([Rule::ExecuteThenAnswer(lost), Rule::ExecuteThenHang]);
+    cluster[1].script([Rule::ExecuteThenFail(lost), Rule::ExecuteThenHang]);
     let allocating = tokio::spawn({
         let writes = writes.clone();
         async move { allocate(&writes, 100).await }
@@ -59,9 +60,9 @@ async fn unanswered_writes_are_sent_again_to_the_new_leader_and_executed_once() 
     cluster.kill(1);
     sleep(Duration::from_millis(20)).await;
     cluster.elect(3, 2);
-    let mut given = allocating.await.expect("no panic");
-    given.sort_unstable();
-    assert_eq!(given, (2..=101).collect::<Vec<_>>());
+    let mut allocated = allocating.await.expect("no panic");
+    allocated.sort_unstable();
+    assert_eq!(allocated, (2..=101).collect::<Vec<_>>());
     let mut executed = sequences(cluster.model());
     assert_eq!(executed.len(), 101);
     executed.dedup();
@@ -69,53 +70,57 @@ async fn unanswered_writes_are_sent_again_to_the_new_leader_and_executed_once() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_old_leader_that_lives_on_and_says_nothing_is_left_at_once() {
+async fn a_silent_old_leader_is_left_as_soon_as_a_new_one_is_known() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script([Rule::ExecuteThenHang]);
-    let answer = writes.send(ids(1)).await.expect("sent");
+    let response = writes.send(ids(1)).await.expect("sent");
     while cluster[1].rules_left() > 0 {
         sleep(Duration::from_millis(1)).await;
     }
     cluster.elect(2, 2);
-    let begun = Instant::now();
-    assert_eq!(answer.await.expect("answered").first, 2, "it is executed once");
+    let started = Instant::now();
+    assert_eq!(
+        response.await.expect("a response").first,
+        2,
+        "it is executed once"
+    );
     assert!(
-        begun.elapsed() < Duration::from_millis(15),
+        started.elapsed() < Duration::from_millis(15),
         "{:?}",
-        begun.elapsed()
+        started.elapsed()
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_redirect_in_the_stream_moves_all_of_it() {
+async fn a_redirect_of_one_write_moves_the_whole_stream() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
     allocate(&writes, 1).await;
-    cluster[1].script([Rule::Answer(not_leader(Some(hint(2, 2))))]);
-    cluster[2].think(2, Some(2));
-    cluster[3].think(2, Some(2));
+    cluster[1].script([Rule::Fail(not_leader(Some(hint(2, 2))))]);
+    cluster[2].set_leader(2, Some(2));
+    cluster[3].set_leader(2, Some(2));
     assert_eq!(allocate(&writes, 10).await.len(), 10);
     assert_eq!(cluster.model().executed.len(), 11);
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_writes_of_a_stream_fail_and_are_repeated_by_themselves() {
+async fn writes_in_a_stream_fail_and_are_retried_individually() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script([
-        Rule::Answer(overloaded(100)),
-        Rule::ExecuteThenAnswer(Status::unavailable("?")),
+        Rule::Fail(overloaded(100)),
+        Rule::ExecuteThenFail(Status::unavailable("?")),
     ]);
     assert_eq!(
         allocate(&writes, 3).await,
         [4, 2, 3],
-        "the first came last, the second kept its answer"
+        "the first was executed last, and the second got its cached result"
     );
 
     let refused = writes
@@ -136,7 +141,7 @@ async fn single_writes_of_a_stream_fail_and_are_repeated_by_themselves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forgotten_client_is_replaced_only_for_what_cannot_have_been_executed() {
+async fn an_evicted_client_retries_only_writes_that_were_not_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
@@ -145,14 +150,14 @@ async fn a_forgotten_client_is_replaced_only_for_what_cannot_have_been_executed(
     assert_eq!(allocate(&writes, 5).await.len(), 5);
     assert_eq!(cluster.model().executed.len(), 6);
 
-    let unknown = Rule::Answer(refused(v1::Reason::ClientUnknown));
-    cluster[1].script([Rule::ExecuteThenAnswer(Status::unavailable("?")), unknown]);
+    let unknown = Rule::Fail(refused(v1::Reason::ClientUnknown));
+    cluster[1].script([Rule::ExecuteThenFail(Status::unavailable("?")), unknown]);
     let error = writes
         .send(ids(1))
         .await
         .expect("sent")
         .await
-        .expect_err("cannot be told");
+        .expect_err("the outcome is unknown");
     assert!(
         matches!(
             error,
@@ -175,8 +180,8 @@ async fn deadlines_hold_for_writes_in_a_stream() {
     cluster[1].script([Rule::ExecuteThenHang]);
     let stuck = writes.send(ids(1)).await.expect("sent");
     let behind = writes.send(ids(1)).await.expect("sent");
-    for answer in [stuck, behind] {
-        let error = answer.await.expect_err("stuck");
+    for response in [stuck, behind] {
+        let error = response.await.expect_err("stuck");
         assert!(
             matches!(
                 error,
@@ -188,7 +193,7 @@ async fn deadlines_hold_for_writes_in_a_stream() {
             "{error}"
         );
     }
-    // The stream is dead until the leader is; then nobody wants the old ones any more.
+    // The stream is stuck until its connection breaks. The writes that timed out are then not sent again.
     cluster.network.cut(&address(1));
     assert_eq!(allocate(&writes, 1).await, [3]);
 
@@ -215,18 +220,18 @@ async fn deadlines_hold_for_writes_in_a_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_only_met_redirects_was_not_executed() {
+async fn a_write_that_was_only_redirected_was_not_executed() {
     let cluster = Cluster::three().await;
     let client = cluster.client().with_deadline(Duration::from_secs(1));
     let writes = client.writes();
     allocate(&writes, 1).await;
-    cluster[1].script((0..50).map(|_| Rule::Answer(not_leader(None))));
+    cluster[1].script((0..50).map(|_| Rule::Fail(not_leader(None))));
     let error = writes
         .send(ids(1))
         .await
         .expect("sent")
         .await
-        .expect_err("nobody takes it");
+        .expect_err("no replica accepts it");
     assert!(
         matches!(
             error,
@@ -241,44 +246,44 @@ async fn a_write_that_only_met_redirects_was_not_executed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sending_waits_when_too_many_are_unanswered() {
+async fn sending_waits_when_too_many_writes_are_in_flight() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
     allocate(&writes, 1).await;
     cluster[1].script([Rule::Hang]);
     let mut sent = Vec::new();
-    while let Ok(answer) = timeout(Duration::from_millis(500), writes.send(ids(1))).await {
-        sent.push(answer.expect("sent"));
+    while let Ok(response) = timeout(Duration::from_millis(500), writes.send(ids(1))).await {
+        sent.push(response.expect("sent"));
     }
     assert_eq!(
         sent.len(),
         1023,
-        "one less than the answers that the cluster keeps"
+        "one less than the results that the cluster caches"
     );
     cluster.network.cut(&address(1));
-    let answers = join_all(sent).await;
-    assert!(answers.iter().all(Result::is_ok));
+    let responses = join_all(sent).await;
+    assert!(responses.iter().all(Result::is_ok));
     assert_eq!(cluster.model().executed.len(), 1024);
-    assert!(cluster.model().answers_kept <= 1023);
+    assert!(cluster.model().cached_results_max <= 1023);
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_resolve_after_the_handle_is_dropped() {
+async fn pending_writes_complete_after_the_handle_is_dropped() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
-    let answer = writes.send(ids(1)).await.expect("sent");
+    let response = writes.send(ids(1)).await.expect("sent");
     drop((writes, client));
-    assert_eq!(answer.await.expect("answered").first, 1);
+    assert_eq!(response.await.expect("a response").first, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_is_not_opened_is_told_to_all_its_writes() {
+async fn an_error_in_opening_the_stream_reaches_all_its_writes() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
     let writes = client.writes();
-    cluster[1].turn_away(Status::unimplemented("another version"));
+    cluster[1].reject_next_stream(Status::unimplemented("another version"));
     let error = writes
         .send(ids(1))
         .await
@@ -287,8 +292,9 @@ async fn a_stream_that_is_not_opened_is_told_to_all_its_writes() {
         .expect_err("not opened");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
 
-    // The client is unknown at the door: nothing was executed, so the write is numbered anew.
-    cluster[1].turn_away(refused(v1::Reason::ClientUnknown));
+    // The stream is rejected because the client is unknown, so the client registers again and takes a new
+    // request id.
+    cluster[1].reject_next_stream(refused(v1::Reason::ClientUnknown));
     let impatient = client.with_deadline(Duration::from_secs(1)).writes();
     cluster[1].script([Rule::ExecuteThenHang]);
     let error = impatient
@@ -318,14 +324,14 @@ async fn a_stream_that_is_not_opened_is_told_to_all_its_writes() {
 async fn a_cluster_that_never_knows_the_client_is_a_protocol_error() {
     let cluster = Cluster::three().await;
     let client = cluster.client();
-    cluster[1].script((0..50).map(|_| Rule::Answer(refused(v1::Reason::ClientUnknown))));
+    cluster[1].script((0..50).map(|_| Rule::Fail(refused(v1::Reason::ClientUnknown))));
     let error = client
         .writes()
         .send(ids(1))
         .await
         .expect("sent")
         .await
-        .expect_err("absurd");
+        .expect_err("every registration is rejected");
     assert!(matches!(error, Error::Protocol { .. }), "{error}");
     assert!(cluster[1].rules_left() > 40);
 }

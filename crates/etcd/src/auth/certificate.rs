@@ -1,8 +1,8 @@
 //! The common name of a verified client certificate as a user.
 //!
-//! The services know a caller by the token in the request's metadata, which they also pass on to each other. So a request
-//! that has a certificate and no token gets a token here. It is marked with a key that never leaves this process, so no
-//! client can make one.
+//! The services identify a caller by the token in the request's metadata, and pass that token on to each
+//! other. So a request that has a certificate and no token gets a token here. The token contains a key that
+//! never leaves this process, so no client can forge one.
 
 use http::{HeaderValue, Request};
 use quorate_host::{CertificateName, entropy};

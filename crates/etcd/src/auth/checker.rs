@@ -13,7 +13,8 @@ use tower::util::MapRequestLayer;
 
 use super::guard::{Credentials, Denied, Guard};
 
-/// Checks a replica's requests against etcd's users. Everything is permitted while authentication is off. Cheap to clone.
+/// Checks a replica's requests against etcd's users. Everything is permitted while authentication is off.
+/// Cheap to clone.
 #[derive(Clone)]
 pub struct TokenChecker {
     replica: Replica,
@@ -39,7 +40,8 @@ impl TokenChecker {
         self
     }
 
-    /// Makes the common name of a verified client certificate the user of requests to `routes` that have no token, if that is enabled.
+    /// Makes the common name of a verified client certificate the user of requests to `routes` that have no
+    /// token, if that is enabled.
     #[must_use]
     pub fn with_certificate_users(&self, routes: Routes) -> Routes {
         if !self.is_certificate_user {
@@ -53,10 +55,11 @@ impl TokenChecker {
         Routes::from(routes.into_axum_router().layer(attach))
     }
 
-    /// Asks for a login when a certificate's user is not enough: our clients send their password only then.
-    fn or_login(&self, credentials: &Credentials, denied: Denied) -> Denied {
+    /// If a certificate's user is denied, reports a missing login instead: Quorate's clients send their
+    /// password only after that error.
+    fn prompt_for_login(&self, credentials: &Credentials, denied: Denied) -> Denied {
         match denied {
-            Denied::Rule(_) if self.guard.certified(credentials).is_some() => {
+            Denied::Rule(_) if self.guard.certificate_user(credentials).is_some() => {
                 Denied::Rule(KvAuthRule::UserEmpty)
             }
             other => other,
@@ -77,7 +80,7 @@ impl TokenChecker {
             self.guard
                 .require_recent(&self.replica, &credentials, &KvNeed::Known, deadline)
                 .await
-                .map_err(|denied| self.or_login(&credentials, denied))
+                .map_err(|denied| self.prompt_for_login(&credentials, denied))
         })
     }
 
@@ -95,7 +98,7 @@ impl TokenChecker {
             self.guard
                 .require(&self.replica, &credentials, &KvNeed::Root, deadline)
                 .await
-                .map_err(|denied| self.or_login(&credentials, denied))
+                .map_err(|denied| self.prompt_for_login(&credentials, denied))
         })
     }
 }

@@ -1,8 +1,8 @@
-//! The time by which tokens are dated.
+//! The clock for issuing tokens and checking their age.
 //!
-//! One replica issues a token and another checks its age, so their wall clocks alone would reject fresh tokens under clock
-//! skew. The leader's clock is the common reference: a token is dated no earlier than that, and has expired only if the
-//! leader's clock agrees.
+//! One replica issues a token and another checks its age, so their wall clocks alone would reject fresh
+//! tokens under clock skew. The leader's clock is the common reference: a token is dated no earlier than
+//! that, and has expired only if the leader's clock agrees.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -61,9 +61,10 @@ impl TokenClock {
         if latest.is_some_and(|sample| sample.term == term && sample.taken.elapsed() < SAMPLE_EVERY) {
             return;
         }
-        // Log time advances only with an entry. This one changes nothing, and every release with users can apply it.
-        let nothing = Command::ExpireKvLeases { grants: Vec::new() };
-        if Box::pin(node.propose(nothing, deadline)).await.is_ok()
+        // Log time advances only with an entry. This one changes nothing, and every release with users can
+        // apply it.
+        let no_op = Command::ExpireKvLeases { grants: Vec::new() };
+        if Box::pin(node.propose(no_op, deadline)).await.is_ok()
             && let Ok(image) = node.read_stale()
         {
             let leader_ms = image.log_time().0;
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_leaders_clock_counts_in_a_tokens_favour_within_bounds() {
+    async fn clock_skew_is_resolved_in_the_tokens_favour_up_to_a_limit() {
         let clock = TokenClock::new(Arc::new(Stopped));
         let cases = [
             (WALL_MS + 5, WALL_MS + 5, WALL_MS),

@@ -1,7 +1,7 @@
 //! Finds a state that is current enough to authorise a request.
 //!
-//! The local state of a replica that is joining, restarting or lagging can predate `auth enable`, or a revocation. Only
-//! a read barrier shows that it does not.
+//! The local state of a replica that is joining, restarting or lagging can predate `auth enable`, or a
+//! revocation. Only a read barrier shows that it does not.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,11 +12,12 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::node::Node;
 
-/// How long one barrier covers local reads and new watches. A client gains only what it could have had by calling this much
-/// earlier, because a read is authorised against the state that it is served from, and an open watch is not checked again.
+/// How long one barrier covers local reads and new watches. A client gains only what it could have had by
+/// calling this much earlier, because a read is authorised against the state that it is served from, and an
+/// open watch is not checked again.
 pub(super) const BARRIER_VALID_FOR: Duration = Duration::from_millis(250);
-/// How long barriers must have failed before an unconfirmed state is used. By then a restarted replica has heard from a
-/// reachable leader, and knows whether it is behind.
+/// How long barriers must have failed before an unconfirmed state is used. By then a restarted replica has
+/// heard from a reachable leader, and knows whether it is behind.
 pub(super) const FALLBACK_AFTER: Duration = Duration::from_secs(1);
 /// After that, each request still tries a barrier for this long.
 const RETRY_FOR: Duration = Duration::from_millis(50);
@@ -34,9 +35,9 @@ pub(super) struct Freshness(Mutex<Barriers>);
 
 #[derive(Default)]
 struct Barriers {
-    /// When the latest successful one began.
+    /// When the latest successful barrier began.
     passed: Option<Instant>,
-    /// Since when requests have waited for the next success.
+    /// When requests began to wait for the next successful barrier.
     waiting_since: Option<Instant>,
 }
 
@@ -105,7 +106,8 @@ impl Freshness {
     }
 }
 
-/// The local state, unless it is known to be old or has the root user, which must be added before `auth enable`.
+/// The local state, unless it is known to be old or has the root user, which must be added before
+/// `auth enable`.
 fn fallback<N: Node>(node: &N) -> Option<Image> {
     if node.is_behind() {
         return None;

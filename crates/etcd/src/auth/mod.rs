@@ -1,12 +1,14 @@
-//! `Auth`: users, roles, and what each may do. Off until it is enabled, as in etcd.
+//! The `Auth` service: users, roles and permissions. As in etcd, authentication is off until it is enabled.
 //!
-//! Promises: what may be done stands with the machine, in etcd's words; who does it is told by a token ([`token`]) that every
-//! replica accepts; passwords are derived from before anything is proposed ([`password`]) and never written or logged. What is
-//! asked of users and roles is answered from the state that judged the question. Left out on purpose: JSON web tokens.
-//! A change of users or roles moves neither the keys' revision nor the watches that go on:
-//! those were judged when they were created, as in etcd.
+//! The state machine holds the permission rules. A caller is identified by a [`token`] that every replica
+//! accepts; JSON web tokens are not supported. A [`password`] is hashed before anything is proposed, and is
+//! never stored or logged. A query about users or roles is served from the state that authorised it.
 //!
-//! Where things are: `guard` is what the other services ask, `freshness` chooses the state that it checks, `token` and `seen` are what callers show.
+//! As in etcd, a change to users or roles does not advance the keys' revision, and does not affect open
+//! watches, which were authorised when they were created.
+//!
+//! The other services call `guard`. `freshness` chooses the state that it checks, and `seen` tracks when
+//! tokens expire.
 
 mod certificate;
 mod checker;
@@ -14,6 +16,7 @@ mod clock;
 mod freshness;
 mod guard;
 mod password;
+mod proxied;
 mod seen;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -50,8 +53,7 @@ pub use guard::Denied;
 pub(crate) use guard::{Credentials, Guard};
 use password::Passwords;
 
-/// What a call ends with.
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 pub(crate) struct Auth<N> {
     node: N,
@@ -69,44 +71,48 @@ impl<N: Node> Auth<N> {
         }
     }
 
-    /// Makes a change on behalf of whoever calls.
+    /// Proposes a change to users or roles on behalf of the caller.
     async fn change(
         &self,
-        shown: &Credentials,
+        credentials: &Credentials,
         change: KvAuthChange,
         deadline: Instant,
     ) -> Result<Option<ResponseHeader>, Status> {
         let command = Command::KvAuth(change);
-        match self.guard.decide(&self.node, shown, command, deadline).await? {
+        match self
+            .guard
+            .propose(&self.node, credentials, command, deadline)
+            .await?
+        {
             Reply::KvAuthChanged { revision } => Ok(Some(self.node.stamp().header(revision))),
             _ => Err(error::unexpected()),
         }
     }
 
-    /// The same, for a change that takes nothing but the message.
-    async fn changed(
+    /// Like [`Self::change`], with the credentials and the deadline taken from `metadata`.
+    async fn change_from_metadata(
         &self,
         metadata: &MetadataMap,
         change: KvAuthChange,
     ) -> Result<Option<ResponseHeader>, Status> {
-        let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
-        self.change(&shown, change, deadline).await
+        let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
+        self.change(&credentials, change, deadline).await
     }
 
-    /// A state of now, and that whoever calls may look at it.
-    async fn look(
+    /// Reads the current state, and checks the caller's permission against it.
+    async fn authorized_read(
         &self,
         metadata: &MetadataMap,
         need: &KvNeed<'_>,
     ) -> Result<(Option<ResponseHeader>, Image), Status> {
-        let (deadline, shown) = (deadline::of(metadata), Credentials::of(metadata));
-        let image = self.now(deadline).await?;
-        let checked = self.guard.check(&self.node, &image, &shown, need, deadline);
+        let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
+        let image = self.current_image(deadline).await?;
+        let checked = self.guard.check(&self.node, &image, &credentials, need, deadline);
         checked.await.map_err(error::denied)?;
         Ok((Some(self.header(&image)), image))
     }
 
-    async fn now(&self, deadline: Instant) -> Result<Image, Status> {
+    async fn current_image(&self, deadline: Instant) -> Result<Image, Status> {
         let image = self.node.read(deadline).await;
         image.map_err(|unavailable| error::unavailable(&unavailable))
     }
@@ -118,17 +124,19 @@ impl<N: Node> Auth<N> {
     /// The hash to store for a new password. Checks the caller first, so that only root can cause the work.
     async fn hash(
         &self,
-        shown: &Credentials,
+        credentials: &Credentials,
         password: NewPassword,
         deadline: Instant,
     ) -> Result<KvPassword, Status> {
-        let required = self.guard.require(&self.node, shown, &KvNeed::Root, deadline);
+        let required = self
+            .guard
+            .require(&self.node, credentials, &KvNeed::Root, deadline);
         required.await.map_err(error::denied)?;
-        let has_bcrypt = self.now(deadline).await?.feature_level() >= ETCD_OPERATIONS;
+        let has_bcrypt = self.current_image(deadline).await?.feature_level() >= ETCD_OPERATIONS;
         match password {
             NewPassword::Plain(password) => {
-                let derived = self.passwords.derive(password, has_bcrypt, deadline).await;
-                derived.map_err(|_| error::too_many_requests())
+                let hashed = self.passwords.hash(password, has_bcrypt, deadline).await;
+                hashed.map_err(|_| error::too_many_requests())
             }
             NewPassword::Hashed(_) if !has_bcrypt => Err(error::hashed_password_needs_upgrade()),
             NewPassword::Hashed(hash) => password::parse_hashed(&hash).ok_or_else(error::hashed_password),
@@ -142,9 +150,9 @@ impl<N: Node> Auth<N> {
         }
         let secret = random_secret();
         let command = Command::KvAuth(KvAuthChange::InitSecret { secret });
-        crate::node::decide(&self.node, command, deadline).await?;
+        crate::node::propose(&self.node, command, deadline).await?;
         // A concurrent login may have set its own first.
-        let image = self.now(deadline).await?;
+        let image = self.current_image(deadline).await?;
         image.kv_auth().secret().cloned().ok_or_else(error::unexpected)
     }
 }
@@ -162,20 +170,22 @@ fn random_secret() -> KvSecret {
 
 #[tonic::async_trait]
 impl<N: Node> auth_server::Auth for Auth<N> {
-    async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> Answer<AuthEnableResponse> {
+    async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> RpcResult<AuthEnableResponse> {
         let secret = random_secret();
         let change = KvAuthChange::Enable { secret };
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthEnableResponse { header }))
     }
 
-    async fn auth_disable(&self, request: Request<AuthDisableRequest>) -> Answer<AuthDisableResponse> {
-        let header = self.changed(request.metadata(), KvAuthChange::Disable).await?;
+    async fn auth_disable(&self, request: Request<AuthDisableRequest>) -> RpcResult<AuthDisableResponse> {
+        let header = self
+            .change_from_metadata(request.metadata(), KvAuthChange::Disable)
+            .await?;
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
-    async fn auth_status(&self, request: Request<AuthStatusRequest>) -> Answer<AuthStatusResponse> {
-        let (header, image) = self.look(request.metadata(), &KvNeed::Root).await?;
+    async fn auth_status(&self, request: Request<AuthStatusRequest>) -> RpcResult<AuthStatusResponse> {
+        let (header, image) = self.authorized_read(request.metadata(), &KvNeed::Root).await?;
         let auth = image.kv_auth();
         Ok(Response::new(AuthStatusResponse {
             header,
@@ -184,10 +194,10 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         }))
     }
 
-    async fn authenticate(&self, request: Request<AuthenticateRequest>) -> Answer<AuthenticateResponse> {
+    async fn authenticate(&self, request: Request<AuthenticateRequest>) -> RpcResult<AuthenticateResponse> {
         let deadline = deadline::of(request.metadata());
         let AuthenticateRequest { name, password } = request.into_inner();
-        let image = self.now(deadline).await?;
+        let image = self.current_image(deadline).await?;
         let auth = image.kv_auth();
         if !auth.is_on() {
             return Err(error::auth_not_enabled());
@@ -196,27 +206,28 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         if user.no_password {
             return Err(error::no_password_user());
         }
-        let kept = user.password.clone().ok_or_else(error::auth_failed)?;
-        let fits = self.passwords.fits(password, kept, deadline).await;
-        if !fits.map_err(|_| error::too_many_requests())? {
+        let stored = user.password.clone().ok_or_else(error::auth_failed)?;
+        let is_correct = self.passwords.verify(password, stored, deadline).await;
+        if !is_correct.map_err(|_| error::too_many_requests())? {
             return Err(error::auth_failed());
         }
         let secret = self.secret(&image, deadline).await?;
         self.guard.synchronize_clock(&self.node, deadline).await;
-        // Of the state that had the password: when it was changed meanwhile, the token is worth nothing.
-        let by = KvCaller {
+        // Use the auth revision at which the password was read, so that a concurrent password change
+        // invalidates the token.
+        let caller = KvCaller {
             revision: auth.revision(),
             user: name,
         };
         Ok(Response::new(AuthenticateResponse {
             header: Some(self.header(&image)),
-            token: self.guard.token(&secret, &by),
+            token: self.guard.issue_token(&secret, &caller),
         }))
     }
 
-    async fn user_add(&self, request: Request<AuthUserAddRequest>) -> Answer<AuthUserAddResponse> {
+    async fn user_add(&self, request: Request<AuthUserAddRequest>) -> RpcResult<AuthUserAddResponse> {
         let deadline = deadline::of(request.metadata());
-        let shown = Credentials::of(request.metadata());
+        let credentials = Credentials::of(request.metadata());
         let request = request.into_inner();
         let no_password = request.options.is_some_and(|options| options.no_password);
         let password = match no_password {
@@ -227,7 +238,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
                     true => NewPassword::Hashed(request.hashed_password),
                     false => NewPassword::Plain(request.password),
                 };
-                Some(self.hash(&shown, password, deadline).await?)
+                Some(self.hash(&credentials, password, deadline).await?)
             }
         };
         let change = KvAuthChange::AddUser {
@@ -235,38 +246,43 @@ impl<N: Node> auth_server::Auth for Auth<N> {
             no_password,
             password,
         };
-        let header = self.change(&shown, change, deadline).await?;
+        let header = self.change(&credentials, change, deadline).await?;
         Ok(Response::new(AuthUserAddResponse { header }))
     }
 
-    async fn user_get(&self, request: Request<AuthUserGetRequest>) -> Answer<AuthUserGetResponse> {
+    async fn user_get(&self, request: Request<AuthUserGetRequest>) -> RpcResult<AuthUserGetResponse> {
         let name = &request.get_ref().name;
-        let (header, image) = self.look(request.metadata(), &KvNeed::User(name)).await?;
+        let (header, image) = self
+            .authorized_read(request.metadata(), &KvNeed::User(name))
+            .await?;
         let user = image.kv_auth().user(name);
         let user = user.ok_or_else(|| error::rule(KvAuthRule::UserNotFound))?;
         let roles = user.roles.clone();
         Ok(Response::new(AuthUserGetResponse { header, roles }))
     }
 
-    async fn user_list(&self, request: Request<AuthUserListRequest>) -> Answer<AuthUserListResponse> {
-        let (header, image) = self.look(request.metadata(), &KvNeed::Root).await?;
+    async fn user_list(&self, request: Request<AuthUserListRequest>) -> RpcResult<AuthUserListResponse> {
+        let (header, image) = self.authorized_read(request.metadata(), &KvNeed::Root).await?;
         let users = image.kv_auth().users().map(|(name, _)| name.to_owned()).collect();
         Ok(Response::new(AuthUserListResponse { header, users }))
     }
 
-    async fn user_delete(&self, request: Request<AuthUserDeleteRequest>) -> Answer<AuthUserDeleteResponse> {
+    async fn user_delete(
+        &self,
+        request: Request<AuthUserDeleteRequest>,
+    ) -> RpcResult<AuthUserDeleteResponse> {
         let name = request.get_ref().name.clone();
         let change = KvAuthChange::DeleteUser { name };
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthUserDeleteResponse { header }))
     }
 
     async fn user_change_password(
         &self,
         request: Request<AuthUserChangePasswordRequest>,
-    ) -> Answer<AuthUserChangePasswordResponse> {
+    ) -> RpcResult<AuthUserChangePasswordResponse> {
         let deadline = deadline::of(request.metadata());
-        let shown = Credentials::of(request.metadata());
+        let credentials = Credentials::of(request.metadata());
         let AuthUserChangePasswordRequest {
             name,
             password,
@@ -275,81 +291,89 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         let password = match (password.is_empty(), hashed_password.is_empty()) {
             // As in etcd, no password matches from then on.
             (true, true) => None,
-            (false, true) => Some(self.hash(&shown, NewPassword::Plain(password), deadline).await?),
+            (false, true) => Some(
+                self.hash(&credentials, NewPassword::Plain(password), deadline)
+                    .await?,
+            ),
             (_, false) => Some(
-                self.hash(&shown, NewPassword::Hashed(hashed_password), deadline)
+                self.hash(&credentials, NewPassword::Hashed(hashed_password), deadline)
                     .await?,
             ),
         };
         let change = KvAuthChange::ChangePassword { name, password };
-        let header = self.change(&shown, change, deadline).await?;
+        let header = self.change(&credentials, change, deadline).await?;
         Ok(Response::new(AuthUserChangePasswordResponse { header }))
     }
 
     async fn user_grant_role(
         &self,
         request: Request<AuthUserGrantRoleRequest>,
-    ) -> Answer<AuthUserGrantRoleResponse> {
+    ) -> RpcResult<AuthUserGrantRoleResponse> {
         let AuthUserGrantRoleRequest { user, role } = request.get_ref().clone();
         let change = KvAuthChange::GrantRole { user, role };
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthUserGrantRoleResponse { header }))
     }
 
     async fn user_revoke_role(
         &self,
         request: Request<AuthUserRevokeRoleRequest>,
-    ) -> Answer<AuthUserRevokeRoleResponse> {
+    ) -> RpcResult<AuthUserRevokeRoleResponse> {
         let AuthUserRevokeRoleRequest { name: user, role } = request.get_ref().clone();
         let change = KvAuthChange::RevokeRole { user, role };
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthUserRevokeRoleResponse { header }))
     }
 
-    async fn role_add(&self, request: Request<AuthRoleAddRequest>) -> Answer<AuthRoleAddResponse> {
+    async fn role_add(&self, request: Request<AuthRoleAddRequest>) -> RpcResult<AuthRoleAddResponse> {
         let name = request.get_ref().name.clone();
         let change = KvAuthChange::AddRole { name };
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthRoleAddResponse { header }))
     }
 
-    async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> Answer<AuthRoleGetResponse> {
+    async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> RpcResult<AuthRoleGetResponse> {
         let role = &request.get_ref().role;
-        let (header, image) = self.look(request.metadata(), &KvNeed::Role(role)).await?;
+        let (header, image) = self
+            .authorized_read(request.metadata(), &KvNeed::Role(role))
+            .await?;
         let permissions = image.kv_auth().role(role);
         let permissions = permissions.ok_or_else(|| error::rule(KvAuthRule::RoleNotFound))?;
         let perm = convert::permissions(permissions);
         Ok(Response::new(AuthRoleGetResponse { header, perm }))
     }
 
-    async fn role_list(&self, request: Request<AuthRoleListRequest>) -> Answer<AuthRoleListResponse> {
-        let (header, image) = self.look(request.metadata(), &KvNeed::Root).await?;
+    async fn role_list(&self, request: Request<AuthRoleListRequest>) -> RpcResult<AuthRoleListResponse> {
+        let (header, image) = self.authorized_read(request.metadata(), &KvNeed::Root).await?;
         let roles = image.kv_auth().roles().map(str::to_owned).collect();
         Ok(Response::new(AuthRoleListResponse { header, roles }))
     }
 
-    async fn role_delete(&self, request: Request<AuthRoleDeleteRequest>) -> Answer<AuthRoleDeleteResponse> {
+    async fn role_delete(
+        &self,
+        request: Request<AuthRoleDeleteRequest>,
+    ) -> RpcResult<AuthRoleDeleteResponse> {
         let name = request.get_ref().role.clone();
         let change = KvAuthChange::DeleteRole { name };
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthRoleDeleteResponse { header }))
     }
 
     async fn role_grant_permission(
         &self,
         request: Request<AuthRoleGrantPermissionRequest>,
-    ) -> Answer<AuthRoleGrantPermissionResponse> {
+    ) -> RpcResult<AuthRoleGrantPermissionResponse> {
         let change = convert::grant_permission(request.get_ref()).map_err(error::rule)?;
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthRoleGrantPermissionResponse { header }))
     }
 
     async fn role_revoke_permission(
         &self,
         request: Request<AuthRoleRevokePermissionRequest>,
-    ) -> Answer<AuthRoleRevokePermissionResponse> {
+    ) -> RpcResult<AuthRoleRevokePermissionResponse> {
         let change = convert::revoke_permission(request.get_ref());
-        let header = self.changed(request.metadata(), change).await?;
+        let header = self.change_from_metadata(request.metadata(), change).await?;
         Ok(Response::new(AuthRoleRevokePermissionResponse { header }))
     }
 }

@@ -1,8 +1,8 @@
 //! Hashes and verifies passwords.
 //!
-//! Only a salted hash enters the log. Hashing runs on blocking threads, a few at once, and the queue for them is bounded in
-//! length and in time. New passwords get bcrypt, as in etcd. PBKDF2 remains for clusters below the feature level that has
-//! bcrypt, and for passwords that bcrypt would truncate.
+//! Only a salted hash enters the log. Hashing runs on blocking threads, a few at once, and the queue for them
+//! is bounded in length and in time. New passwords get bcrypt, as in etcd. PBKDF2 remains for clusters below
+//! the feature level that has bcrypt, and for passwords that bcrypt would truncate.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -29,13 +29,14 @@ const BCRYPT_PASSWORD_BYTES_MAX: usize = 71;
 const PBKDF2_ROUNDS: u32 = if cfg!(test) { 10 } else { 210_000 };
 const PBKDF2_HASH_BYTES: usize = 64;
 
-/// Parses a request's `hashedPassword`: a bcrypt hash in base64. `None` if it is not one, or if its cost is too high.
+/// Parses a request's `hashedPassword`: a bcrypt hash in base64. `None` if it is not one, or if its cost is
+/// too high.
 pub(super) fn parse_hashed(hashed_password: &str) -> Option<KvPassword> {
     let text = base64::engine::general_purpose::STANDARD.decode(hashed_password);
     KvPassword::bcrypt(&text.ok()?).filter(|hash| hash.rounds <= KV_BCRYPT_COST_MAX)
 }
 
-/// `None` if bcrypt would not tell the password from some others.
+/// `None` if bcrypt would truncate the password, so that other passwords would match the hash too.
 fn bcrypt_hash(password: &str, salt: [u8; 16]) -> Option<KvPassword> {
     if password.len() > BCRYPT_PASSWORD_BYTES_MAX || password.contains('\0') {
         return None;
@@ -73,19 +74,19 @@ fn verify(password: &str, stored: &KvPassword) -> bool {
     }
 }
 
-/// There was no turn: too many wait, or it would have come too late. Nothing was done.
+/// Hashing did not start, because the queue is full or the deadline has passed.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NoTurn;
+pub(super) struct Busy;
 
-/// Fingerprints of the passwords that were found correct. They stay in memory, and a wrong guess never matches one, so
-/// guessing still costs the slow hash.
+/// Fingerprints of the passwords that were found correct. They stay in memory, and a wrong guess never
+/// matches one, so guessing still costs the slow hash.
 #[derive(Default)]
 struct Verified(Mutex<BTreeSet<Vec<u8>>>);
 
 impl Verified {
     /// Keyed by the stored hash, so it matches nothing after a password change.
-    fn fingerprint(password: &str, kept: &KvPassword) -> Vec<u8> {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &kept.hash);
+    fn fingerprint(password: &str, stored: &KvPassword) -> Vec<u8> {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &stored.hash);
         hmac::sign(&key, password.as_bytes()).as_ref().to_vec()
     }
 
@@ -109,7 +110,7 @@ impl Verified {
 /// Hashes and verifies passwords.
 pub(super) struct Passwords {
     waiting: Semaphore,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     verified: Arc<Verified>,
     tasks: TaskTracker,
     runtime: Handle,
@@ -120,22 +121,22 @@ impl Passwords {
     pub(super) fn new(tasks: TaskTracker, runtime: Handle) -> Self {
         Self {
             waiting: Semaphore::new(PASSWORDS_WAITING_MAX),
-            turns: Arc::new(Semaphore::new(PASSWORDS_AT_ONCE)),
+            permits: Arc::new(Semaphore::new(PASSWORDS_AT_ONCE)),
             verified: Arc::default(),
             tasks,
             runtime,
         }
     }
 
-    /// Hashes a new password. `has_bcrypt` says whether every replica can verify a bcrypt hash.
-    pub(super) async fn derive(
+    /// Hashes a new password. `has_bcrypt` is true if every replica can verify a bcrypt hash.
+    pub(super) async fn hash(
         &self,
         password: String,
         has_bcrypt: bool,
         deadline: Instant,
-    ) -> Result<KvPassword, NoTurn> {
+    ) -> Result<KvPassword, Busy> {
         let salt = entropy::random_u128().to_be_bytes();
-        self.in_turn(deadline, move || {
+        self.run_with_permit(deadline, move || {
             let preferred = has_bcrypt.then(|| bcrypt_hash(&password, salt)).flatten();
             preferred.unwrap_or_else(|| pbkdf2_hash(&password, salt))
         })
@@ -143,44 +144,44 @@ impl Passwords {
     }
 
     /// Whether a password matches the stored hash.
-    pub(super) async fn fits(
+    pub(super) async fn verify(
         &self,
         password: String,
-        kept: KvPassword,
+        stored: KvPassword,
         deadline: Instant,
-    ) -> Result<bool, NoTurn> {
-        let fingerprint = Verified::fingerprint(&password, &kept);
+    ) -> Result<bool, Busy> {
+        let fingerprint = Verified::fingerprint(&password, &stored);
         if self.verified.contains(&fingerprint) {
             return Ok(true);
         }
         let verified = Arc::clone(&self.verified);
-        self.in_turn(deadline, move || {
+        self.run_with_permit(deadline, move || {
             // Many clients of one user often log in together, and only the first needs the slow hash.
             if verified.contains(&fingerprint) {
                 return true;
             }
-            let fits = verify(&password, &kept);
-            if fits {
+            let is_correct = verify(&password, &stored);
+            if is_correct {
                 verified.insert(fingerprint);
             }
-            fits
+            is_correct
         })
         .await
     }
 
-    async fn in_turn<T: Send + 'static>(
+    async fn run_with_permit<T: Send + 'static>(
         &self,
         deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, NoTurn> {
-        let turn = {
-            let _waits = self.waiting.try_acquire().map_err(|_| NoTurn)?;
-            let turn = timeout_at(deadline, Arc::clone(&self.turns).acquire_owned()).await;
-            turn.map_err(|_| NoTurn)?.map_err(|_| NoTurn)?
+    ) -> Result<T, Busy> {
+        let permit = {
+            let _queue_slot = self.waiting.try_acquire().map_err(|_| Busy)?;
+            let permit = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await;
+            permit.map_err(|_| Busy)?.map_err(|_| Busy)?
         };
         let hash = move || {
-            // Also when nobody waits any more, the turn lasts as long as the work.
-            let _turn = turn;
+            // Hold the permit until the hash is done, even if the request is cancelled.
+            let _permit = permit;
             work()
         };
         // A thread inherits the priority of the one that starts it, and client threads may have a low one.
@@ -189,7 +190,7 @@ impl Passwords {
         match self.tasks.spawn_on(started, &self.runtime).await {
             Ok(Ok(result)) => Ok(result),
             // The runtime is shutting down.
-            Ok(Err(_)) | Err(_) => Err(NoTurn),
+            Ok(Err(_)) | Err(_) => Err(Busy),
         }
     }
 }
@@ -217,14 +218,17 @@ mod tests {
             ("é\0é", true, Pbkdf2HmacSha512),
             ("secret", false, Pbkdf2HmacSha512),
         ] {
-            let derive = || passwords.derive(password.to_owned(), has_bcrypt, soon());
-            let (kept, again) = (derive().await.expect("a turn"), derive().await.expect("a turn"));
-            assert_eq!(kept.kind, kind, "{password:?}");
-            assert_ne!(kept, again, "each has a salt of its own");
+            let hash = || passwords.hash(password.to_owned(), has_bcrypt, soon());
+            let (stored, again) = (
+                hash().await.expect("hashing succeeds"),
+                hash().await.expect("hashing succeeds"),
+            );
+            assert_eq!(stored.kind, kind, "{password:?}");
+            assert_ne!(stored, again, "each has a salt of its own");
             let longer = format!("{password}x");
             for (tried, want) in [(password, true), ("é", false), (longer.as_str(), false)] {
-                let fits = passwords.fits(tried.to_owned(), kept.clone(), soon()).await;
-                assert_eq!(fits, Ok(want), "{tried:?} for {password:?}");
+                let is_correct = passwords.verify(tried.to_owned(), stored.clone(), soon()).await;
+                assert_eq!(is_correct, Ok(want), "{tried:?} for {password:?}");
             }
         }
     }
@@ -253,24 +257,31 @@ mod tests {
     #[tokio::test]
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
-        let derive = || passwords.derive("secret".to_owned(), true, soon());
-        let (kept, changed) = (derive().await.expect("a turn"), derive().await.expect("a turn"));
+        let hash = || passwords.hash("secret".to_owned(), true, soon());
+        let (stored, changed) = (
+            hash().await.expect("hashing succeeds"),
+            hash().await.expect("hashing succeeds"),
+        );
         for (password, want) in [("secret", true), ("guess", false)] {
             assert_eq!(
-                passwords.fits(password.to_owned(), kept.clone(), soon()).await,
+                passwords
+                    .verify(password.to_owned(), stored.clone(), soon())
+                    .await,
                 Ok(want)
             );
         }
         // From here on, whatever needs the slow hash fails.
-        passwords.turns.close();
+        passwords.permits.close();
         let cases = [
-            ("secret", &kept, Ok(true)),
-            ("guess", &kept, Err(NoTurn)),
-            ("secret", &changed, Err(NoTurn)),
+            ("secret", &stored, Ok(true)),
+            ("guess", &stored, Err(Busy)),
+            ("secret", &changed, Err(Busy)),
         ];
-        for (password, stored, want) in cases {
+        for (password, hashed, want) in cases {
             assert_eq!(
-                passwords.fits(password.to_owned(), stored.clone(), soon()).await,
+                passwords
+                    .verify(password.to_owned(), hashed.clone(), soon())
+                    .await,
                 want,
                 "{password}"
             );
@@ -278,19 +289,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_few_are_at_work_and_a_bounded_number_waits() {
+    async fn hashing_fails_at_the_deadline_or_when_the_queue_is_full() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
-        let busy = Arc::clone(&passwords.turns);
-        let at_work = u32::try_from(PASSWORDS_AT_ONCE).expect("a few");
-        let turns = busy.acquire_many(at_work).await.expect("turns");
-        let late = passwords.derive("a".to_owned(), true, Instant::now()).await;
-        assert_eq!(late, Err(NoTurn), "its time is up");
+        let busy = Arc::clone(&passwords.permits);
+        let concurrency = u32::try_from(PASSWORDS_AT_ONCE).expect("a few");
+        let permits = busy
+            .acquire_many(concurrency)
+            .await
+            .expect("all permits are free");
+        let late = passwords.hash("a".to_owned(), true, Instant::now()).await;
+        assert_eq!(late, Err(Busy), "the deadline has passed");
         let full = u32::try_from(PASSWORDS_WAITING_MAX).expect("not many");
-        let waiting = passwords.waiting.acquire_many(full).await.expect("places");
-        drop(turns);
-        let refused = passwords.derive("a".to_owned(), true, soon()).await;
-        assert_eq!(refused, Err(NoTurn), "too many wait");
+        let waiting = passwords
+            .waiting
+            .acquire_many(full)
+            .await
+            .expect("the queue is empty");
+        drop(permits);
+        let rejected = passwords.hash("a".to_owned(), true, soon()).await;
+        assert_eq!(rejected, Err(Busy), "the queue is full");
         drop(waiting);
-        assert!(passwords.derive("a".to_owned(), true, soon()).await.is_ok());
+        assert!(passwords.hash("a".to_owned(), true, soon()).await.is_ok());
     }
 }

@@ -1,8 +1,8 @@
-//! Until when a token is good.
+//! Tracks when tokens expire. [`super::token`] verifies their signatures.
 //!
-//! Promises: as in etcd: one lifetime from when it was given, and from each use; and, as there, a use counts at the replica that
-//! it was seen at. What is remembered is bounded: when it is full, a token that is not remembered is good for one lifetime from
-//! when it was given. Left out on purpose: whether it is genuine.
+//! As in etcd, a token is valid for one TTL after it was issued or last used, and a use counts only at the
+//! replica that saw it. The table of uses is bounded. A token that does not fit is valid for one TTL after it
+//! was issued.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,23 +13,23 @@ use tokio::time::Instant;
 use super::token::Token;
 use crate::limits::TOKENS_SEEN_MAX;
 
-/// Between two searches for tokens that may be forgotten.
-const FORGET_EVERY: Duration = Duration::from_secs(1);
+/// The minimum interval between scans for expired tokens.
+const EVICT_EVERY: Duration = Duration::from_secs(1);
 
 /// When tokens were last used at this replica.
-pub(super) struct Seen {
-    ttl: Duration,
+pub(super) struct TokenUsage {
+    pub(super) ttl: Duration,
     uses: Mutex<Uses>,
 }
 
 #[derive(Default)]
 struct Uses {
-    /// When each was used last.
+    /// The time of each token's last use, by token id.
     last: BTreeMap<u128, Instant>,
-    forgotten: Option<Instant>,
+    last_eviction: Option<Instant>,
 }
 
-impl Seen {
+impl TokenUsage {
     pub(super) fn new(ttl: Duration) -> Self {
         Self {
             ttl,
@@ -37,18 +37,18 @@ impl Seen {
         }
     }
 
-    /// Whether a token is still good at this moment, in which it is used.
-    pub(super) fn is_good(&self, token: &Token, now_ms: u64, now: Instant) -> bool {
+    /// Returns whether the token has not expired. If so, records this use, which extends its lifetime.
+    pub(super) fn check_and_refresh(&self, token: &Token, now_ms: u64, now: Instant) -> bool {
         // Nothing panics while it holds the lock.
         let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |used: &Instant| now.saturating_duration_since(*used) < self.ttl;
-        // A clock that is ahead gave it just now.
-        let age = Duration::from_millis(now_ms.saturating_sub(token.given_ms));
+        // A token from a replica whose clock is ahead has age zero.
+        let age = Duration::from_millis(now_ms.saturating_sub(token.issued_ms));
         let was_used = uses.last.get(&token.id).is_some_and(is_recent);
         if !was_used && age >= self.ttl {
             return false;
         }
-        if was_used || uses.has_room(now, self.ttl) {
+        if was_used || uses.has_capacity(now, self.ttl) {
             uses.last.insert(token.id, now);
         }
         true
@@ -56,16 +56,16 @@ impl Seen {
 }
 
 impl Uses {
-    fn has_room(&mut self, now: Instant, ttl: Duration) -> bool {
+    fn has_capacity(&mut self, now: Instant, ttl: Duration) -> bool {
         if self.last.len() < TOKENS_SEEN_MAX {
             return true;
         }
-        // Not at every call, when all of them are in use.
+        // Limit the scans, or a table full of live tokens would be scanned on every request.
         let is_due = self
-            .forgotten
-            .is_none_or(|then| now.saturating_duration_since(then) >= FORGET_EVERY);
+            .last_eviction
+            .is_none_or(|then| now.saturating_duration_since(then) >= EVICT_EVERY);
         if is_due {
-            self.forgotten = Some(now);
+            self.last_eviction = Some(now);
             self.last
                 .retain(|_, used| now.saturating_duration_since(*used) < ttl);
         }
@@ -80,20 +80,24 @@ mod tests {
     use super::*;
     use crate::limits::TOKEN_TTL;
 
-    fn token(id: u128, given_ms: u64) -> Token {
-        let by = KvCaller {
+    fn token(id: u128, issued_ms: u64) -> Token {
+        let caller = KvCaller {
             user: "a".to_owned(),
             revision: 1,
         };
-        Token { by, given_ms, id }
+        Token {
+            caller,
+            issued_ms,
+            id,
+        }
     }
 
     #[test]
-    fn a_token_is_good_for_five_minutes_from_its_last_use() {
-        let (seen, began) = (Seen::new(TOKEN_TTL), Instant::now());
+    fn a_token_expires_five_minutes_after_its_last_use() {
+        let (usage, began) = (TokenUsage::new(TOKEN_TTL), Instant::now());
         let used = |id, at_s: u64| {
             let now = began + Duration::from_secs(at_s);
-            seen.is_good(&token(id, 1_000_000), 1_000_000 + at_s * 1_000, now)
+            usage.check_and_refresh(&token(id, 1_000_000), 1_000_000 + at_s * 1_000, now)
         };
         let uses = [
             (1, 299, true),
@@ -107,25 +111,31 @@ mod tests {
             assert_eq!(used(id, at_s), want, "{id} at {at_s}");
         }
         let ahead = token(3, 9_000_000);
-        assert!(seen.is_good(&ahead, 1_000_000, began), "of a clock that is ahead");
+        assert!(
+            usage.check_and_refresh(&ahead, 1_000_000, began),
+            "issued by a clock that is ahead"
+        );
     }
 
     #[test]
-    fn when_it_is_full_others_are_good_for_five_minutes_all_the_same() {
-        let (seen, began) = (Seen::new(TOKEN_TTL), Instant::now());
+    fn a_token_that_does_not_fit_in_the_table_expires_five_minutes_after_issue() {
+        let (usage, began) = (TokenUsage::new(TOKEN_TTL), Instant::now());
         let full = u128::try_from(TOKENS_SEEN_MAX).expect("a small number");
         for id in 0..full {
-            assert!(seen.is_good(&token(id, 0), 0, began));
+            assert!(usage.check_and_refresh(&token(id, 0), 0, began));
         }
         let later = |s| began + Duration::from_secs(s);
-        assert!(seen.is_good(&token(full, 0), 0, began));
+        assert!(usage.check_and_refresh(&token(full, 0), 0, began));
         assert!(
-            !seen.is_good(&token(full, 0), 300_000, later(299)),
-            "it is not remembered"
+            !usage.check_and_refresh(&token(full, 0), 300_000, later(299)),
+            "its use was not recorded"
         );
-        assert!(seen.is_good(&token(0, 0), 300_000, later(299)), "this one is");
-        // The others are forgotten by now.
-        assert!(seen.is_good(&token(full, 301_000), 301_000, later(301)));
-        assert!(seen.is_good(&token(full, 301_000), 700_000, later(600)));
+        assert!(
+            usage.check_and_refresh(&token(0, 0), 300_000, later(299)),
+            "its use was recorded"
+        );
+        // The other tokens have expired by now, which frees their entries.
+        assert!(usage.check_and_refresh(&token(full, 301_000), 301_000, later(301)));
+        assert!(usage.check_and_refresh(&token(full, 301_000), 700_000, later(600)));
     }
 }

@@ -16,14 +16,14 @@ use tokio::time::{Instant, advance};
 use tonic::{Request, Status};
 
 use super::freshness::{BARRIER_VALID_FOR, FALLBACK_AFTER};
-use super::testing::{as_root, by, enable};
+use super::testing::{as_root, enable, request_as};
 use super::{Credentials, Guard};
 use crate::cluster::Cluster;
 use crate::convert::member::Scheme;
 use crate::error;
 use crate::kv::Kv;
 use crate::maintenance::Maintenance;
-use crate::testing::{Memory, get_request};
+use crate::testing::{TestNode, get_request};
 
 const CALLS: [&str; 10] = [
     "Range",
@@ -38,21 +38,21 @@ const CALLS: [&str; 10] = [
     "LeaseKeepAlive",
 ];
 
-fn with_a_key() -> Memory {
-    let node = Memory::new();
+fn with_a_key() -> TestNode {
+    let node = TestNode::new();
     node.put(&[("a", "secret")]);
     node
 }
 
-fn lose_leader(node: &Memory) {
-    node.breaks(Unavailable::NotLeader {
+fn lose_leader(node: &TestNode) {
+    node.fail_with(Unavailable::NotLeader {
         term: Term(3),
         leader: None,
     });
 }
 
 fn serializable(user: &str) -> Request<RangeRequest> {
-    by(
+    request_as(
         user,
         RangeRequest {
             serializable: true,
@@ -62,7 +62,7 @@ fn serializable(user: &str) -> Request<RangeRequest> {
 }
 
 /// Makes a call without credentials, as the first one after the replica's start.
-async fn call(node: &Memory, name: &str) -> Result<(), Status> {
+async fn call(node: &TestNode, name: &str) -> Result<(), Status> {
     let guard = Guard::new();
     let kv = Kv::new(node.clone(), guard.clone());
     let maintenance = Maintenance::new(node.clone(), guard.clone());
@@ -70,11 +70,12 @@ async fn call(node: &Memory, name: &str) -> Result<(), Status> {
         node: node.clone(),
         guard: guard.clone(),
         scheme: Scheme::Http,
+        list_access: crate::cluster::ListAccess::new(false),
     };
     match name {
         "Range" => kv.range(serializable("")).await.map(drop),
         "Compact" => kv
-            .compact(by(
+            .compact(request_as(
                 "",
                 CompactionRequest {
                     revision: 2,
@@ -83,28 +84,34 @@ async fn call(node: &Memory, name: &str) -> Result<(), Status> {
             ))
             .await
             .map(drop),
-        "Snapshot" => maintenance.snapshot(by("", SnapshotRequest {})).await.map(drop),
-        "Hash" => maintenance.hash(by("", HashRequest {})).await.map(drop),
-        "HashKV" => maintenance
-            .hash_kv(by("", HashKvRequest { revision: 0 }))
+        "Snapshot" => maintenance
+            .snapshot(request_as("", SnapshotRequest {}))
             .await
             .map(drop),
-        "Alarm" => maintenance.alarm(by("", AlarmRequest::default())).await.map(drop),
+        "Hash" => maintenance.hash(request_as("", HashRequest {})).await.map(drop),
+        "HashKV" => maintenance
+            .hash_kv(request_as("", HashKvRequest { revision: 0 }))
+            .await
+            .map(drop),
+        "Alarm" => maintenance
+            .alarm(request_as("", AlarmRequest::default()))
+            .await
+            .map(drop),
         "MoveLeader" => maintenance
-            .move_leader(by("", MoveLeaderRequest { target_id: 1 }))
+            .move_leader(request_as("", MoveLeaderRequest { target_id: 1 }))
             .await
             .map(drop),
         "MemberRemove" => cluster
-            .member_remove(by("", MemberRemoveRequest { id: 4 }))
+            .member_remove(request_as("", MemberRemoveRequest { id: 4 }))
             .await
             .map(drop),
         "MemberList" => cluster
-            .member_list(by("", MemberListRequest { linearizable: true }))
+            .member_list(request_as("", MemberListRequest { linearizable: true }))
             .await
             .map(drop),
         "LeaseKeepAlive" => {
-            let (shown, need) = (Credentials::default(), KvNeed::WriteLease(7));
-            let required = guard.require_for_keepalive(node, &shown, &need, Instant::now());
+            let (credentials, need) = (Credentials::default(), KvNeed::WriteLease(7));
+            let required = guard.require_for_keepalive(node, &credentials, &need, Instant::now());
             required.await.map_err(error::denied)
         }
         other => panic!("no such call: {other}"),
@@ -115,7 +122,7 @@ async fn call(node: &Memory, name: &str) -> Result<(), Status> {
 async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
     for name in CALLS {
         let node = with_a_key();
-        node.lags(false);
+        node.start_lagging(false);
         enable(&node);
         let status = call(&node, name).await.expect_err(name);
         assert!(
@@ -129,7 +136,7 @@ async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
 async fn a_joining_replica_without_a_leader_serves_nothing() {
     for name in CALLS {
         let node = with_a_key();
-        node.lags(true);
+        node.start_lagging(true);
         enable(&node);
         lose_leader(&node);
         let status = call(&node, name).await.expect_err(name);
@@ -142,10 +149,10 @@ async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
     let kv = Kv::new(with_a_key(), Guard::new());
     enable(&kv.node);
     kv.range(serializable("one")).await.expect("permitted");
-    kv.node.lags(false);
+    kv.node.start_lagging(false);
     let (user, role) = ("one".to_owned(), "r".to_owned());
     let revoke = Command::KvAuth(KvAuthChange::RevokeRole { user, role });
-    kv.node.wrote([as_root(&kv.node, revoke)]);
+    kv.node.apply_all([as_root(&kv.node, revoke)]);
     advance(BARRIER_VALID_FOR).await;
     let status = kv.range(serializable("one")).await.expect_err("revoked");
     assert_eq!(status.message(), "etcdserver: permission denied");
@@ -156,9 +163,11 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     let kv = Kv::new(with_a_key(), Guard::new());
     lose_leader(&kv.node);
     let began = Instant::now();
-    let mut hurried = serializable("");
-    hurried.set_timeout(Duration::from_millis(10));
-    kv.range(hurried).await.expect_err("a leader may still turn up");
+    let mut short_timeout = serializable("");
+    short_timeout.set_timeout(Duration::from_millis(10));
+    kv.range(short_timeout)
+        .await
+        .expect_err("a leader may still turn up");
     kv.range(serializable("")).await.expect("no users");
     assert!(began.elapsed() >= FALLBACK_AFTER);
     let began = Instant::now();
@@ -166,7 +175,7 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     assert!(began.elapsed() < FALLBACK_AFTER, "only the first request waits");
     call(&kv.node, "HashKV").await.expect("no users");
 
-    kv.node.works();
+    kv.node.recover();
     enable(&kv.node);
     lose_leader(&kv.node);
     let status = kv.range(serializable("root")).await.expect_err("unconfirmed");

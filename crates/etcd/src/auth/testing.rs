@@ -7,7 +7,7 @@ use quorate_replica::machine::{
 use tonic::Request;
 
 use super::Guard;
-use crate::testing::Memory;
+use crate::testing::TestNode;
 
 const SECRET: &[u8] = &[7; 32];
 
@@ -15,8 +15,9 @@ fn secret() -> KvSecret {
     KvSecret(Bytes::from_static(SECRET))
 }
 
-/// Turns authentication on: root, and a user `one` that may read `a` to `m` and write `a` to `c`. Their passwords fit nothing.
-pub(crate) fn enable(memory: &Memory) {
+/// Enables authentication with root, and a user `one` that may read `a` to `m` and write `a` to `c`. No
+/// password matches either user.
+pub(crate) fn enable(node: &TestNode) {
     let named = str::to_owned;
     let user = |name| KvAuthChange::AddUser {
         name: named(name),
@@ -50,16 +51,16 @@ pub(crate) fn enable(memory: &Memory) {
         permission(KvAccess::Write, "c"),
         KvAuthChange::Enable { secret: secret() },
     ];
-    memory.wrote(changes.map(Command::KvAuth));
+    node.apply_all(changes.map(Command::KvAuth));
 }
 
-/// A call with a user's token; without a name, one without a token.
-pub(crate) fn by<T>(user: &str, message: T) -> Request<T> {
+/// A request with the user's token, or without a token if `user` is empty.
+pub(crate) fn request_as<T>(user: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if !user.is_empty() {
         let user = user.to_owned();
         let revision = 1_000;
-        let token = Guard::new().token(&secret(), &KvCaller { user, revision });
+        let token = Guard::new().issue_token(&secret(), &KvCaller { user, revision });
         let token = token.parse().expect("hexadecimal");
         request.metadata_mut().insert("token", token);
     }
@@ -67,7 +68,7 @@ pub(crate) fn by<T>(user: &str, message: T) -> Request<T> {
 }
 
 /// The command on behalf of root.
-pub(crate) fn as_root(node: &Memory, command: Command) -> Command {
+pub(crate) fn as_root(node: &TestNode, command: Command) -> Command {
     let (user, revision) = ("root".to_owned(), node.image().kv_auth().revision());
     Command::By(KvCaller { user, revision }, Box::new(command))
 }

@@ -1,4 +1,4 @@
-//! Calls on a machine in memory: what is answered, to whom.
+//! Tests of logins and permissions on an in-memory node.
 
 use bytes::Bytes;
 use quorate_api::authpb::permission::Type;
@@ -14,28 +14,23 @@ use quorate_api::etcdserverpb::{
 use quorate_replica::Unavailable;
 use tonic::Code;
 
-use super::testing::{by, enable};
+use super::testing::{enable, request_as};
 use super::*;
 use crate::cluster::Cluster;
 use crate::convert::member::Scheme;
 use crate::kv::Kv;
 use crate::maintenance::Maintenance;
-use crate::testing::{Memory, delete_request, get_request, is_absent, put, put_request, txn};
+use crate::testing::{TestNode, delete_request, get_request, is_absent, put, put_request, txn};
 
-fn services() -> (Auth<Memory>, Kv<Memory>) {
-    let (memory, guard) = (Memory::new(), Guard::new());
-    let auth = Auth::new(
-        memory.clone(),
-        guard.clone(),
-        TaskTracker::new(),
-        Handle::current(),
-    );
-    (auth, Kv::new(memory, guard))
+fn services() -> (Auth<TestNode>, Kv<TestNode>) {
+    let (node, guard) = (TestNode::new(), Guard::new());
+    let auth = Auth::new(node.clone(), guard.clone(), TaskTracker::new(), Handle::current());
+    (auth, Kv::new(node, guard))
 }
 
-/// What an error is to a client.
-fn told<T>(answer: Answer<T>) -> (Code, String) {
-    let status = answer.map(drop).expect_err("an error");
+/// The code and message of a failed call.
+fn error_of<T>(response: RpcResult<T>) -> (Code, String) {
+    let status = response.map(drop).expect_err("an error");
     (status.code(), status.message().to_owned())
 }
 
@@ -62,7 +57,7 @@ fn grant(user: &str, role: &str) -> AuthUserGrantRoleRequest {
     }
 }
 
-async fn log_in(auth: &Auth<Memory>, name: &str, password: &str) -> Answer<AuthenticateResponse> {
+async fn log_in(auth: &Auth<TestNode>, name: &str, password: &str) -> RpcResult<AuthenticateResponse> {
     let request = AuthenticateRequest {
         name: name.to_owned(),
         password: password.to_owned(),
@@ -70,7 +65,7 @@ async fn log_in(auth: &Auth<Memory>, name: &str, password: &str) -> Answer<Authe
     auth.authenticate(Request::new(request)).await
 }
 
-fn with<T>(token: &str, message: T) -> Request<T> {
+fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     let token = format!("Bearer {token}").parse().expect("a token");
     request.metadata_mut().insert("authorization", token);
@@ -78,14 +73,14 @@ fn with<T>(token: &str, message: T) -> Request<T> {
 }
 
 #[tokio::test]
-async fn a_password_is_a_token_is_a_user() {
+async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
     let (auth, kv) = services();
     assert_eq!(
-        told(log_in(&auth, "root", "secret").await),
+        error_of(log_in(&auth, "root", "secret").await),
         error(Code::FailedPrecondition, "authentication is not enabled")
     );
     assert_eq!(
-        told(auth.auth_enable(Request::new(AuthEnableRequest {})).await),
+        error_of(auth.auth_enable(Request::new(AuthEnableRequest {})).await),
         error(Code::FailedPrecondition, "root user does not exist")
     );
     let added = auth.user_add(Request::new(add("root", "secret"))).await;
@@ -94,15 +89,15 @@ async fn a_password_is_a_token_is_a_user() {
     let granted = auth.user_grant_role(Request::new(grant("root", "root"))).await;
     granted.expect("a role");
     let enabled = auth.auth_enable(Request::new(AuthEnableRequest {})).await;
-    enabled.expect("everything is there");
+    enabled.expect("root exists and has the root role");
 
     assert_eq!(
-        told(kv.put(Request::new(put_request("a", "1"))).await),
+        error_of(kv.put(Request::new(put_request("a", "1"))).await),
         error(Code::InvalidArgument, "user name is empty")
     );
     for (name, password) in [("root", "wrong"), ("root", ""), ("none", "secret"), ("", "")] {
         assert_eq!(
-            told(log_in(&auth, name, password).await),
+            error_of(log_in(&auth, name, password).await),
             error(
                 Code::InvalidArgument,
                 "authentication failed, invalid user ID or password"
@@ -115,20 +110,28 @@ async fn a_password_is_a_token_is_a_user() {
         .expect("a login")
         .into_inner()
         .token;
-    kv.put(with(&token, put_request("a", "1")))
+    kv.put(with_token(&token, put_request("a", "1")))
         .await
-        .expect("root may");
+        .expect("root is permitted");
     let invalid = error(Code::Unauthenticated, "invalid auth token");
-    assert_eq!(told(kv.put(with("00", put_request("a", "1"))).await), invalid);
-    assert_eq!(told(kv.range(with("zz", get_request("a"))).await), invalid);
+    assert_eq!(
+        error_of(kv.put(with_token("00", put_request("a", "1"))).await),
+        invalid
+    );
+    assert_eq!(
+        error_of(kv.range(with_token("zz", get_request("a"))).await),
+        invalid
+    );
 
     let no_password = AuthUserAddRequest {
         options: Some(UserAddOptions { no_password: true }),
         ..add("bare", "x")
     };
-    auth.user_add(with(&token, no_password)).await.expect("a user");
+    auth.user_add(with_token(&token, no_password))
+        .await
+        .expect("a user");
     assert_eq!(
-        told(log_in(&auth, "bare", "x").await),
+        error_of(log_in(&auth, "bare", "x").await),
         (
             Code::Unknown,
             "auth: authentication failed, password was given for no password user".to_owned()
@@ -140,12 +143,12 @@ async fn a_password_is_a_token_is_a_user() {
         password: password.to_owned(),
         ..AuthUserChangePasswordRequest::default()
     };
-    let changed = auth.user_change_password(with(&token, change("new"))).await;
-    changed.expect("root may");
+    let changed = auth.user_change_password(with_token(&token, change("new"))).await;
+    changed.expect("root is permitted");
     assert_eq!(
-        told(kv.put(with(&token, put_request("a", "2"))).await),
+        error_of(kv.put(with_token(&token, put_request("a", "2"))).await),
         invalid,
-        "it was given for the old password"
+        "it was issued for the old password"
     );
     assert!(log_in(&auth, "root", "secret").await.is_err());
     let token = log_in(&auth, "root", "new")
@@ -153,22 +156,26 @@ async fn a_password_is_a_token_is_a_user() {
         .expect("a login")
         .into_inner()
         .token;
-    let changed = auth.user_change_password(with(&token, change(""))).await;
-    changed.expect("root may");
+    let changed = auth.user_change_password(with_token(&token, change(""))).await;
+    changed.expect("root is permitted");
     for password in ["", "new"] {
         assert!(
             log_in(&auth, "root", password).await.is_err(),
-            "none fits any more"
+            "no password matches any more"
         );
     }
 }
 
 #[tokio::test]
-async fn keys_are_for_who_may() {
+async fn kv_requests_need_permission_for_their_keys() {
     let (auth, kv) = services();
     auth.node.put(&[("a", "1"), ("d", "1"), ("z", "1")]);
     enable(&auth.node);
-    let rows = |answer: Answer<RangeResponse>| answer.map(|answer| answer.into_inner().count).map_err(|_| ());
+    let rows = |response: RpcResult<RangeResponse>| {
+        response
+            .map(|response| response.into_inner().count)
+            .map_err(|_| ())
+    };
     let to = |key: &str, end: &'static str| {
         let mut request = get_request(key);
         request.range_end = Bytes::from(end);
@@ -188,90 +195,107 @@ async fn keys_are_for_who_may() {
     for (user, mut request, want) in reads {
         for serializable in [false, true] {
             request.serializable = serializable;
-            let answer = kv.range(by(user, request.clone())).await;
-            assert_eq!(rows(answer), want, "{user}: {request:?}");
+            let response = kv.range(request_as(user, request.clone())).await;
+            assert_eq!(rows(response), want, "{user}: {request:?}");
         }
     }
     let nested = |key: &str| TxnRequest {
         success: vec![txn(&[], vec![put(key)], vec![])],
         ..TxnRequest::default()
     };
-    let mut seeing = put_request("b", "1");
-    seeing.prev_kv = true;
-    assert!(kv.put(by("one", seeing.clone())).await.is_ok());
-    seeing.key = "d".into();
-    assert_eq!(told(kv.put(by("one", seeing)).await), denied());
-    assert!(kv.txn(by("one", nested("b"))).await.is_ok());
-    assert_eq!(told(kv.txn(by("one", nested("d"))).await), denied());
+    let mut with_prev_kv = put_request("b", "1");
+    with_prev_kv.prev_kv = true;
+    assert!(kv.put(request_as("one", with_prev_kv.clone())).await.is_ok());
+    with_prev_kv.key = "d".into();
+    assert_eq!(error_of(kv.put(request_as("one", with_prev_kv)).await), denied());
+    assert!(kv.txn(request_as("one", nested("b"))).await.is_ok());
+    assert_eq!(error_of(kv.txn(request_as("one", nested("d"))).await), denied());
     let compares = |key: &str| TxnRequest {
         compare: vec![is_absent(key)],
         ..TxnRequest::default()
     };
-    assert!(kv.txn(by("one", compares("d"))).await.is_ok());
-    assert_eq!(told(kv.txn(by("one", compares("z"))).await), denied());
-    assert!(kv.delete_range(by("one", delete_request("a", "c"))).await.is_ok());
-    let deletes = kv.delete_range(by("one", delete_request("a", "d"))).await;
-    assert_eq!(told(deletes), denied());
+    assert!(kv.txn(request_as("one", compares("d"))).await.is_ok());
+    assert_eq!(error_of(kv.txn(request_as("one", compares("z"))).await), denied());
+    assert!(
+        kv.delete_range(request_as("one", delete_request("a", "c")))
+            .await
+            .is_ok()
+    );
+    let deletes = kv.delete_range(request_as("one", delete_request("a", "d"))).await;
+    assert_eq!(error_of(deletes), denied());
     let compact = CompactionRequest {
         revision: 2,
         physical: false,
     };
-    assert_eq!(told(kv.compact(by("one", compact)).await), denied());
-    assert!(kv.compact(by("root", compact)).await.is_ok());
+    assert_eq!(error_of(kv.compact(request_as("one", compact)).await), denied());
+    assert!(kv.compact(request_as("root", compact)).await.is_ok());
 }
 
 #[tokio::test]
-async fn users_and_roles_are_for_root_and_everybody_sees_their_own() {
+async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
     let (auth, _) = services();
     enable(&auth.node);
     let named = str::to_owned;
     let get = |name| AuthUserGetRequest { name: named(name) };
-    let roles = |answer: Answer<AuthUserGetResponse>| answer.map(|answer| answer.into_inner().roles);
+    let roles =
+        |response: RpcResult<AuthUserGetResponse>| response.map(|response| response.into_inner().roles);
     let role = |role| AuthRoleGetRequest { role: named(role) };
     assert_eq!(
-        roles(auth.user_get(by("one", get("one"))).await).ok(),
+        roles(auth.user_get(request_as("one", get("one"))).await).ok(),
         Some(vec![named("r")])
     );
-    assert_eq!(told(auth.user_get(by("one", get("root"))).await), denied());
     assert_eq!(
-        told(auth.user_get(by("root", get("none"))).await),
+        error_of(auth.user_get(request_as("one", get("root"))).await),
+        denied()
+    );
+    assert_eq!(
+        error_of(auth.user_get(request_as("root", get("none"))).await),
         error(Code::FailedPrecondition, "user name not found")
     );
     assert_eq!(
-        told(auth.role_get(by("root", role("none"))).await),
+        error_of(auth.role_get(request_as("root", role("none"))).await),
         error(Code::FailedPrecondition, "role name not found")
     );
     let perm = auth
-        .role_get(by("one", role("r")))
+        .role_get(request_as("one", role("r")))
         .await
         .expect("its own")
         .into_inner()
         .perm;
     assert_eq!(perm.len(), 2);
-    assert_eq!(told(auth.role_get(by("one", role("root"))).await), denied());
     assert_eq!(
-        told(auth.user_list(by("one", AuthUserListRequest {})).await),
+        error_of(auth.role_get(request_as("one", role("root"))).await),
         denied()
     );
     assert_eq!(
-        told(auth.role_list(by("one", AuthRoleListRequest {})).await),
+        error_of(auth.user_list(request_as("one", AuthUserListRequest {})).await),
         denied()
     );
     assert_eq!(
-        told(auth.auth_status(by("one", AuthStatusRequest {})).await),
+        error_of(auth.role_list(request_as("one", AuthRoleListRequest {})).await),
         denied()
     );
-    let users = auth.user_list(by("root", AuthUserListRequest {})).await;
-    assert_eq!(users.expect("root may").into_inner().users, ["one", "root"]);
-    let status = auth.auth_status(by("root", AuthStatusRequest {})).await;
-    let status = status.expect("root may").into_inner();
+    assert_eq!(
+        error_of(auth.auth_status(request_as("one", AuthStatusRequest {})).await),
+        denied()
+    );
+    let users = auth.user_list(request_as("root", AuthUserListRequest {})).await;
+    assert_eq!(
+        users.expect("root is permitted").into_inner().users,
+        ["one", "root"]
+    );
+    let status = auth.auth_status(request_as("root", AuthStatusRequest {})).await;
+    let status = status.expect("root is permitted").into_inner();
     assert_eq!((status.enabled, status.auth_revision), (true, 8));
     let request = AuthRoleGrantPermissionRequest {
         name: named("r"),
         perm: None,
     };
     assert_eq!(
-        told(auth.role_grant_permission(by("root", request.clone())).await),
+        error_of(
+            auth.role_grant_permission(request_as("root", request.clone()))
+                .await
+        ),
         error(Code::InvalidArgument, "permission not given")
     );
     let request = AuthRoleGrantPermissionRequest {
@@ -283,36 +307,51 @@ async fn users_and_roles_are_for_root_and_everybody_sees_their_own() {
         ..request
     };
     assert_eq!(
-        told(auth.role_grant_permission(by("one", request.clone())).await),
+        error_of(
+            auth.role_grant_permission(request_as("one", request.clone()))
+                .await
+        ),
         denied()
     );
-    assert!(auth.role_grant_permission(by("root", request)).await.is_ok());
+    assert!(
+        auth.role_grant_permission(request_as("root", request))
+            .await
+            .is_ok()
+    );
     let perm = auth
-        .role_get(by("one", role("r")))
+        .role_get(request_as("one", role("r")))
         .await
         .expect("its own")
         .into_inner()
         .perm;
     assert_eq!(perm.len(), 3);
-    let disabled = auth.auth_disable(by("one", AuthDisableRequest {})).await;
-    assert_eq!(told(disabled), denied());
-    assert!(auth.auth_disable(by("root", AuthDisableRequest {})).await.is_ok());
+    let disabled = auth.auth_disable(request_as("one", AuthDisableRequest {})).await;
+    assert_eq!(error_of(disabled), denied());
+    assert!(
+        auth.auth_disable(request_as("root", AuthDisableRequest {}))
+            .await
+            .is_ok()
+    );
     assert!(auth.user_list(Request::new(AuthUserListRequest {})).await.is_ok());
 }
 
 #[tokio::test]
 async fn the_quota_also_applies_to_users() {
-    let memory = Memory::new();
-    enable(&memory);
-    memory.leaves_room(0);
-    let kv = Kv::new(memory, Guard::new());
-    let (code, _) = told(kv.put(by("one", put_request("a", "v"))).await);
+    let node = TestNode::new();
+    enable(&node);
+    node.set_free_quota(0);
+    let kv = Kv::new(node, Guard::new());
+    let (code, _) = error_of(kv.put(request_as("one", put_request("a", "v"))).await);
     assert_eq!(code, Code::ResourceExhausted);
-    assert!(kv.delete_range(by("one", delete_request("a", ""))).await.is_ok());
+    assert!(
+        kv.delete_range(request_as("one", delete_request("a", "")))
+            .await
+            .is_ok()
+    );
 }
 
 #[tokio::test]
-async fn operators_are_root() {
+async fn maintenance_and_membership_changes_need_root() {
     let (auth, _) = services();
     enable(&auth.node);
     let maintenance = Maintenance::new(auth.node.clone(), Guard::new());
@@ -320,60 +359,79 @@ async fn operators_are_root() {
         node: auth.node.clone(),
         guard: Guard::new(),
         scheme: Scheme::Http,
+        list_access: crate::cluster::ListAccess::new(false),
     };
-    let bare = |text: &str| (Code::Unknown, format!("auth: {text}"));
+    let unknown_code = |text: &str| (Code::Unknown, format!("auth: {text}"));
     for (user, want) in [
-        ("one", bare("permission denied")),
-        ("", bare("user name is empty")),
+        ("one", unknown_code("permission denied")),
+        ("", unknown_code("user name is empty")),
     ] {
-        let hash = by(user, HashKvRequest { revision: 0 });
-        assert_eq!(told(maintenance.hash_kv(hash).await), want);
-        assert_eq!(told(maintenance.hash(by(user, HashRequest {})).await), want);
+        let hash = request_as(user, HashKvRequest { revision: 0 });
+        assert_eq!(error_of(maintenance.hash_kv(hash).await), want);
         assert_eq!(
-            told(maintenance.defragment(by(user, DefragmentRequest {})).await),
+            error_of(maintenance.hash(request_as(user, HashRequest {})).await),
             want
         );
         assert_eq!(
-            told(maintenance.snapshot(by(user, SnapshotRequest {})).await),
+            error_of(
+                maintenance
+                    .defragment(request_as(user, DefragmentRequest {}))
+                    .await
+            ),
+            want
+        );
+        assert_eq!(
+            error_of(maintenance.snapshot(request_as(user, SnapshotRequest {})).await),
             want
         );
     }
     let to = MoveLeaderRequest { target_id: 1 };
-    assert_eq!(told(maintenance.move_leader(by("one", to)).await), denied());
+    assert_eq!(
+        error_of(maintenance.move_leader(request_as("one", to)).await),
+        denied()
+    );
     let removal = MemberRemoveRequest { id: 404 };
-    assert_eq!(told(cluster.member_remove(by("one", removal)).await), denied());
-    let unknown = error(Code::NotFound, "member not found");
-    assert_eq!(told(cluster.member_remove(by("root", removal)).await), unknown);
+    assert_eq!(
+        error_of(cluster.member_remove(request_as("one", removal)).await),
+        denied()
+    );
+    let not_found = error(Code::NotFound, "member not found");
+    assert_eq!(
+        error_of(cluster.member_remove(request_as("root", removal)).await),
+        not_found
+    );
     for (user, want) in [("", false), ("one", true), ("root", true)] {
-        let status = maintenance.status(by(user, StatusRequest {})).await;
+        let status = maintenance.status(request_as(user, StatusRequest {})).await;
         assert_eq!(status.is_ok(), want, "{user}");
-        let alarms = maintenance.alarm(by(user, AlarmRequest::default())).await;
+        let alarms = maintenance.alarm(request_as(user, AlarmRequest::default())).await;
         assert_eq!(alarms.is_ok(), want, "{user}");
-        let members = cluster.member_list(by(user, MemberListRequest::default())).await;
+        let members = cluster
+            .member_list(request_as(user, MemberListRequest::default()))
+            .await;
         assert_eq!(members.is_ok(), want, "{user}");
     }
 }
 
 #[tokio::test]
-async fn what_changes_under_way_is_judged_again() {
+async fn a_stale_or_malformed_token_is_rejected_even_without_a_leader() {
     let (auth, kv) = services();
     enable(&auth.node);
-    // The token is of a moment before authentication was enabled anew.
+    // This token's auth revision is from before authentication was enabled.
     let root = KvCaller {
         user: "root".to_owned(),
         revision: 1,
     };
     let secret = auth.node.image().kv_auth().secret().cloned().expect("enabled");
-    let token = auth.guard.token(&secret, &root);
+    let token = auth.guard.issue_token(&secret, &root);
     assert_eq!(
-        told(kv.put(with(&token, put_request("a", "1"))).await),
+        error_of(kv.put(with_token(&token, put_request("a", "1"))).await),
         error(Code::Unauthenticated, "invalid auth token")
     );
-    auth.node.breaks(Unavailable::TimedOut);
+    auth.node.fail_with(Unavailable::TimedOut);
     assert_eq!(
-        told(kv.put(with("00", put_request("a", "1"))).await),
+        error_of(kv.put(with_token("00", put_request("a", "1"))).await),
         error(Code::Unauthenticated, "invalid auth token"),
-        "nobody knows better"
+        "the local rejection stands without a newer state"
     );
 }
 
@@ -395,10 +453,12 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
         Code::InvalidArgument,
         "hashedPassword must be a bcrypt hash in base64, with a cost of at most 14",
     );
-    let added = auth.user_add(by("root", add_hashed("two", "JDJhJDEwJA=="))).await;
-    assert_eq!(told(added), invalid);
+    let added = auth
+        .user_add(request_as("root", add_hashed("two", "JDJhJDEwJA==")))
+        .await;
+    assert_eq!(error_of(added), invalid);
     assert!(auth.node.image().kv_auth().user("two").is_none());
-    auth.user_add(by("root", add_hashed("two", HASHED)))
+    auth.user_add(request_as("root", add_hashed("two", HASHED)))
         .await
         .expect("a user");
     assert!(log_in(&auth, "two", "").await.is_err());
@@ -409,11 +469,11 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
         password: String::new(),
         hashed_password: hashed_password.to_owned(),
     };
-    auth.user_change_password(by("root", change(HASHED)))
+    auth.user_change_password(request_as("root", change(HASHED)))
         .await
         .expect("a change");
     assert_eq!(
-        told(auth.user_change_password(by("root", change("?"))).await),
+        error_of(auth.user_change_password(request_as("root", change("?"))).await),
         invalid
     );
     log_in(&auth, "one", "U*U").await.expect("the hashed password");
@@ -422,7 +482,7 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
 #[tokio::test]
 async fn bcrypt_waits_until_every_replica_has_it_and_older_hashes_keep_working() {
     use quorate_replica::machine::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
-    let node = Memory::of_the_first_level();
+    let node = TestNode::at_first_feature_level();
     let raise = |level| {
         assert!(matches!(
             node.apply(&Command::RaiseFeatureLevel { level }),
@@ -433,13 +493,13 @@ async fn bcrypt_waits_until_every_replica_has_it_and_older_hashes_keep_working()
     let auth = Auth::new(node.clone(), Guard::new(), TaskTracker::new(), Handle::current());
     raise(ETCD_OPERATIONS - 1);
     enable(&node);
-    let added = auth.user_add(by("root", add_hashed("old", HASHED))).await;
-    assert_eq!(told(added).0, Code::FailedPrecondition);
-    auth.user_add(by("root", add("old", "secret")))
+    let added = auth.user_add(request_as("root", add_hashed("old", HASHED))).await;
+    assert_eq!(error_of(added).0, Code::FailedPrecondition);
+    auth.user_add(request_as("root", add("old", "secret")))
         .await
         .expect("a user");
     raise(ETCD_OPERATIONS);
-    auth.user_add(by("root", add("new", "secret")))
+    auth.user_add(request_as("root", add("new", "secret")))
         .await
         .expect("a user");
     assert_eq!((kind("old"), kind("new")), (Some(Pbkdf2HmacSha512), Some(Bcrypt)));

@@ -1,13 +1,13 @@
-//! Tokens: what a user shows instead of its password.
+//! Signed auth tokens.
 //!
-//! Promises: only who knows the group's secret can make one, every replica can check one by itself, and none can be changed
-//! unnoticed. In etcd a simple token is a number that every member has to remember; this one says itself whose it is, which
-//! auth revision the user had proved itself at and when that was, so that neither a new leader nor a replica that was away
-//! costs anybody a login. Left out on purpose: until when a token is good ([`super::seen`]), and whether its user is still there,
-//! which is asked of the state it is used on.
+//! Issuing or changing a token requires the cluster's secret, and every replica can verify one locally.
+//! etcd's simple token is a number that every member must remember. This token contains the user, the auth
+//! revision of the login and the issue time, so it also works at a new leader or at a replica that missed the
+//! login. [`super::seen`] decides whether it has expired, and the guard checks that its user still exists.
 //!
-//! A token is hexadecimal, because it travels in the head of calls: one byte of format (1), when it was given (8 bytes,
-//! big-endian, Unix milliseconds), the auth revision (8 bytes, big-endian), the user's name, and HMAC-SHA-256 of all that.
+//! A token is hexadecimal, because it is sent in a header. It consists of a format byte (1), the issue time
+//! (8 bytes, big-endian, Unix milliseconds), the auth revision (8 bytes, big-endian), the user name, and an
+//! HMAC-SHA-256 of all of these.
 
 use quorate_replica::machine::{KvCaller, KvSecret};
 use ring::hmac;
@@ -16,16 +16,16 @@ use ring::hmac;
 pub(super) const HEADERS: [&str; 2] = ["token", "authorization"];
 
 const FORMAT: u8 = 1;
-/// In front of the name.
-const HEAD_BYTES: usize = 17;
+/// The size of the fields before the user name.
+const HEADER_BYTES: usize = 17;
 const MAC_BYTES: usize = 32;
 
-/// A token that is the group's own.
+/// A token whose signature has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Token {
-    pub(super) by: KvCaller,
-    pub(super) given_ms: u64,
-    /// Tells tokens apart.
+    pub(super) caller: KvCaller,
+    pub(super) issued_ms: u64,
+    /// Identifies the token: the first 16 bytes of its HMAC.
     pub(super) id: u128,
 }
 
@@ -33,36 +33,46 @@ fn key(secret: &KvSecret) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, &secret.0)
 }
 
-/// A new one.
-pub(super) fn give(secret: &KvSecret, by: &KvCaller, now_ms: u64) -> String {
-    let mut token = Vec::with_capacity(HEAD_BYTES + by.user.len() + MAC_BYTES);
+/// Creates a signed token.
+pub(super) fn issue(secret: &KvSecret, caller: &KvCaller, now_ms: u64) -> String {
+    let mut token = Vec::with_capacity(HEADER_BYTES + caller.user.len() + MAC_BYTES);
     token.push(FORMAT);
     token.extend_from_slice(&now_ms.to_be_bytes());
-    token.extend_from_slice(&by.revision.to_be_bytes());
-    token.extend_from_slice(by.user.as_bytes());
+    token.extend_from_slice(&caller.revision.to_be_bytes());
+    token.extend_from_slice(caller.user.as_bytes());
     let mac = hmac::sign(&key(secret), &token);
     token.extend_from_slice(mac.as_ref());
     base16ct::lower::encode_string(&token)
 }
 
-/// What a token says; `None` when it is none of this secret.
-pub(super) fn read(secret: &KvSecret, token: &str) -> Option<Token> {
+/// The user that a token names. The signature is not checked.
+pub(super) fn claimed_user(token: &str) -> Option<Vec<u8>> {
     let token = base16ct::lower::decode_vec(token).ok()?;
-    let (said, mac) = token.split_at_checked(token.len().checked_sub(MAC_BYTES)?)?;
-    hmac::verify(&key(secret), said, mac).ok()?;
-    let (head, user) = said.split_at_checked(HEAD_BYTES)?;
-    let (format, numbers) = head.split_first()?;
+    Some(
+        token
+            .get(HEADER_BYTES..token.len().checked_sub(MAC_BYTES)?)?
+            .to_vec(),
+    )
+}
+
+/// Parses a token. `None` if it is malformed or was not signed with `secret`.
+pub(super) fn verify(secret: &KvSecret, token: &str) -> Option<Token> {
+    let token = base16ct::lower::decode_vec(token).ok()?;
+    let (payload, mac) = token.split_at_checked(token.len().checked_sub(MAC_BYTES)?)?;
+    hmac::verify(&key(secret), payload, mac).ok()?;
+    let (header, user) = payload.split_at_checked(HEADER_BYTES)?;
+    let (format, numbers) = header.split_first()?;
     if *format != FORMAT {
         return None;
     }
-    let (given_ms, revision) = numbers.split_at_checked(8)?;
+    let (issued_ms, revision) = numbers.split_at_checked(8)?;
     let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
     Some(Token {
-        by: KvCaller {
+        caller: KvCaller {
             user: String::from_utf8(user.to_vec()).ok()?,
             revision: number(revision)?,
         },
-        given_ms: number(given_ms)?,
+        issued_ms: number(issued_ms)?,
         id: u128::from_be_bytes(mac.get(..16)?.try_into().ok()?),
     })
 }
@@ -77,36 +87,36 @@ mod tests {
         KvSecret(Bytes::from(vec![byte; 32]))
     }
 
-    fn by(user: &str) -> KvCaller {
+    fn caller(user: &str) -> KvCaller {
         let user = user.to_owned();
         KvCaller { user, revision: 9 }
     }
 
     #[test]
-    fn what_is_given_is_read_back() {
+    fn an_issued_token_round_trips() {
         for user in ["root", "", "é"] {
-            let token = give(&secret(1), &by(user), 1_234);
+            let token = issue(&secret(1), &caller(user), 1_234);
             assert!(token.is_ascii(), "{token}");
-            let read = read(&secret(1), &token).expect("its own");
-            assert_eq!((read.by, read.given_ms), (by(user), 1_234));
+            let verified = verify(&secret(1), &token).expect("the signature is valid");
+            assert_eq!((verified.caller, verified.issued_ms), (caller(user), 1_234));
         }
-        let id = |now_ms| read(&secret(1), &give(&secret(1), &by("a"), now_ms)).map(|token| token.id);
+        let id = |now_ms| verify(&secret(1), &issue(&secret(1), &caller("a"), now_ms)).map(|token| token.id);
         assert_ne!(id(1), id(2));
     }
 
     #[test]
-    fn what_was_changed_or_is_of_another_secret_is_none() {
-        let token = give(&secret(1), &by("root"), 1_234);
-        assert_eq!(read(&secret(2), &token), None);
+    fn a_modified_token_or_another_secret_fails_verification() {
+        let token = issue(&secret(1), &caller("root"), 1_234);
+        assert_eq!(verify(&secret(2), &token), None);
         for at in 0..token.len() {
             let mut changed = token.clone().into_bytes();
             changed[at] = if changed[at] == b'0' { b'1' } else { b'0' };
             let changed = String::from_utf8(changed).expect("digits");
-            assert_eq!(read(&secret(1), &changed), None, "{at}");
-            assert_eq!(read(&secret(1), &token[..at]), None, "{at}");
+            assert_eq!(verify(&secret(1), &changed), None, "{at}");
+            assert_eq!(verify(&secret(1), &token[..at]), None, "{at}");
         }
         for other in ["", "0", "zz", "AbCdEfGhIjKlMnOp.7", &token.to_uppercase()] {
-            assert_eq!(read(&secret(1), other), None, "{other}");
+            assert_eq!(verify(&secret(1), other), None, "{other}");
         }
     }
 }

@@ -1,14 +1,15 @@
-//! What `Lock` and `Election` have in common: contestants queue up, and whoever has stood for longest has it.
+//! The wait queue that `Lock` and `Election` share. Waiters queue by create revision, and the oldest key
+//! holds the lock or leads the election. There is no fairness beyond that order.
 //!
-//! Promises, as etcd: a place in the queue is a key that hangs on a lease ([`queue`]); a contestant is told of its turn
-//! behind a read that includes everything acknowledged and shows its key. Whoever is not told of it leaves no key: not when
-//! its client goes away or its time is over, be it while its key was being written. A change of leader ends nothing: who
-//! waits looks at this replica's own state, and only when the next one before it is gone. Beyond etcd: how many may wait is
-//! bounded; who has lost its key is told at once, not when its turn would have been.
+//! As in etcd, each waiter has a key that is attached to a lease ([`queue`]), and a linearizable operation
+//! confirms that key before the call succeeds. If the client disconnects or times out, its key is deleted,
+//! even if it was still being written. A leader change interrupts no wait: a waiter rechecks this replica's
+//! local state when its predecessor's key or its own changes. Unlike in etcd, the number of waiters is
+//! bounded, and a waiter whose key is deleted fails at once instead of when it reaches the front.
 //!
-//! Reads and writes go through `KV` and `Lease`, as the caller's own calls would, with its token: who may lock or lead is who may
-//! read the queue and write its own key. A place stays until its lease ends when its user may not delete it any more. Left out
-//! on purpose: fairness beyond that order.
+//! Reads and writes go through `KV` and `Lease` with the caller's token. So a user needs permission to read
+//! the queue and to write its own key. If the user may no longer delete that key, it stays until its lease
+//! ends.
 
 pub(crate) mod queue;
 #[cfg(test)]
@@ -32,144 +33,155 @@ use tokio_util::task::TaskTracker;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::error::{self, Lost};
+use crate::error::{self, ConcurrencyError};
 use crate::kv::Kv;
 use crate::lease::Lease;
 use crate::limits::CONTESTANTS_MAX;
 use crate::node::Node;
 use crate::watch::Watch;
-use queue::{Place, Queue, Standing, Taken};
+use queue::{Place, Queue, QueuePosition, Taken};
 
-/// Time to live of a lease that a contestant without one gets, seconds.
+/// The TTL of the lease that is granted to a waiter without one, in seconds.
 const LEASE_TTL_S: i64 = 60;
-/// For giving up a place; after that, it goes when its lease ends. Below what a server that closes waits for its tasks.
-const GIVE_UP_WITHIN: Duration = Duration::from_secs(3);
+/// The timeout for deleting a waiter's key, after which the key stays until its lease ends. It is shorter
+/// than the time that a stopping server waits for its tasks.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// See the module.
-pub(crate) struct Contests<N> {
+/// Runs the waiters of all locks and elections at this replica.
+pub(crate) struct WaitQueues<N> {
     kv: Kv<N>,
     lease: Arc<Lease<N>>,
     pub(crate) watch: Arc<Watch<N>>,
-    seats: Arc<Semaphore>,
-    ending: CancellationToken,
+    permits: Arc<Semaphore>,
+    shutdown: CancellationToken,
     tasks: TaskTracker,
 }
 
-/// Who wants what.
+/// A request to acquire a lock or to campaign in an election.
 #[derive(Debug, Clone)]
-pub(crate) struct Entry {
-    /// Of the lock or election.
+pub(crate) struct Waiter {
+    /// The name of the lock or election.
     pub(crate) name: Bytes,
-    /// 0: a new one.
+    /// The lease id, or 0 to grant a new lease.
     pub(crate) lease: i64,
-    /// What stands in its key, also when that is there already.
-    pub(crate) says: Option<Bytes>,
+    /// The value for the waiter's key. If the key exists already, its value is replaced.
+    pub(crate) value: Option<Bytes>,
 }
 
-/// It was a contestant's turn.
+/// The result for a waiter that has reached the front of its queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Won {
+pub(crate) struct Acquired {
     pub(crate) place: Place,
     pub(crate) lease: i64,
-    /// When the place was taken.
-    pub(crate) entered: ResponseHeader,
-    /// When it was seen to be the first.
+    /// The header of the transaction that enqueued the waiter.
+    pub(crate) enqueue_header: ResponseHeader,
+    /// The header of the response that confirmed that the waiter is first.
     pub(crate) header: ResponseHeader,
 }
 
-impl<N: Node> Contests<N> {
-    /// Over the other services; what it waits for ends with `ending`, in tasks that are left to `tasks`.
+impl<N: Node> WaitQueues<N> {
+    /// Waiters run in `tasks`, and fail when `shutdown` is cancelled.
     pub(crate) fn new(
         kv: Kv<N>,
         lease: Arc<Lease<N>>,
         watch: Arc<Watch<N>>,
-        ending: CancellationToken,
+        shutdown: CancellationToken,
         tasks: TaskTracker,
     ) -> Self {
-        let seats = Arc::new(Semaphore::new(CONTESTANTS_MAX));
+        let permits = Arc::new(Semaphore::new(CONTESTANTS_MAX));
         Self {
             kv,
             lease,
             watch,
-            seats,
-            ending,
+            permits,
+            shutdown,
             tasks,
         }
     }
 
-    /// Queues up and waits for its turn. In a task, because whoever drops this call still has a key to be deleted.
-    pub(crate) async fn enter(self: &Arc<Self>, call: MetadataMap, entry: Entry) -> Result<Won, Status> {
-        let seat = self.seat()?;
-        let gone = CancellationToken::new();
-        let _until_dropped = gone.clone().drop_guard();
-        let contests = Arc::clone(self);
-        let contest = self.tasks.spawn(async move {
-            let won = contests.contest(&call, entry, &gone).await;
-            drop(seat);
-            won
+    /// Joins the queue and waits until the waiter is first. This runs in a task, which deletes the key if the
+    /// call is dropped.
+    pub(crate) async fn acquire(
+        self: &Arc<Self>,
+        metadata: MetadataMap,
+        waiter: Waiter,
+    ) -> Result<Acquired, Status> {
+        let permit = self.try_permit()?;
+        let cancelled = CancellationToken::new();
+        let _until_dropped = cancelled.clone().drop_guard();
+        let queues = Arc::clone(self);
+        let task = self.tasks.spawn(async move {
+            let acquired = queues.enqueue_and_wait(&metadata, waiter, &cancelled).await;
+            drop(permit);
+            acquired
         });
-        contest.await.unwrap_or_else(|_| Err(error::stopped()))
+        task.await.unwrap_or_else(|_| Err(error::stopped()))
     }
 
-    async fn contest(
+    async fn enqueue_and_wait(
         &self,
-        call: &MetadataMap,
-        entry: Entry,
-        gone: &CancellationToken,
-    ) -> Result<Won, Status> {
-        // From its beginning on, for the time that its place takes counts.
-        let too_late = elapsed(timeout_of(call));
-        let (lease, is_ours) = self.session(call, entry.lease).await?;
-        let turn = async {
-            let queue = Queue::of(&entry.name);
+        metadata: &MetadataMap,
+        waiter: Waiter,
+        cancelled: &CancellationToken,
+    ) -> Result<Acquired, Status> {
+        // Start the timer first, because the time to write the key counts too.
+        let timed_out = sleep_or_pend(timeout_of(metadata));
+        let (lease, is_new_lease) = self.lease_or_grant(metadata, waiter.lease).await?;
+        let attempt = async {
+            let queue = Queue::of(&waiter.name);
             let key = queue.key(lease);
-            let taken = self.take_place(call, &queue, &key, &entry, lease).await;
+            let taken = self.enqueue(metadata, &queue, &key, &waiter, lease).await;
             let taken = match taken {
                 Ok(taken) => taken,
                 Err(status) => return Err((None, status)),
             };
             let (header, created, is_first) = (taken.header, taken.created, taken.is_first);
             let place = Place { queue, key, created };
-            let news = entry
-                .says
-                .filter(|says| taken.found.is_some_and(|found| found != *says));
-            let waits = async {
-                if let Some(news) = news {
-                    self.say(call, &place, &news, lease).await?;
+            let new_value = waiter
+                .value
+                .filter(|value| taken.found.is_some_and(|found| found != *value));
+            let wait = async {
+                if let Some(new_value) = new_value {
+                    self.proclaim(metadata, &place, &new_value, lease).await?;
                 }
                 match is_first {
                     true => Ok(header),
-                    false => self.turn_of(call, &place).await,
+                    false => self.wait_until_first(metadata, &place).await,
                 }
             };
             let waited = tokio::select! {
                 biased;
-                () = gone.cancelled() => Err(Status::cancelled("context canceled")),
-                () = self.ending.cancelled() => Err(error::stopped()),
-                () = too_late => Err(error::too_late()),
-                now = waits => now,
+                () = cancelled.cancelled() => Err(Status::cancelled("context canceled")),
+                () = self.shutdown.cancelled() => Err(error::stopped()),
+                () = timed_out => Err(error::deadline_exceeded()),
+                confirmed = wait => confirmed,
             };
             match waited {
-                Ok(now) => Ok(Won {
+                Ok(confirmed) => Ok(Acquired {
                     place,
                     lease,
-                    entered: header,
-                    header: now,
+                    enqueue_header: header,
+                    header: confirmed,
                 }),
                 Err(status) => Err((Some(place), status)),
             }
         };
-        match turn.await {
-            Ok(won) => Ok(won),
+        match attempt.await {
+            Ok(acquired) => Ok(acquired),
             Err((place, status)) => {
-                self.give_up(call, place, is_ours.then_some(lease)).await;
+                self.clean_up(metadata, place, is_new_lease.then_some(lease))
+                    .await;
                 Err(status)
             }
         }
     }
 
-    /// The lease that was named, or a new one; and whether it is a new one.
-    pub(crate) async fn session(&self, call: &MetadataMap, lease: i64) -> Result<(i64, bool), Status> {
+    /// Returns `lease`, or grants a new lease if it is 0. The flag is true for a new lease.
+    pub(crate) async fn lease_or_grant(
+        &self,
+        metadata: &MetadataMap,
+        lease: i64,
+    ) -> Result<(i64, bool), Status> {
         if lease != 0 {
             return Ok((lease, false));
         }
@@ -177,68 +189,78 @@ impl<N: Node> Contests<N> {
             ttl: LEASE_TTL_S,
             id: 0,
         };
-        let granted = self.lease.lease_grant(as_of(call, request)).await;
-        let granted = granted.map_err(error::second_hand)?;
+        let mut request = request_with(metadata, request);
+        // A request id identifies one write, and belongs to the write that follows this grant.
+        request.metadata_mut().remove(crate::proxy::REQUEST_ID);
+        let granted = self.lease.lease_grant(request).await;
+        let granted = granted.map_err(error::from_internal_call)?;
         Ok((granted.into_inner().id, true))
     }
 
-    async fn take_place(
+    async fn enqueue(
         &self,
-        call: &MetadataMap,
+        metadata: &MetadataMap,
         queue: &Queue,
         key: &Bytes,
-        entry: &Entry,
+        waiter: &Waiter,
         lease: i64,
     ) -> Result<Taken, Status> {
-        let value = entry.says.clone().unwrap_or_default();
-        let response = self.txn(call, queue.take_place(key, &value, lease)).await?;
+        let value = waiter.value.clone().unwrap_or_default();
+        let response = self.txn(metadata, queue.take_place(key, &value, lease)).await?;
         Taken::of(response).ok_or_else(error::unexpected)
     }
 
-    /// Waits until nobody is before a place, and gives the head of a read that shows it.
-    async fn turn_of(&self, call: &MetadataMap, place: &Place) -> Result<ResponseHeader, Status> {
-        let mut notices = self.watch.notices().map_err(error::full)?;
-        notices.also(&place.key).map_err(error::full)?;
-        let mut awaited: Option<Bytes> = None;
+    /// Waits until the waiter has no predecessor. Returns the header of a linearizable read that finds its
+    /// key.
+    async fn wait_until_first(
+        &self,
+        metadata: &MetadataMap,
+        place: &Place,
+    ) -> Result<ResponseHeader, Status> {
+        let mut notifier = self.watch.key_notifier().map_err(error::full)?;
+        notifier.subscribe(&place.key).map_err(error::full)?;
+        let mut watched: Option<Bytes> = None;
         loop {
-            // Behind the subscription, so that what happens later is told.
+            // Read the state after subscribing, so that no later change is missed.
             let image = self.watch.image()?;
-            let standing = place.standing(&image);
-            // A whole state is not held on to while this waits.
+            let position = place.position_in(&image);
+            // Do not hold an image while waiting.
             drop(image);
-            match standing.map_err(|refusal| error::refused(&refusal))? {
-                Standing::Lost => return Err(error::lost(Lost::SessionExpired)),
-                Standing::First => break,
-                Standing::Behind(before) if awaited.as_ref() == Some(&before) => notices.changed().await,
-                Standing::Behind(before) => {
-                    if let Some(gone) = awaited.take() {
-                        notices.no_longer(&gone);
+            match position.map_err(|rejection| error::rejected(&rejection))? {
+                QueuePosition::Lost => return Err(error::concurrency(ConcurrencyError::SessionExpired)),
+                QueuePosition::First => break,
+                QueuePosition::Behind(predecessor) if watched.as_ref() == Some(&predecessor) => {
+                    notifier.changed().await
+                }
+                QueuePosition::Behind(predecessor) => {
+                    if let Some(previous) = watched.take() {
+                        notifier.unsubscribe(&previous);
                     }
-                    notices.also(&before).map_err(error::full)?;
-                    awaited = Some(before);
+                    notifier.subscribe(&predecessor).map_err(error::full)?;
+                    watched = Some(predecessor);
                 }
             }
         }
-        let response = self.range(call, place.read()).await?;
+        let response = self.range(metadata, place.read()).await?;
         place
-            .held(&response)
-            .ok_or_else(|| error::lost(Lost::SessionExpired))
+            .header_if_queued(&response)
+            .ok_or_else(|| error::concurrency(ConcurrencyError::SessionExpired))
     }
 
-    /// Leaves nothing behind, if that can be done soon.
-    async fn give_up(&self, call: &MetadataMap, place: Option<Place>, lease: Option<i64>) {
-        let giving_up = async {
+    /// Tries to revoke the lease that was granted for the waiter, or else to delete its key.
+    async fn clean_up(&self, metadata: &MetadataMap, place: Option<Place>, lease: Option<i64>) {
+        let cleanup = async {
             match (lease, place) {
-                // Its keys go with it.
+                // Revoking the lease deletes its keys.
                 (Some(id), _) => {
-                    let request = as_of(call, LeaseRevokeRequest { id });
+                    let request = request_with(metadata, LeaseRevokeRequest { id });
                     self.lease.lease_revoke(request).await.map(drop)
                 }
-                (None, Some(place)) => self.txn(call, place.give_up()).await.map(drop),
+                (None, Some(place)) => self.txn(metadata, place.give_up()).await.map(drop),
                 (None, None) => Ok(()),
             }
         };
-        match timeout(GIVE_UP_WITHIN, giving_up).await {
+        match timeout(CLEANUP_TIMEOUT, cleanup).await {
             Ok(Ok(())) => {}
             Ok(Err(status)) => {
                 tracing::debug!(%status, "could not delete a waiter's key; it stays until its lease ends")
@@ -247,63 +269,73 @@ impl<N: Node> Contests<N> {
         }
     }
 
-    /// Says something else at a place.
-    pub(crate) async fn say(
+    /// Replaces the value of a waiter's key, if the key still has the same create revision.
+    pub(crate) async fn proclaim(
         &self,
-        call: &MetadataMap,
+        metadata: &MetadataMap,
         place: &Place,
         value: &Bytes,
         lease: i64,
     ) -> Result<Option<ResponseHeader>, Status> {
-        let response = self.txn(call, place.say(value, lease)).await?;
+        let response = self.txn(metadata, place.say(value, lease)).await?;
         match response.succeeded {
             true => Ok(response.header),
-            false => Err(error::lost(Lost::NotLeader)),
+            false => Err(error::concurrency(ConcurrencyError::NotLeader)),
         }
     }
 
-    pub(crate) async fn txn(&self, call: &MetadataMap, request: TxnRequest) -> Result<TxnResponse, Status> {
-        told(self.kv.txn(as_of(call, request)).await)
+    pub(crate) async fn txn(
+        &self,
+        metadata: &MetadataMap,
+        request: TxnRequest,
+    ) -> Result<TxnResponse, Status> {
+        into_message(self.kv.txn(request_with(metadata, request)).await)
     }
 
     pub(crate) async fn range(
         &self,
-        call: &MetadataMap,
+        metadata: &MetadataMap,
         request: RangeRequest,
     ) -> Result<RangeResponse, Status> {
-        told(self.kv.range(as_of(call, request)).await)
+        into_message(self.kv.range(request_with(metadata, request)).await)
     }
 
-    pub(crate) async fn delete(&self, call: &MetadataMap, key: Bytes) -> Result<DeleteRangeResponse, Status> {
+    pub(crate) async fn delete(
+        &self,
+        metadata: &MetadataMap,
+        key: Bytes,
+    ) -> Result<DeleteRangeResponse, Status> {
         let request = DeleteRangeRequest {
             key,
             ..DeleteRangeRequest::default()
         };
-        told(self.kv.delete_range(as_of(call, request)).await)
+        into_message(self.kv.delete_range(request_with(metadata, request)).await)
     }
 
-    /// For as long as somebody waits, or is told of an election.
-    pub(crate) fn seat(&self) -> Result<OwnedSemaphorePermit, Status> {
-        let seat = Arc::clone(&self.seats).try_acquire_owned();
-        seat.map_err(|_| error::too_many_requests())
+    /// Takes one of the permits that bound the number of waiters and election observers.
+    pub(crate) fn try_permit(&self) -> Result<OwnedSemaphorePermit, Status> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        permit.map_err(|_| error::too_many_requests())
     }
 }
 
-/// A request as if the caller had sent it.
-fn as_of<T>(call: &MetadataMap, request: T) -> Request<T> {
+/// Builds an internal request with the caller's metadata.
+fn request_with<T>(metadata: &MetadataMap, request: T) -> Request<T> {
     let mut request = Request::new(request);
-    request.metadata_mut().clone_from(call);
+    request.metadata_mut().clone_from(metadata);
     request
 }
 
-fn told<T>(answer: Result<Response<T>, Status>) -> Result<T, Status> {
-    answer.map(Response::into_inner).map_err(error::second_hand)
+fn into_message<T>(result: Result<Response<T>, Status>) -> Result<T, Status> {
+    result
+        .map(Response::into_inner)
+        .map_err(error::from_internal_call)
 }
 
-/// Waits until the caller does not any more.
-async fn elapsed(patience: Option<Duration>) {
-    match patience {
-        Some(patience) => sleep(patience).await,
+/// Sleeps for `duration`, or forever if it is `None`.
+async fn sleep_or_pend(duration: Option<Duration>) {
+    match duration {
+        Some(duration) => sleep(duration).await,
         None => std::future::pending().await,
     }
 }

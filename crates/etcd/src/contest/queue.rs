@@ -1,8 +1,8 @@
-//! The queue as keys: what they are called, how a place in it is taken, and what a state says of one. Pure.
+//! The keys of a lock or election queue, and the requests that read and change them. This module does no I/O.
 //!
-//! Promises: keys are named as etcd's own client names them, so that who queues up with etcdctl and who does it through a
-//! service wait for one another; a place counts from the revision at which its key was created. Once a state shows that
-//! nobody is before a place, no later state shows somebody there, so whoever has seen it in an old state may go on.
+//! Keys are named as etcd's Go client names them, so client-side locks such as etcdctl's and server-side
+//! locks exclude each other. Waiters are ordered by the create revision of their keys. A waiter without a
+//! predecessor never gets one, so it is safe to learn that from a stale state.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -19,59 +19,64 @@ use crate::convert::unsigned;
 
 /// The keys of one lock or election.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Queue {
-    /// What all of them begin with.
+pub struct Queue {
+    /// The prefix of all keys in the queue.
     pub(crate) prefix: Bytes,
-    /// The first key behind them.
+    /// The exclusive end of their range.
     pub(crate) end: Bytes,
 }
 
-/// A place in a queue.
+/// A waiter's entry in a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
-    pub(crate) queue: Queue,
-    pub(crate) key: Bytes,
-    /// The revision at which the key came into being. The lowest is the first.
-    pub(crate) created: i64,
+pub struct Place {
+    /// The queue.
+    pub queue: Queue,
+    /// The waiter's key.
+    pub key: Bytes,
+    /// The key's create revision. The waiter with the lowest is first.
+    pub created: i64,
 }
 
-/// How a place was taken.
+/// The result of joining a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Taken {
-    pub(super) header: ResponseHeader,
-    pub(super) created: i64,
-    /// It was there already, with this value.
-    pub(super) found: Option<Bytes>,
-    /// Nobody is before it.
-    pub(super) is_first: bool,
+pub struct Taken {
+    /// The header of the transaction.
+    pub header: ResponseHeader,
+    /// See [`Place::created`].
+    pub created: i64,
+    /// The key's value, if the key existed already.
+    pub found: Option<Bytes>,
+    /// Whether the waiter has no predecessor.
+    pub is_first: bool,
 }
 
-/// What a state says of a place.
+/// A waiter's position in its queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum QueuePosition {
     First,
-    /// This is the key of the next one before it.
+    /// The waiter is behind the predecessor with this key.
     Behind(Bytes),
-    /// It is not there any more.
+    /// The waiter's key was deleted.
     Lost,
 }
 
 impl Queue {
-    pub(crate) fn of(name: &[u8]) -> Self {
+    /// The queue of the lock or election with this name.
+    pub fn of(name: &[u8]) -> Self {
         Self {
             prefix: [name, b"/"].concat().into(),
             end: [name, b"0"].concat().into(),
         }
     }
 
-    /// The key of whoever has this lease: in hexadecimal with a sign, as Go prints it.
-    pub(crate) fn key(&self, lease: i64) -> Bytes {
+    /// The key of the waiter with this lease. The id is in signed hexadecimal, as Go prints it.
+    pub fn key(&self, lease: i64) -> Bytes {
         let sign = if lease < 0 { "-" } else { "" };
         let number = format!("{sign}{:x}", lease.unsigned_abs());
         [&self.prefix, number.as_bytes()].concat().into()
     }
 
-    /// The read of the first one.
+    /// A read of the first waiter's key.
     pub(crate) fn first(&self) -> RangeRequest {
         RangeRequest {
             key: self.prefix.clone(),
@@ -83,12 +88,12 @@ impl Queue {
         }
     }
 
-    /// Takes the last place, unless the key is there; and reads who is the first.
-    pub(super) fn take_place(&self, key: &Bytes, value: &Bytes, lease: i64) -> TxnRequest {
+    /// A transaction that creates the waiter's key unless it exists, and reads the first waiter's key.
+    pub fn take_place(&self, key: &Bytes, value: &Bytes, lease: i64) -> TxnRequest {
         let first = || op(Request::RequestRange(self.first()));
         let put = Request::RequestPut(put(key, value, lease));
         TxnRequest {
-            compare: vec![was_created(key, 0)],
+            compare: vec![create_revision_is(key, 0)],
             success: vec![op(put), first()],
             failure: vec![op(Request::RequestRange(read(key))), first()],
         }
@@ -96,8 +101,8 @@ impl Queue {
 }
 
 impl Taken {
-    /// What the transaction of [`Queue::take_place`] was answered; `None` when that is no answer to it.
-    pub(super) fn of(response: TxnResponse) -> Option<Self> {
+    /// Parses the response to [`Queue::take_place`]. `None` if it has another shape.
+    pub fn of(response: TxnResponse) -> Option<Self> {
         let header = response.header?;
         let mut ranges = response.responses.into_iter().filter_map(|op| match op.response {
             Some(Response::ResponseRange(range)) => Some(range),
@@ -120,8 +125,8 @@ impl Taken {
 }
 
 impl Place {
-    /// What `image` says of it.
-    pub(super) fn standing(&self, image: &Image) -> Result<Standing, Refusal> {
+    /// The waiter's position in `image`.
+    pub(super) fn position_in(&self, image: &Image) -> Result<QueuePosition, Refusal> {
         let created = unsigned(self.created);
         let own = KvRange {
             key: self.key.clone(),
@@ -130,50 +135,67 @@ impl Place {
         };
         let own = image.kv_range(&own)?;
         if own.rows.first().map(|row| row.row.create_revision.0) != Some(created) {
-            return Ok(Standing::Lost);
+            return Ok(QueuePosition::Lost);
         }
-        let before = KvRange {
+        let predecessor = KvRange {
             key: self.queue.prefix.clone(),
             range_end: self.queue.end.clone(),
             limit: 1,
             order: KvOrder::Descend,
             target: KvTarget::Create,
             keys_only: true,
-            // There is no revision 0, so this bounds always.
+            // 0 would mean no upper bound.
             max_create_revision: created.saturating_sub(1).max(1),
             ..KvRange::default()
         };
-        let before = image.kv_range(&before)?.rows.into_iter().next();
-        Ok(before.map_or(Standing::First, |row| Standing::Behind(row.key)))
+        let predecessor = image.kv_range(&predecessor)?.rows.into_iter().next();
+        Ok(predecessor.map_or(QueuePosition::First, |row| QueuePosition::Behind(row.key)))
     }
 
-    /// Says something else there, if it is still this place.
-    pub(crate) fn say(&self, value: &Bytes, lease: i64) -> TxnRequest {
-        self.if_there(Request::RequestPut(put(&self.key, value, lease)))
+    /// A transaction that replaces the key's value, if the key still has the same create revision.
+    pub fn say(&self, value: &Bytes, lease: i64) -> TxnRequest {
+        self.if_still_queued(Request::RequestPut(put(&self.key, value, lease)))
     }
 
-    /// Gives it up, if it is still this place.
-    pub(crate) fn give_up(&self) -> TxnRequest {
-        self.if_there(Request::RequestDeleteRange(DeleteRangeRequest {
+    /// A transaction that deletes the key, if it still has the same create revision.
+    pub fn give_up(&self) -> TxnRequest {
+        self.if_still_queued(Request::RequestDeleteRange(DeleteRangeRequest {
             key: self.key.clone(),
             ..DeleteRangeRequest::default()
         }))
     }
 
-    /// Reads its key.
+    /// A transaction that reads the waiter's key and then its predecessor's, at one revision.
+    pub fn read_with_predecessor(&self) -> TxnRequest {
+        let predecessor = RangeRequest {
+            sort_order: SortOrder::Descend.into(),
+            max_create_revision: (self.created - 1).max(1),
+            keys_only: true,
+            ..self.queue.first()
+        };
+        TxnRequest {
+            success: [self.read(), predecessor]
+                .map(Request::RequestRange)
+                .map(op)
+                .into(),
+            ..TxnRequest::default()
+        }
+    }
+
+    /// A read of the waiter's key.
     pub(super) fn read(&self) -> RangeRequest {
         read(&self.key)
     }
 
-    /// The head of an answer to [`Self::read`], if the place is there.
-    pub(super) fn held(&self, response: &RangeResponse) -> Option<ResponseHeader> {
+    /// The header of the response to [`Self::read`], if the key still has the same create revision.
+    pub(super) fn header_if_queued(&self, response: &RangeResponse) -> Option<ResponseHeader> {
         let own = response.kvs.first()?;
         response.header.filter(|_| own.create_revision == self.created)
     }
 
-    fn if_there(&self, request: Request) -> TxnRequest {
+    fn if_still_queued(&self, request: Request) -> TxnRequest {
         TxnRequest {
-            compare: vec![was_created(&self.key, self.created)],
+            compare: vec![create_revision_is(&self.key, self.created)],
             success: vec![op(request)],
             failure: Vec::new(),
         }
@@ -202,8 +224,8 @@ fn read(key: &Bytes) -> RangeRequest {
     }
 }
 
-/// The key was created at this revision; 0: it is not there.
-fn was_created(key: &Bytes, revision: i64) -> Compare {
+/// Compares the key's create revision, which is 0 if the key does not exist.
+fn create_revision_is(key: &Bytes, revision: i64) -> Compare {
     Compare {
         key: key.clone(),
         result: CompareResult::Equal.into(),
@@ -216,7 +238,7 @@ fn was_created(key: &Bytes, revision: i64) -> Compare {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Memory;
+    use crate::testing::TestNode;
 
     #[test]
     fn keys_are_named_as_etcds_client_names_them() {
@@ -236,9 +258,10 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_behind_who_came_earlier_whatever_happened_since() {
-        let node = Memory::new();
-        // Created at 2, 3, 5 and 6; the first one says more later, and others are no part of the queue.
+    fn waiters_are_ordered_by_create_revision() {
+        let node = TestNode::new();
+        // The queue's keys are created at revisions 2, 3 and 5. The first is updated later. The last two keys
+        // are outside the queue.
         node.put(&[
             ("q/1", ""),
             ("q/2", ""),
@@ -252,23 +275,19 @@ mod tests {
             key: Bytes::copy_from_slice(key.as_bytes()),
             created,
         };
-        let behind = |key: &str| Standing::Behind(Bytes::copy_from_slice(key.as_bytes()));
+        let behind = |key: &str| QueuePosition::Behind(Bytes::copy_from_slice(key.as_bytes()));
         let cases = [
-            ("the first one", place("q/1", 2), Standing::First),
+            ("the first one", place("q/1", 2), QueuePosition::First),
             ("the second one", place("q/2", 3), behind("q/1")),
             ("the third one", place("q/3", 5), behind("q/2")),
-            ("one that is gone", place("q/4", 9), Standing::Lost),
-            (
-                "one that is gone and there again",
-                place("q/3", 4),
-                Standing::Lost,
-            ),
+            ("a deleted key", place("q/4", 9), QueuePosition::Lost),
+            ("a recreated key", place("q/3", 4), QueuePosition::Lost),
         ];
         for (case, place, want) in cases {
-            assert_eq!(place.standing(&node.image()).expect("a read"), want, "{case}");
+            assert_eq!(place.position_in(&node.image()).expect("a read"), want, "{case}");
         }
-        node.wrote([crate::testing::delete_command("q/2", "")]);
-        let third = place("q/3", 5).standing(&node.image()).expect("a read");
+        node.apply_all([crate::testing::delete_command("q/2", "")]);
+        let third = place("q/3", 5).position_in(&node.image()).expect("a read");
         assert_eq!(third, behind("q/1"));
     }
 }

@@ -1,4 +1,4 @@
-//! Locks on a machine in memory.
+//! Tests of locks on an in-memory node.
 
 use quorate_api::v3lockpb::lock_server::Lock as _;
 use quorate_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
@@ -9,9 +9,9 @@ use tokio::task::{JoinHandle, yield_now};
 use tonic::Code;
 
 use super::*;
-use crate::auth::testing::{by, enable};
+use crate::auth::testing::{enable, request_as};
 use crate::lock::Lock;
-use crate::testing::{Served, bytes, delete_command};
+use crate::testing::{Fixture, bytes, delete_command};
 
 fn request(lease: i64) -> Request<LockRequest> {
     Request::new(LockRequest {
@@ -20,97 +20,122 @@ fn request(lease: i64) -> Request<LockRequest> {
     })
 }
 
-/// A call that goes on by itself.
-fn locking(served: &Served, request: Request<LockRequest>) -> JoinHandle<Result<LockResponse, Status>> {
-    let lock = Lock(Arc::clone(&served.contests));
+/// Starts a lock request in its own task.
+fn spawn_lock(fixture: &Fixture, request: Request<LockRequest>) -> JoinHandle<Result<LockResponse, Status>> {
+    let lock = Lock(Arc::clone(&fixture.queues));
     tokio::spawn(async move { lock.lock(request).await.map(Response::into_inner) })
 }
 
-async fn lock(served: &Served, lease: i64) -> Result<LockResponse, Status> {
-    locking(served, request(lease)).await.expect("no panic")
+async fn lock(fixture: &Fixture, lease: i64) -> Result<LockResponse, Status> {
+    spawn_lock(fixture, request(lease))
+        .await
+        .expect("the task does not panic")
 }
 
-/// The revision in the head, and the key.
-fn held(response: Result<LockResponse, Status>) -> (i64, Bytes) {
+/// The header revision and the key of a successful lock response.
+fn acquired(response: Result<LockResponse, Status>) -> (i64, Bytes) {
     let response = response.expect("the lock");
-    (response.header.expect("a head").revision, response.key)
+    (
+        response.header.expect("the response has a header").revision,
+        response.key,
+    )
 }
 
-fn told<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
-    let status = answer.expect_err("an error");
+fn error_of<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
+    let status = response.expect_err("an error");
     (status.code(), status.message().to_owned())
 }
 
-fn said(code: Code, text: &str) -> (Code, String) {
+fn expected_error(code: Code, text: &str) -> (Code, String) {
     (code, text.to_owned())
 }
 
-fn broken() -> Unavailable {
+fn leader_unavailable() -> Unavailable {
     let (term, leader) = (Term(3), None);
     Unavailable::NotLeader { term, leader }
 }
 
 #[tokio::test]
-async fn who_waits_gets_the_lock_in_the_order_of_asking() {
-    let served = Served::with_leases(&[1, 2, 3]);
-    assert_eq!(held(lock(&served, 1).await), (2, bytes("l/1")));
-    assert_eq!(held(lock(&served, 1).await), (2, bytes("l/1")), "asked again");
-    let second = locking(&served, request(2));
-    served.until("l/2", true).await;
-    let third = locking(&served, request(3));
-    served.until("l/3", true).await;
-    // Neither another key nor another word of the holder ends the wait.
-    served.node.put(&[("l/1", "still"), ("l0", "")]);
+async fn waiters_acquire_the_lock_in_request_order() {
+    let fixture = Fixture::with_leases(&[1, 2, 3]);
+    assert_eq!(acquired(lock(&fixture, 1).await), (2, bytes("l/1")));
+    assert_eq!(
+        acquired(lock(&fixture, 1).await),
+        (2, bytes("l/1")),
+        "locking again is idempotent"
+    );
+    let second = spawn_lock(&fixture, request(2));
+    fixture.wait_for_key("l/2", true).await;
+    let third = spawn_lock(&fixture, request(3));
+    fixture.wait_for_key("l/3", true).await;
+    // Neither an unrelated key nor an update of the holder's key ends the wait.
+    fixture.node.put(&[("l/1", "still"), ("l0", "")]);
     yield_now().await;
     assert!(!second.is_finished() && !third.is_finished());
 
     let unlock = UnlockRequest { key: bytes("l/1") };
-    let unlocked = Lock(Arc::clone(&served.contests))
+    let unlocked = Lock(Arc::clone(&fixture.queues))
         .unlock(Request::new(unlock))
         .await;
-    let header = unlocked.expect("unlocked").into_inner().header.expect("a head");
+    let header = unlocked
+        .expect("unlocked")
+        .into_inner()
+        .header
+        .expect("the response has a header");
     assert_eq!(header.revision, 7);
-    assert_eq!(held(second.await.expect("no panic")), (7, bytes("l/2")));
+    assert_eq!(
+        acquired(second.await.expect("the task does not panic")),
+        (7, bytes("l/2"))
+    );
     assert!(!third.is_finished());
-    // As when it runs out.
-    served.node.wrote([Command::RevokeKvLease { lease: 2 }]);
-    assert_eq!(held(third.await.expect("no panic")), (8, bytes("l/3")));
+    // An expiry has the same effect as this revocation.
+    fixture.node.apply_all([Command::RevokeKvLease { lease: 2 }]);
+    assert_eq!(
+        acquired(third.await.expect("the task does not panic")),
+        (8, bytes("l/3"))
+    );
 }
 
 #[tokio::test]
-async fn one_in_the_middle_goes_and_nobody_gets_ahead() {
-    let served = Served::with_leases(&[1, 2, 3]);
-    held(lock(&served, 1).await);
-    let second = locking(&served, request(2));
-    served.until("l/2", true).await;
-    let third = locking(&served, request(3));
-    served.until("l/3", true).await;
+async fn cancelling_a_waiter_does_not_give_its_successor_the_lock() {
+    let fixture = Fixture::with_leases(&[1, 2, 3]);
+    acquired(lock(&fixture, 1).await);
+    let second = spawn_lock(&fixture, request(2));
+    fixture.wait_for_key("l/2", true).await;
+    let third = spawn_lock(&fixture, request(3));
+    fixture.wait_for_key("l/3", true).await;
     second.abort();
-    served.until("l/2", false).await;
+    fixture.wait_for_key("l/2", false).await;
     yield_now().await;
-    assert!(!third.is_finished(), "the first one is there");
-    served.node.wrote([delete_command("l/1", "")]);
-    assert_eq!(held(third.await.expect("no panic")), (6, bytes("l/3")));
-    served.tasks.close();
-    served.tasks.wait().await;
+    assert!(!third.is_finished(), "the first waiter still holds the lock");
+    fixture.node.apply_all([delete_command("l/1", "")]);
+    assert_eq!(
+        acquired(third.await.expect("the task does not panic")),
+        (6, bytes("l/3"))
+    );
+    fixture.tasks.close();
+    fixture.tasks.wait().await;
 }
 
 #[tokio::test]
-async fn a_client_that_goes_while_its_key_is_written_leaves_none() {
-    let served = Served::with_leases(&[1]);
-    let gone = CancellationToken::new();
-    gone.cancel();
+async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
+    let fixture = Fixture::with_leases(&[1]);
+    let cancelled = CancellationToken::new();
+    cancelled.cancel();
     for (lease, leases) in [(1, 1), (0, 1)] {
-        let entry = Entry {
+        let waiter = Waiter {
             name: bytes("l"),
             lease,
-            says: None,
+            value: None,
         };
-        let contest = served.contests.contest(&MetadataMap::new(), entry, &gone).await;
-        assert_eq!(told(contest).0, Code::Cancelled);
-        assert!(!served.has("l/1"));
+        let result = fixture
+            .queues
+            .enqueue_and_wait(&MetadataMap::new(), waiter, &cancelled)
+            .await;
+        assert_eq!(error_of(result).0, Code::Cancelled);
+        assert!(!fixture.has("l/1"));
         assert_eq!(
-            served.node.image().kv_leases().iter().count(),
+            fixture.node.image().kv_leases().iter().count(),
             leases,
             "its own lease stays"
         );
@@ -118,140 +143,155 @@ async fn a_client_that_goes_while_its_key_is_written_leaves_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_too_long_is_told_and_leaves_no_key() {
-    let served = Served::with_leases(&[1, 2]);
-    held(lock(&served, 1).await);
-    let mut patient = request(2);
-    patient.set_timeout(Duration::from_secs(60));
+async fn a_waiter_that_times_out_leaves_no_key() {
+    let fixture = Fixture::with_leases(&[1, 2]);
+    acquired(lock(&fixture, 1).await);
+    let mut with_timeout = request(2);
+    with_timeout.set_timeout(Duration::from_secs(60));
     let began = tokio::time::Instant::now();
-    let waited = locking(&served, patient).await.expect("no panic");
+    let waited = spawn_lock(&fixture, with_timeout)
+        .await
+        .expect("the task does not panic");
     assert_eq!(
-        told(waited),
-        said(Code::DeadlineExceeded, "context deadline exceeded")
+        error_of(waited),
+        expected_error(Code::DeadlineExceeded, "context deadline exceeded")
     );
     assert_eq!(began.elapsed().as_secs(), 60);
-    assert!(served.has("l/1") && !served.has("l/2"));
+    assert!(fixture.has("l/1") && !fixture.has("l/2"));
 }
 
 #[tokio::test]
-async fn who_loses_its_key_is_told_at_once() {
-    let served = Served::with_leases(&[1, 2, 3]);
-    held(lock(&served, 1).await);
-    let expired = || said(Code::Unknown, "mutex: session is expired");
-    let deleted = locking(&served, request(2));
-    served.until("l/2", true).await;
-    served.node.wrote([delete_command("l/2", "")]);
-    assert_eq!(told(deleted.await.expect("no panic")), expired());
-    let revoked = locking(&served, request(3));
-    served.until("l/3", true).await;
-    served.node.wrote([Command::RevokeKvLease { lease: 3 }]);
-    assert_eq!(told(revoked.await.expect("no panic")), expired());
-    assert!(served.has("l/1"));
+async fn a_waiter_whose_key_is_deleted_fails_at_once() {
+    let fixture = Fixture::with_leases(&[1, 2, 3]);
+    acquired(lock(&fixture, 1).await);
+    let expired = || expected_error(Code::Unknown, "mutex: session is expired");
+    let deleted = spawn_lock(&fixture, request(2));
+    fixture.wait_for_key("l/2", true).await;
+    fixture.node.apply_all([delete_command("l/2", "")]);
+    assert_eq!(
+        error_of(deleted.await.expect("the task does not panic")),
+        expired()
+    );
+    let revoked = spawn_lock(&fixture, request(3));
+    fixture.wait_for_key("l/3", true).await;
+    fixture.node.apply_all([Command::RevokeKvLease { lease: 3 }]);
+    assert_eq!(
+        error_of(revoked.await.expect("the task does not panic")),
+        expired()
+    );
+    assert!(fixture.has("l/1"));
 }
 
 #[tokio::test]
-async fn whoever_has_no_lease_gets_one() {
-    let served = Served::with_leases(&[]);
-    let (_, key) = held(lock(&served, 0).await);
-    let leases = served.node.image().kv_leases();
+async fn a_waiter_without_a_lease_is_granted_one() {
+    let fixture = Fixture::with_leases(&[]);
+    let (_, key) = acquired(lock(&fixture, 0).await);
+    let leases = fixture.node.image().kv_leases();
     let granted = leases.iter().next().expect("a lease");
     assert_eq!(granted.ttl_s, 60);
     assert_eq!(key, format!("l/{:x}", granted.grant.lease));
-    // The second one's goes with its place.
-    let second = locking(&served, request(0));
-    let mut revisions = served.node.kv_revisions().await;
+    // Cancelling the second waiter revokes the lease that it was granted.
+    let second = spawn_lock(&fixture, request(0));
+    let mut revisions = fixture.node.kv_revisions().await;
     revisions
         .wait_for(|revision| revision.0 == 3)
         .await
-        .expect("a place");
+        .expect("the waiter's key is created");
     second.abort();
     revisions
         .wait_for(|revision| revision.0 == 4)
         .await
-        .expect("no place");
-    assert_eq!(served.node.image().kv_leases().iter().count(), 1);
+        .expect("the waiter's key is deleted");
+    assert_eq!(fixture.node.image().kv_leases().iter().count(), 1);
 }
 
 #[tokio::test]
-async fn a_change_of_leader_ends_no_wait() {
-    let served = Served::with_leases(&[1, 2]);
-    held(lock(&served, 1).await);
-    let second = locking(&served, request(2));
-    served.until("l/2", true).await;
-    served.node.breaks(broken());
-    served.node.leads(false);
+async fn a_leader_change_interrupts_no_wait() {
+    let fixture = Fixture::with_leases(&[1, 2]);
+    acquired(lock(&fixture, 1).await);
+    let second = spawn_lock(&fixture, request(2));
+    fixture.wait_for_key("l/2", true).await;
+    fixture.node.fail_with(leader_unavailable());
+    fixture.node.set_has_leader(false);
     yield_now().await;
     assert!(!second.is_finished());
-    served.node.works();
-    served.node.leads(true);
-    served.node.wrote([delete_command("l/1", "")]);
-    assert_eq!(held(second.await.expect("no panic")), (4, bytes("l/2")));
+    fixture.node.recover();
+    fixture.node.set_has_leader(true);
+    fixture.node.apply_all([delete_command("l/1", "")]);
+    assert_eq!(
+        acquired(second.await.expect("the task does not panic")),
+        (4, bytes("l/2"))
+    );
 }
 
 #[tokio::test]
-async fn a_server_that_stops_sends_those_who_wait_elsewhere() {
-    let served = Served::with_leases(&[1, 2]);
-    held(lock(&served, 1).await);
-    let second = locking(&served, request(2));
-    served.until("l/2", true).await;
-    served.ending.cancel();
-    let stopped = said(Code::Unavailable, "etcdserver: server stopped");
-    assert_eq!(told(second.await.expect("no panic")), stopped);
-    assert!(served.has("l/1") && !served.has("l/2"));
+async fn shutdown_fails_waiters_and_deletes_their_keys() {
+    let fixture = Fixture::with_leases(&[1, 2]);
+    acquired(lock(&fixture, 1).await);
+    let second = spawn_lock(&fixture, request(2));
+    fixture.wait_for_key("l/2", true).await;
+    fixture.shutdown.cancel();
+    let stopped = expected_error(Code::Unavailable, "etcdserver: server stopped");
+    assert_eq!(error_of(second.await.expect("the task does not panic")), stopped);
+    assert!(fixture.has("l/1") && !fixture.has("l/2"));
 }
 
 #[tokio::test]
-async fn a_lock_is_for_who_may_do_with_its_keys_what_it_takes() {
-    let served = Served::with_leases(&[1, 2]);
-    enable(&served.node);
-    let asked = |user: &str, name: &str, lease| {
+async fn a_lock_needs_permission_for_its_keys() {
+    let fixture = Fixture::with_leases(&[1, 2]);
+    enable(&fixture.node);
+    let lock_as = |user: &str, name: &str, lease| {
         let name = bytes(name);
-        locking(&served, by(user, LockRequest { name, lease }))
+        spawn_lock(&fixture, request_as(user, LockRequest { name, lease }))
     };
-    let denied = || said(Code::Unknown, "etcdserver: permission denied");
-    let nobody = || said(Code::Unknown, "etcdserver: user name is empty");
+    let denied = || expected_error(Code::Unknown, "etcdserver: permission denied");
+    let no_user = || expected_error(Code::Unknown, "etcdserver: user name is empty");
     let cases = [
-        ("", "b", 1, nobody()),
-        ("", "b", 0, nobody()),
+        ("", "b", 1, no_user()),
+        ("", "b", 0, no_user()),
         ("one", "d", 1, denied()),
         ("one", "z", 0, denied()),
     ];
     for (user, name, lease, want) in cases {
-        let answer = asked(user, name, lease).await.expect("no panic");
-        assert_eq!(told(answer), want, "{user} {name} {lease}");
+        let response = lock_as(user, name, lease).await.expect("the task does not panic");
+        assert_eq!(error_of(response), want, "{user} {name} {lease}");
     }
-    let image = served.node.image();
+    let image = fixture.node.image();
     assert_eq!(image.kv_revision().0, 1, "nothing was written");
     assert_eq!(image.kv_leases().iter().count(), 2, "and no lease is left");
 
-    held(asked("root", "b", 1).await.expect("no panic"));
-    let second = asked("one", "b", 2);
-    served.until("b/2", true).await;
-    let service = Lock(Arc::clone(&served.contests));
-    let let_go = |user: &str, key: &str| service.unlock(by(user, UnlockRequest { key: bytes(key) }));
-    assert_eq!(told(let_go("", "b/1").await), nobody());
-    assert_eq!(told(let_go("one", "d/1").await), denied());
-    assert!(let_go("root", "b/1").await.is_ok());
-    assert_eq!(held(second.await.expect("no panic")).1, bytes("b/2"));
+    acquired(lock_as("root", "b", 1).await.expect("the task does not panic"));
+    let second = lock_as("one", "b", 2);
+    fixture.wait_for_key("b/2", true).await;
+    let service = Lock(Arc::clone(&fixture.queues));
+    let unlock_as =
+        |user: &str, key: &str| service.unlock(request_as(user, UnlockRequest { key: bytes(key) }));
+    assert_eq!(error_of(unlock_as("", "b/1").await), no_user());
+    assert_eq!(error_of(unlock_as("one", "d/1").await), denied());
+    assert!(unlock_as("root", "b/1").await.is_ok());
+    assert_eq!(
+        acquired(second.await.expect("the task does not panic")).1,
+        bytes("b/2")
+    );
 }
 
 #[tokio::test]
-async fn faults_are_told_in_etcds_words() {
-    let served = Served::with_leases(&[1]);
-    let no_lease = said(Code::Unknown, "etcdserver: requested lease not found");
-    assert_eq!(told(lock(&served, 404).await), no_lease);
-    let service = Lock(Arc::clone(&served.contests));
+async fn failed_lock_requests_get_etcds_errors() {
+    let fixture = Fixture::with_leases(&[1]);
+    let no_lease = expected_error(Code::Unknown, "etcdserver: requested lease not found");
+    assert_eq!(error_of(lock(&fixture, 404).await), no_lease);
+    let service = Lock(Arc::clone(&fixture.queues));
     let unlocked = service.unlock(Request::new(UnlockRequest::default())).await;
-    let no_key = said(Code::Unknown, "etcdserver: key is not provided");
-    assert_eq!(told(unlocked), no_key);
-    served.node.breaks(broken());
-    let no_leader = said(Code::Unavailable, "etcdserver: no leader");
-    assert_eq!(told(lock(&served, 1).await), no_leader);
-    served.node.works();
-    let seats = u32::try_from(CONTESTANTS_MAX).expect("not so many");
-    let taken = Arc::clone(&served.contests.seats).try_acquire_many_owned(seats);
-    let too_many = said(Code::ResourceExhausted, "etcdserver: too many requests");
-    assert_eq!(told(lock(&served, 1).await), too_many);
+    let no_key = expected_error(Code::Unknown, "etcdserver: key is not provided");
+    assert_eq!(error_of(unlocked), no_key);
+    fixture.node.fail_with(leader_unavailable());
+    let no_leader = expected_error(Code::Unavailable, "etcdserver: no leader");
+    assert_eq!(error_of(lock(&fixture, 1).await), no_leader);
+    fixture.node.recover();
+    let permits = u32::try_from(CONTESTANTS_MAX).expect("not so many");
+    let taken = Arc::clone(&fixture.queues.permits).try_acquire_many_owned(permits);
+    let too_many = expected_error(Code::ResourceExhausted, "etcdserver: too many requests");
+    assert_eq!(error_of(lock(&fixture, 1).await), too_many);
     drop(taken);
-    held(lock(&served, 1).await);
+    acquired(lock(&fixture, 1).await);
 }

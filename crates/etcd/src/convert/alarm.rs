@@ -1,6 +1,7 @@
 //! Alarms in etcd's messages.
 //!
-//! Clients raise and clear replicated alarms. In addition, a replica lists `NOSPACE` for itself while its quota is used up.
+//! Clients raise and clear replicated alarms. In addition, a replica lists `NOSPACE` for itself while its
+//! quota is used up.
 
 use quorate_api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use quorate_replica::KvSpace;

@@ -1,8 +1,8 @@
-//! Answers, put together from what the machine said.
+//! Builds KV responses from the state machine's results.
 //!
-//! Promises: heads are etcd's: an answer by itself names cluster, member, term and revision; an operation of a transaction
-//! names the revision that it saw or made and nothing else; a nested transaction has an empty head. An answer that is not of
-//! the request's kind is `None`.
+//! Headers are as in etcd. A top-level response has the cluster, member, term and revision. An operation in a
+//! transaction has only the revision that it read or wrote, and a nested transaction has an empty header. A
+//! result whose kind does not match the request converts to `None`.
 
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::{
@@ -16,7 +16,6 @@ use quorate_types::Revision;
 use super::signed;
 use crate::node::Stamp;
 
-/// The answer to a read.
 pub(crate) fn range(header: ResponseHeader, ranged: KvRanged) -> RangeResponse {
     RangeResponse {
         header: Some(header),
@@ -26,36 +25,32 @@ pub(crate) fn range(header: ResponseHeader, ranged: KvRanged) -> RangeResponse {
     }
 }
 
-/// The answer to a write of one key.
 pub(crate) fn put(stamp: &Stamp, reply: KvReply) -> Option<PutResponse> {
     let header = stamp.header(reply.revision);
-    match only(reply)? {
+    match single_result(reply)? {
         KvResultKind::Put { before } => Some(put_response(header, before)),
         _ => None,
     }
 }
 
-/// The answer to a deletion.
 pub(crate) fn delete(stamp: &Stamp, reply: KvReply) -> Option<DeleteRangeResponse> {
     let header = stamp.header(reply.revision);
-    match only(reply)? {
+    match single_result(reply)? {
         KvResultKind::Delete { deleted, before } => Some(delete_response(header, deleted, before)),
         _ => None,
     }
 }
 
-/// The answer to a transaction.
 pub(crate) fn txn(stamp: &Stamp, reply: KvReply) -> TxnResponse {
     txn_response(stamp.header(reply.revision), reply.result)
 }
 
-/// The answer to a compaction.
 pub(crate) fn compaction(header: ResponseHeader) -> CompactionResponse {
     CompactionResponse { header: Some(header) }
 }
 
 /// The result of a transaction of one operation.
-pub(crate) fn only(reply: KvReply) -> Option<KvResultKind> {
+pub(crate) fn single_result(reply: KvReply) -> Option<KvResultKind> {
     let [result]: [KvResult; 1] = reply.result.results.try_into().ok()?;
     Some(result.kind)
 }
@@ -106,16 +101,15 @@ fn op(result: KvResult) -> ResponseOp {
     }
 }
 
-/// A key as a message.
-pub(crate) fn key_value(of: KeyRow) -> KeyValue {
+pub(crate) fn key_value(key_row: KeyRow) -> KeyValue {
     KeyValue {
-        key: of.key,
-        create_revision: signed(of.row.create_revision.0),
-        mod_revision: signed(of.row.mod_revision.0),
-        version: signed(of.row.version),
+        key: key_row.key,
+        create_revision: signed(key_row.row.create_revision.0),
+        mod_revision: signed(key_row.row.mod_revision.0),
+        version: signed(key_row.row.version),
         // Shared with the state, not copied.
-        value: of.row.value.clone(),
-        lease: of.row.lease,
+        value: key_row.row.value.clone(),
+        lease: key_row.row.lease,
     }
 }
 
@@ -168,13 +162,13 @@ mod tests {
     }
 
     #[test]
-    fn rows_keep_every_number() {
+    fn a_range_response_keeps_every_field_of_a_row() {
         let ranged = KvRanged {
             rows: vec![row("a", -3)],
             more: true,
             count: 7,
         };
-        let answer = range(STAMP.header(Revision(8)), ranged);
+        let response = range(STAMP.header(Revision(8)), ranged);
         let kv = KeyValue {
             key: Bytes::from_static(b"a"),
             create_revision: 3,
@@ -183,12 +177,12 @@ mod tests {
             value: Bytes::from_static(b"v"),
             lease: -3,
         };
-        assert_eq!((answer.kvs, answer.more, answer.count), (vec![kv], true, 7));
-        assert_eq!(answer.header.map(|header| header.revision), Some(8));
+        assert_eq!((response.kvs, response.more, response.count), (vec![kv], true, 7));
+        assert_eq!(response.header.map(|header| header.revision), Some(8));
     }
 
     #[test]
-    fn an_answer_of_another_kind_is_none() {
+    fn a_result_of_another_kind_converts_to_none() {
         let put_kind = || KvResultKind::Put { before: None };
         let delete_kind = || KvResultKind::Delete {
             deleted: 0,
@@ -203,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn heads_within_a_transaction_name_a_revision_alone() {
+    fn headers_within_a_transaction_have_only_a_revision() {
         let nested = outcome(
             false,
             vec![(
@@ -219,16 +213,16 @@ mod tests {
             (6, KvResultKind::Put { before: None }),
             (6, KvResultKind::Txn(nested)),
         ];
-        let answer = txn(&STAMP, reply(6, results));
-        assert_eq!(answer.header, Some(STAMP.header(Revision(6))));
-        assert!(answer.succeeded);
+        let response = txn(&STAMP, reply(6, results));
+        assert_eq!(response.header, Some(STAMP.header(Revision(6))));
+        assert!(response.succeeded);
         let at = |revision| {
             Some(ResponseHeader {
                 revision,
                 ..ResponseHeader::default()
             })
         };
-        let ops: Vec<_> = answer
+        let ops: Vec<_> = response
             .responses
             .into_iter()
             .filter_map(|op| op.response)

@@ -5,7 +5,7 @@ use quorate_api::authpb::permission::Type;
 use quorate_api::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
 use quorate_replica::machine::{KvAccess, KvAuthChange, KvAuthRule, KvPermission};
 
-/// What a role may. A kind of access that there is not is no management of users; etcd keeps it, and it permits nothing.
+/// Converts a grant. An unknown permission type is rejected, whereas etcd stores it and it permits nothing.
 pub(crate) fn grant_permission(request: &AuthRoleGrantPermissionRequest) -> Result<KvAuthChange, KvAuthRule> {
     let permission = match &request.perm {
         None => None,
@@ -26,7 +26,6 @@ pub(crate) fn grant_permission(request: &AuthRoleGrantPermissionRequest) -> Resu
     })
 }
 
-/// What a role may no longer.
 pub(crate) fn revoke_permission(request: &AuthRoleRevokePermissionRequest) -> KvAuthChange {
     KvAuthChange::RevokePermission {
         role: request.role.clone(),
@@ -35,7 +34,7 @@ pub(crate) fn revoke_permission(request: &AuthRoleRevokePermissionRequest) -> Kv
     }
 }
 
-/// The permissions of a role, as they are written down. Root's may do everything without any.
+/// Converts a role's stored permissions. The root role needs none to access everything.
 pub(crate) fn permissions(permissions: &[KvPermission]) -> Vec<Permission> {
     let permission = |permission: &KvPermission| Permission {
         perm_type: match permission.access {
@@ -55,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_granted_is_listed() {
+    fn a_granted_permission_round_trips() {
         for perm_type in [Type::Read, Type::Write, Type::Readwrite] {
             let perm = Permission {
                 perm_type: perm_type.into(),
@@ -78,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_access_is_none() {
+    fn an_unknown_permission_type_is_rejected() {
         let request = AuthRoleGrantPermissionRequest {
             name: "r".to_owned(),
             perm: Some(Permission {

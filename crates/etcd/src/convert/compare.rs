@@ -1,31 +1,29 @@
-//! Conditions of transactions.
+//! Converts the compares of a transaction.
 //!
-//! Promises: every condition that can be sent holds when etcd says that it holds, the senseless ones among them: an operand
-//! that is not the target's counts as zero or empty, an unknown relation holds always, and under an unknown target
-//! everything is equal.
+//! Every compare evaluates as in etcd, even a malformed one. An operand that does not match the target counts
+//! as zero or empty, an unknown relation is always true, and with an unknown target all values are equal.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::Compare;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_replica::machine::{KvCompare, KvOperand, KvRelation};
 
-/// A version is never below zero, so these hold always, never, and when there is a row.
+/// A version is never negative, so these compares are true always, never, and if the key exists.
 const ALWAYS: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(-1));
 const NEVER: (KvRelation, KvOperand) = (KvRelation::Less, KvOperand::Version(0));
 const PRESENT: (KvRelation, KvOperand) = (KvRelation::Greater, KvOperand::Version(0));
 
-/// Takes a condition apart.
-pub(super) fn take(compare: Compare) -> KvCompare {
+pub(super) fn convert(compare: Compare) -> KvCompare {
     let target = CompareTarget::try_from(compare.target);
     let relation = CompareResult::try_from(compare.result);
     let (relation, operand) = match (relation, target) {
         (Ok(relation), Ok(target)) => (
-            take_relation(relation),
-            take_operand(target, compare.target_union),
+            convert_relation(relation),
+            convert_operand(target, compare.target_union),
         ),
         (Ok(CompareResult::Equal), Err(_)) => ALWAYS,
         (Ok(_), Err(_)) => NEVER,
-        // No value is none to compare with.
+        // A value compare on a missing key is false, whatever the relation.
         (Err(_), Ok(CompareTarget::Value)) => PRESENT,
         (Err(_), _) => ALWAYS,
     };
@@ -37,7 +35,7 @@ pub(super) fn take(compare: Compare) -> KvCompare {
     }
 }
 
-fn take_relation(relation: CompareResult) -> KvRelation {
+fn convert_relation(relation: CompareResult) -> KvRelation {
     match relation {
         CompareResult::Equal => KvRelation::Equal,
         CompareResult::Greater => KvRelation::Greater,
@@ -46,7 +44,7 @@ fn take_relation(relation: CompareResult) -> KvRelation {
     }
 }
 
-fn take_operand(target: CompareTarget, given: Option<TargetUnion>) -> KvOperand {
+fn convert_operand(target: CompareTarget, given: Option<TargetUnion>) -> KvOperand {
     match (target, given) {
         (CompareTarget::Version, Some(TargetUnion::Version(version))) => KvOperand::Version(version),
         (CompareTarget::Create, Some(TargetUnion::CreateRevision(revision))) => KvOperand::Create(revision),
@@ -66,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_mean_what_etcd_takes_them_for() {
+    fn compares_evaluate_as_in_etcd() {
         use KvOperand as Operand;
         use KvRelation::{Equal, Greater, Less, NotEqual};
         let value = || Bytes::from_static(b"v");
@@ -103,7 +101,7 @@ mod tests {
                 Some(TargetUnion::Value(value())),
                 (Equal, Operand::Lease(0)),
             ),
-            // Targets and relations that there are not.
+            // Unknown targets and relations.
             (0, 5, Some(TargetUnion::Version(9)), ALWAYS),
             (1, 5, None, NEVER),
             (2, -1, None, NEVER),
@@ -113,16 +111,19 @@ mod tests {
             (4, 5, None, ALWAYS),
         ];
         for (result, target, target_union, want) in cases {
-            let taken = take(Compare {
+            let converted = convert(Compare {
                 result,
                 target,
                 key: Bytes::from_static(b"k"),
                 range_end: Bytes::from_static(b"l"),
                 target_union: target_union.clone(),
             });
-            assert_eq!((&taken.key[..], &taken.range_end[..]), (&b"k"[..], &b"l"[..]));
+            assert_eq!(
+                (&converted.key[..], &converted.range_end[..]),
+                (&b"k"[..], &b"l"[..])
+            );
             let case = (result, target, target_union);
-            assert_eq!((taken.relation, taken.operand), want, "{case:?}");
+            assert_eq!((converted.relation, converted.operand), want, "{case:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Leases: requests and answers.
+//! Converts lease requests and responses.
 
 use quorate_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
@@ -11,19 +11,19 @@ use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 use super::{Invalid, signed};
 use crate::limits::LEASE_TTL_S_MIN;
 
-/// A grant: its id, its time to live in seconds, and the command. `chosen` is the id when the client leaves it open. A longer time
-/// to live than `ttl_max_s` gets that.
+/// Returns the lease id, the TTL in seconds and the command for a grant. The id is derived from `random` if
+/// the client chose none. The TTL is capped at `ttl_max_s`.
 pub(crate) fn grant(
     request: &LeaseGrantRequest,
-    chosen: u64,
+    random: u64,
     ttl_max_s: Option<u64>,
 ) -> Result<(i64, u64, Command), Invalid> {
     let lease = match request.id {
         // Positive, as etcd's own are, and never 0.
-        0 => (chosen & i64::MAX.cast_unsigned()).max(1).cast_signed(),
+        0 => (random & i64::MAX.cast_unsigned()).max(1).cast_signed(),
         id => id,
     };
-    // Below the least, also below zero, is the least.
+    // A TTL below the minimum, even a negative one, is raised to the minimum.
     let ttl_s = u64::try_from(request.ttl).unwrap_or(0).max(LEASE_TTL_S_MIN);
     if ttl_s > KV_LEASE_TTL_S_MAX {
         return Err(Invalid::TtlTooLarge);
@@ -45,8 +45,12 @@ pub(crate) fn revoked(header: ResponseHeader) -> LeaseRevokeResponse {
     LeaseRevokeResponse { header: Some(header) }
 }
 
-/// The answer to a renewal.
-pub(crate) fn kept(header: ResponseHeader, lease: i64, time: Option<KvLeaseTime>) -> LeaseKeepAliveResponse {
+/// The response to a keepalive. Its TTL is 0 if the lease does not exist.
+pub(crate) fn keep_alive(
+    header: ResponseHeader,
+    lease: i64,
+    time: Option<KvLeaseTime>,
+) -> LeaseKeepAliveResponse {
     LeaseKeepAliveResponse {
         header: Some(header),
         id: lease,
@@ -54,7 +58,7 @@ pub(crate) fn kept(header: ResponseHeader, lease: i64, time: Option<KvLeaseTime>
     }
 }
 
-/// How long a lease has, and its keys when they are asked for.
+/// The response to `LeaseTimeToLive`. Its TTL is -1 if the lease does not exist.
 pub(crate) fn time_to_live(
     header: ResponseHeader,
     lease: i64,
@@ -70,7 +74,6 @@ pub(crate) fn time_to_live(
     }
 }
 
-/// All leases.
 pub(crate) fn leases(header: ResponseHeader, leases: &KvLeases) -> LeaseLeasesResponse {
     let status = |lease: quorate_replica::machine::KvLease| LeaseStatus {
         id: lease.grant.lease,
@@ -86,11 +89,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grants_are_read_as_etcd_reads_them() {
+    fn grants_are_parsed_as_in_etcd() {
         let max = KV_LEASE_TTL_S_MAX.cast_signed();
         let cases = [
             ("as asked", 7, 60, Ok((7, 60))),
-            ("an id of ours", 0, 60, Ok((9, 60))),
+            ("a generated id", 0, 60, Ok((9, 60))),
             ("a negative id", -7, 60, Ok((-7, 60))),
             ("no time to live", 7, 0, Ok((7, 2))),
             ("a negative one", 7, i64::MIN, Ok((7, 2))),
@@ -99,34 +102,34 @@ mod tests {
             ("too long", 7, max + 1, Err(Invalid::TtlTooLarge)),
         ];
         for (name, id, ttl, want) in cases {
-            let read = grant(&LeaseGrantRequest { id, ttl }, 9, None);
-            let read = read.map(|(lease, ttl_s, _)| (lease, ttl_s));
-            assert_eq!(read, want, "{name}");
+            let parsed = grant(&LeaseGrantRequest { id, ttl }, 9, None);
+            let parsed = parsed.map(|(lease, ttl_s, _)| (lease, ttl_s));
+            assert_eq!(parsed, want, "{name}");
         }
     }
 
     #[test]
-    fn a_cap_shortens_what_can_be_granted() {
+    fn the_cap_shortens_the_granted_ttl() {
         let max = KV_LEASE_TTL_S_MAX.cast_signed();
         let cases = [
             ("longer", 60, Ok(10)),
             ("as long", 10, Ok(10)),
             ("shorter", 3, Ok(3)),
             ("none", 0, Ok(2)),
-            ("too long for anybody", max + 1, Err(Invalid::TtlTooLarge)),
+            ("above etcd's maximum", max + 1, Err(Invalid::TtlTooLarge)),
         ];
         for (name, ttl, want) in cases {
-            let read = grant(&LeaseGrantRequest { id: 7, ttl }, 9, Some(10));
-            assert_eq!(read.map(|(_, ttl_s, _)| ttl_s), want, "{name}");
+            let parsed = grant(&LeaseGrantRequest { id: 7, ttl }, 9, Some(10));
+            assert_eq!(parsed.map(|(_, ttl_s, _)| ttl_s), want, "{name}");
         }
     }
 
     #[test]
-    fn ids_of_ours_are_positive() {
+    fn generated_ids_are_positive() {
         let cases = [(0, 1), (1 << 63, 1), (u64::MAX, i64::MAX), (5 | 1 << 63, 5)];
-        for (chosen, want) in cases {
-            let read = grant(&LeaseGrantRequest { id: 0, ttl: 5 }, chosen, None);
-            assert_eq!(read.map(|(lease, ..)| lease), Ok(want), "{chosen:x}");
+        for (random, want) in cases {
+            let parsed = grant(&LeaseGrantRequest { id: 0, ttl: 5 }, random, None);
+            assert_eq!(parsed.map(|(lease, ..)| lease), Ok(want), "{random:x}");
         }
     }
 }

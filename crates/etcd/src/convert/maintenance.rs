@@ -1,4 +1,5 @@
-//! `Status` and `Downgrade` in etcd's messages. Figures are those of the replica that responds; a field with no equivalent is zero.
+//! `Status` and `Downgrade` in etcd's messages. Figures are those of the replica that responds; a field with
+//! no equivalent is zero.
 
 use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_api::etcdserverpb::{DowngradeRequest, ResponseHeader, StatusResponse};
@@ -9,11 +10,10 @@ use quorate_types::Index;
 use super::{Declined, Invalid, alarm, signed};
 use crate::group::Progress;
 
-/// The release of etcd whose interface this is: its clients compare it with the one in which something came. Quorate's own
-/// is shown by `quorate status`, by `/status.json`, and in a snapshot.
+/// The etcd version that this API reports. Clients compare it to detect features. Quorate's own version
+/// appears in `quorate status`, in `/status.json` and in snapshots.
 pub const ETCD_RELEASE: &str = "3.5.33";
 
-/// How a replica is.
 pub(crate) fn status(
     header: ResponseHeader,
     space: &KvSpace,
@@ -21,7 +21,8 @@ pub(crate) fn status(
     progress: Progress,
 ) -> StatusResponse {
     let index = |index: Option<Index>| index.map_or(0, |index| index.0);
-    // In memory nothing is free between rows, so that what is allocated is in use. etcdctl 3.6 divides by the size.
+    // The state is in memory and has no free pages, so both sizes are equal. They are never 0, because
+    // etcdctl 3.6 divides by the size.
     let bytes = signed(space.taken_bytes.max(1));
     let no_leader = progress
         .leader
@@ -47,7 +48,7 @@ pub(crate) fn status(
     }
 }
 
-/// Why there is no downgrade.
+/// Downgrades are not supported. Returns the error for this request.
 pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<Declined, Invalid> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate | DowngradeAction::Enable) => Err(match is_release(&request.version) {
@@ -77,7 +78,7 @@ mod tests {
 
     use super::*;
 
-    const ROOM: KvSpace = KvSpace {
+    const BELOW_QUOTA: KvSpace = KvSpace {
         taken_bytes: 1_234,
         quota_bytes: 5_000,
     };
@@ -120,16 +121,16 @@ mod tests {
             db_size_quota: 5_000,
             downgrade_info: None,
         };
-        assert_eq!(status(header(), &ROOM, &[], progress), want);
+        assert_eq!(status(header(), &BELOW_QUOTA, &[], progress), want);
         let faulty = Progress {
             fault: Some("the disk failed".to_owned()),
             ..Progress::default()
         };
         let alarms = [(KvAlarmKind::NoSpace, 2), (KvAlarmKind::Corrupt, 0)]
             .map(|(kind, member)| KvAlarm { kind, member });
-        let told = status(header(), &FULL, &alarms, faulty);
+        let response = status(header(), &FULL, &alarms, faulty);
         assert_eq!(
-            told.errors,
+            response.errors,
             [
                 "etcdserver: no leader",
                 "memberID:2 alarm:NOSPACE ",
@@ -137,16 +138,22 @@ mod tests {
                 "the disk failed"
             ]
         );
-        assert_eq!((told.leader, told.raft_index, told.raft_applied_index), (0, 0, 0));
+        assert_eq!(
+            (response.leader, response.raft_index, response.raft_applied_index),
+            (0, 0, 0)
+        );
         for (taken_bytes, want) in [(0, 1), (u64::MAX, i64::MAX)] {
-            let space = KvSpace { taken_bytes, ..ROOM };
+            let space = KvSpace {
+                taken_bytes,
+                ..BELOW_QUOTA
+            };
             let status = status(header(), &space, &[], Progress::default());
             assert_eq!((status.db_size, status.db_size_in_use), (want, want));
         }
     }
 
     #[test]
-    fn there_is_no_way_back() {
+    fn every_downgrade_request_is_rejected() {
         let (validate, enable, cancel) = (0, 1, 2);
         let cases = [
             (validate, "3.4", Err(Invalid::DowngradeTarget)),

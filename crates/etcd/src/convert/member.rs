@@ -1,6 +1,8 @@
-//! Members as etcd's clients see them, and what each of their requests changes. The leader decides whether a change is safe.
+//! Members as etcd's clients see them, and what each of their requests changes. The leader decides whether a
+//! change is safe.
 //!
-//! A replica may be added before it starts, as in etcd, or join first as a learner. Adding it then confirms or promotes it.
+//! A replica may be added before it starts, as in etcd, or join first as a learner. Adding it then confirms
+//! or promotes it.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +13,7 @@ use quorate_types::{Member, NodeId, check_address};
 
 use super::{Declined, Invalid};
 
-/// How URLs of members begin.
+/// The schemes of the members' client and peer URLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
     /// Ports without TLS.
@@ -118,8 +120,8 @@ pub(crate) fn listed(roster: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Membe
     roster.iter().map(listed).collect()
 }
 
-/// The `host:port`s of URLs, of which there must be one. Whether a URL says `http` or `https` makes no difference: the ports
-/// of a cluster speak one or the other.
+/// The `host:port` of each URL. At least one URL is required. The scheme is ignored, because the cluster's
+/// configuration decides whether a port uses TLS.
 pub(crate) fn addresses(urls: &[String]) -> Result<BTreeSet<String>, Invalid> {
     if urls.is_empty() {
         return Err(Invalid::MemberUrls);
@@ -129,7 +131,7 @@ pub(crate) fn addresses(urls: &[String]) -> Result<BTreeSet<String>, Invalid> {
 
 fn address(url: &str) -> Result<String, Invalid> {
     let (scheme, address) = url.trim().split_once("://").ok_or(Invalid::MemberUrls)?;
-    // Sockets of the file system are good URLs to etcd. No member is there.
+    // etcd accepts Unix socket URLs too, although no member listens on one here.
     let is_known = ["http", "https", "unix", "unixs"].contains(&scheme);
     match is_known && check_address(address).is_ok() {
         true => Ok(address.to_owned()),
@@ -171,14 +173,14 @@ pub(crate) fn promotion(id: u64, members: &Members) -> Result<MemberChange, Decl
         .iter()
         .any(|(member, votes)| member.node == node && *votes);
     match members.unstarted.iter().find(|pending| pending.node == node) {
-        None if !votes => Ok(promotes(node)),
+        None if !votes => Ok(promote_change(node)),
         Some(pending) if !pending.new.promote => Err(Declined::LearnerNotReady),
         _ => Err(Declined::MemberNotLearner),
     }
 }
 
 /// The change that lets `node` vote.
-pub(crate) fn promotes(node: NodeId) -> MemberChange {
+pub(crate) fn promote_change(node: NodeId) -> MemberChange {
     MemberChange {
         promote: BTreeSet::from([node]),
         force: true,
@@ -223,8 +225,8 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_shown_with_its_urls() {
-        let shown = |scheme| listed(&roster(&[1], &[4]), scheme);
+    fn a_member_is_listed_with_its_urls() {
+        let list_with = |scheme| listed(&roster(&[1], &[4]), scheme);
         let member = |id, name: &str, peer: &str, client: &str, is_learner| pb::Member {
             id,
             name: name.to_owned(),
@@ -233,14 +235,14 @@ mod tests {
             is_learner,
         };
         assert_eq!(
-            shown(Scheme::Http),
+            list_with(Scheme::Http),
             [
                 member(1, "r1", "http://r1:2380", "http://r1:2379", false),
                 member(4, "r4", "http://r4:2380", "http://r4:2379", true),
             ]
         );
         assert_eq!(
-            shown(Scheme::Https)[0],
+            list_with(Scheme::Https)[0],
             member(1, "r1", "https://r1:2380", "https://r1:2379", false)
         );
     }
@@ -276,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_adding_comes_to() {
+    fn adding_a_member_depends_on_the_owner_of_its_peer_url() {
         let members = Members::new(roster(&[1, 2, 3], &[4, 5]), Vec::new());
         let (joined, promote) = (
             |id| Ok(Addition::Joined(NodeId(id))),
@@ -284,22 +286,27 @@ mod tests {
         );
         let cases: Vec<(&str, &[&str], bool, Result<Addition, Declined>)> = vec![
             ("a learner that has joined", &["http://r4:2380"], true, joined(4)),
-            ("one that is to vote", &["https://r5:2380"], false, promote(5)),
             (
-                "nobody",
+                "a learner, added as a voter",
+                &["https://r5:2380"],
+                false,
+                promote(5),
+            ),
+            (
+                "a new address",
                 &["http://r9:2380"],
                 true,
                 Ok(Addition::Unstarted("r9:2380".to_owned())),
             ),
             (
-                "its port for clients",
+                "a learner's client port",
                 &["http://r4:2379"],
                 false,
                 Ok(Addition::Unstarted("r4:2379".to_owned())),
             ),
             ("a voter", &["http://r1:2380"], true, Err(Declined::PeerUrlTaken)),
             (
-                "a voter, to vote",
+                "a voter, added as a voter",
                 &["http://r1:2380"],
                 false,
                 Err(Declined::PeerUrlTaken),
@@ -311,7 +318,7 @@ mod tests {
                 Err(Declined::PeerUrlTaken),
             ),
             (
-                "a learner at two places",
+                "a learner with two addresses",
                 &["http://r4:2380", "http://r9:2380"],
                 true,
                 Err(Declined::PeerUrlTaken),
@@ -324,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_removed_and_who_is_promoted() {
+    fn only_members_are_removed_and_only_learners_are_promoted() {
         let members = Members::new(roster(&[1, 2, 3], &[4]), Vec::new());
         let change = |promote: &[u64], remove: &[u64]| MemberChange {
             promote: promote.iter().copied().map(NodeId).collect(),

@@ -1,9 +1,8 @@
-//! etcd's messages to and from the machine's words. Pure.
+//! Converts between etcd's messages and the state machine's types. This module does no I/O.
 //!
-//! Promises: a message that is no request is [`Invalid`], found by etcd's checks in etcd's order, so that a request with
-//! two faults is refused for the same one; nothing else is read out of it. Numbers that mean nothing (a negative limit, an
-//! unknown compare) mean what etcd takes them for. Left out on purpose: whatever depends on the state; that is a refusal of
-//! the machine.
+//! A malformed request is [`Invalid`]. The checks are etcd's, in etcd's order, so a request with two faults
+//! gets the same error as in etcd. Out-of-range values, such as a negative limit or an unknown compare, mean
+//! what they mean in etcd. Checks that depend on the state belong to the state machine.
 
 pub(crate) mod alarm;
 pub(crate) mod answer;
@@ -15,72 +14,72 @@ pub(crate) mod member;
 mod overlap;
 pub(crate) mod request;
 
-/// A message that is no request. Nothing was executed.
+/// Why a request is malformed. Nothing was executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Invalid {
     /// A key is empty.
     KeyMissing,
-    /// A value beside the wish to keep the present one.
+    /// A put has both a value and `ignore_value`.
     ValueProvided,
-    /// A lease beside the wish to keep the present one.
+    /// A put has both a lease and `ignore_lease`.
     LeaseProvided,
-    /// An order or a target of an order that there is not.
+    /// The sort order or sort target is unknown.
     SortOption,
-    /// A transaction of too many operations, or nested too deep.
+    /// A transaction has too many operations, or is nested too deeply.
     TooManyOps,
     /// A transaction might write a key twice.
     DuplicateKey,
-    /// An operation of a transaction is none.
+    /// An operation in a transaction is empty.
     OpMissing,
-    /// More bytes than a write may have.
+    /// A write exceeds the request size limit.
     TooLarge,
-    /// Only what is forgotten anyway.
+    /// The requested revision is negative or has been compacted.
     Compacted,
-    /// A lease that would live for too long.
+    /// A lease's TTL exceeds the maximum.
     TtlTooLarge,
-    /// No URL, or one that is none.
+    /// The peer URLs are missing or malformed.
     MemberUrls,
-    /// A release that is none.
+    /// The downgrade version is malformed.
     DowngradeFormat,
-    /// A release to which there is no way back; none has one.
+    /// The downgrade version is well-formed, but downgrades are not supported.
     DowngradeTarget,
 }
 
-/// A request that does not fit the group as it is, or that nobody carries out here. Nothing was executed.
+/// Why a cluster or maintenance request conflicts with the cluster's state, or is not supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Declined {
     /// No member has this id.
     MemberNotFound,
-    /// It votes already.
+    /// The member is already a voter.
     MemberNotLearner,
     /// A member has this peer URL.
     PeerUrlTaken,
     /// The learner has not caught up.
     LearnerNotReady,
-    /// A member has one peer URL.
+    /// The request has several peer URLs, but a member has only one.
     SeveralPeerUrls,
-    /// Only the leader does this.
+    /// Only the leader serves this request.
     NotLeader,
-    /// Whoever is to lead cannot.
+    /// The target of a leadership transfer is not a voter.
     BadTransferee,
-    /// Whoever is to lead did not come to lead in time.
+    /// The target of a leadership transfer did not become leader in time.
     TransferTooLong,
-    /// Nobody leads, so nobody knows what a snapshot has to include.
+    /// There is no leader, so a snapshot might miss acknowledged writes.
     NoSnapshot,
-    /// Nothing was begun that could be taken back.
+    /// There is no downgrade to cancel.
     NoDowngrade,
     /// An alarm type that etcd does not define.
     UnknownAlarm,
-    /// An action that there is not.
+    /// The request's action is unknown.
     UnknownMethod,
 }
 
-/// etcd's messages have signed numbers where there are none below zero.
+/// Converts to the `i64` that etcd's messages use even for numbers that are never negative. Saturates.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Where etcd takes every number below one for "none".
+/// Converts a field in which etcd treats zero and all negative numbers as unset.
 pub(crate) fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

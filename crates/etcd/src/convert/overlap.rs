@@ -1,10 +1,11 @@
-//! Whether a transaction might write a key twice.
+//! Checks whether a transaction might write a key twice.
 //!
-//! Promises: the verdict is etcd's for every transaction, with its blind spots: of two nested transactions, only the
-//! deletes of the first are held against the puts of the second; a delete of everything from a key on, whose end is one
-//! zero byte, is held against nothing; two deletes never conflict. The time is that of sorting the keys once for each
-//! level, whatever they are. Left out on purpose: what comes of a key that is written twice all the same; the machine must
-//! bear it.
+//! The result is etcd's for every transaction, including the cases that etcd misses. Of two nested
+//! transactions, only the deletes of the first are checked against the puts of the second. A delete whose
+//! range end is one zero byte conflicts with nothing, and two deletes never conflict. So the state machine
+//! must still tolerate a key that is written twice.
+//!
+//! For any keys, the check costs as much as sorting them once per nesting level.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use quorate_api::etcdserverpb::{RequestOp, TxnRequest};
 
 use super::Invalid;
 
-/// Each branch for itself: only one of them is done.
+/// Checks each branch separately, because only one of them runs.
 pub(super) fn check(request: &TxnRequest) -> Result<(), Invalid> {
     writes(&request.success)?;
     writes(&request.failure)?;
@@ -49,7 +50,7 @@ fn writes(ops: &[RequestOp]) -> Result<Writes<'_>, Invalid> {
 }
 
 impl<'a> Writes<'a> {
-    /// Includes a nested transaction, of which one branch is done and not the other.
+    /// Adds the writes of a nested transaction. Only one of its branches runs, so they may put the same key.
     fn include(&mut self, success: Self, failure: Self) -> Result<(), Invalid> {
         for &key in &success.puts {
             let known = self.puts.contains(key);
@@ -77,7 +78,7 @@ impl<'a> Writes<'a> {
 #[derive(Default)]
 struct Deletes<'a> {
     keys: BTreeSet<&'a [u8]>,
-    /// The first key to the first one behind it.
+    /// Maps the start of each range to its exclusive end.
     ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
@@ -87,7 +88,7 @@ impl<'a> Deletes<'a> {
             self.keys.insert(key);
             return;
         }
-        // What ends before it begins is empty; so is, to etcd, what ends with a zero byte.
+        // Skip an empty range. In this check, etcd also treats a range end of one zero byte as empty.
         if range_end <= key {
             return;
         }
@@ -125,7 +126,7 @@ mod tests {
     use crate::testing::{delete, get, put, txn};
 
     #[test]
-    fn the_verdict_is_etcds() {
+    fn duplicate_keys_are_detected_as_in_etcd() {
         let (ok, twice) = (Ok(()), Err(Invalid::DuplicateKey));
         let nested = |success, failure| txn(&[], success, failure);
         let cases: Vec<(&str, Vec<RequestOp>, Result<(), Invalid>)> = vec![
@@ -141,7 +142,11 @@ mod tests {
             ("a range's end", vec![delete("a", "c"), put("c")], ok),
             ("before a range", vec![delete("b", "c"), put("a")], ok),
             ("an empty range", vec![delete("c", "a"), put("b"), put("c")], ok),
-            ("all keys on", vec![delete("a", "\0"), put("b"), put("a")], ok),
+            (
+                "an open-ended range",
+                vec![delete("a", "\0"), put("b"), put("a")],
+                ok,
+            ),
             (
                 "two deletes",
                 vec![delete("a", "c"), delete("b", "d"), delete("a", "")],
@@ -230,7 +235,7 @@ mod tests {
                 failure: vec![put("s"), put("t")],
                 ..TxnRequest::default()
             };
-            assert_eq!(check(&both), Ok(()), "branches are judged apart");
+            assert_eq!(check(&both), Ok(()), "branches are checked separately");
         }
     }
 

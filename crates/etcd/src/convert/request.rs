@@ -1,4 +1,4 @@
-//! Requests: checked as etcd checks them, and taken apart.
+//! Validates KV requests as etcd does, and converts them to reads and commands.
 
 use prost::Message;
 use quorate_api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -11,7 +11,7 @@ use quorate_replica::machine::{Command, KvDelete, KvOp, KvOrder, KvPut, KvRange,
 use super::{Invalid, compare, overlap, unsigned};
 use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX};
 
-/// The limits on a request that are settings.
+/// The configurable limits on a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) request_bytes: usize,
@@ -26,9 +26,9 @@ impl Limits {
     };
 }
 
-/// A read. Its size is bounded by that of a message alone, as in etcd: it enters no log.
+/// As in etcd, only the message size limit applies to a read, because it does not enter the log.
 pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
-    key_given(&request.key)?;
+    check_key(&request.key)?;
     let order = match SortOrder::try_from(request.sort_order) {
         Ok(SortOrder::None) => KvOrder::None,
         Ok(SortOrder::Ascend) => KvOrder::Ascend,
@@ -62,7 +62,7 @@ pub(crate) fn range(request: RangeRequest) -> Result<KvRange, Invalid> {
     })
 }
 
-/// Bounds on a revision. An upper one below zero is no absent one: nothing is below it.
+/// Converts revision bounds. A negative upper bound matches nothing, whereas 0 means no bound.
 fn bounds(min: i64, max: i64) -> (u64, u64) {
     match max {
         ..0 => (u64::MAX, 0),
@@ -70,26 +70,23 @@ fn bounds(min: i64, max: i64) -> (u64, u64) {
     }
 }
 
-/// A write of one key.
 pub(crate) fn put(request: PutRequest, limits: Limits) -> Result<Command, Invalid> {
     check_put(&request)?;
     check_size(&request, limits)?;
-    Ok(alone(KvOp::Put(take_put(request))))
+    Ok(single_op_txn(KvOp::Put(convert_put(request))))
 }
 
-/// A deletion.
 pub(crate) fn delete(request: DeleteRangeRequest, limits: Limits) -> Result<Command, Invalid> {
-    key_given(&request.key)?;
+    check_key(&request.key)?;
     check_size(&request, limits)?;
-    Ok(alone(KvOp::Delete(take_delete(request))))
+    Ok(single_op_txn(KvOp::Delete(convert_delete(request))))
 }
 
-/// A transaction.
 pub(crate) fn txn(request: TxnRequest, limits: Limits) -> Result<Command, Invalid> {
     check_txn(&request, limits.txn_ops, TXN_DEPTH_MAX)?;
     overlap::check(&request)?;
     check_size(&request, limits)?;
-    Ok(Command::Kv(take_txn(request)?))
+    Ok(Command::Kv(convert_txn(request)?))
 }
 
 /// Whether a transaction has ranges and all of them accept a stale state. Compares alone never do.
@@ -99,7 +96,7 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
         && ops.all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
 
-/// A compaction. The quota is released at once, so `physical` has nothing more to wait for.
+/// The quota is released at once, so `physical` has nothing more to wait for.
 pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid> {
     match u64::try_from(request.revision) {
         Ok(revision) => Ok(Command::CompactKv { revision }),
@@ -107,7 +104,7 @@ pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid>
     }
 }
 
-fn alone(op: KvOp) -> Command {
+fn single_op_txn(op: KvOp) -> Command {
     Command::Kv(KvTxn {
         compares: Vec::new(),
         success: vec![op],
@@ -115,7 +112,7 @@ fn alone(op: KvOp) -> Command {
     })
 }
 
-fn key_given(key: &[u8]) -> Result<(), Invalid> {
+fn check_key(key: &[u8]) -> Result<(), Invalid> {
     match key {
         [] => Err(Invalid::KeyMissing),
         _ => Ok(()),
@@ -123,7 +120,7 @@ fn key_given(key: &[u8]) -> Result<(), Invalid> {
 }
 
 fn check_put(request: &PutRequest) -> Result<(), Invalid> {
-    key_given(&request.key)?;
+    check_key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
         return Err(Invalid::ValueProvided);
     }
@@ -134,13 +131,14 @@ fn check_put(request: &PutRequest) -> Result<(), Invalid> {
 }
 
 fn check_range(request: &RangeRequest) -> Result<(), Invalid> {
-    key_given(&request.key)?;
+    check_key(&request.key)?;
     let order = SortOrder::try_from(request.sort_order);
     let target = SortTarget::try_from(request.sort_target);
     order.and(target.map(drop)).map_err(|_| Invalid::SortOption)
 }
 
-/// `ops_max` operations are left to the transaction and to those in it, and `depth_max` levels.
+/// `ops_max` and `depth_max` are the operations and nesting levels that remain for this transaction and those
+/// nested in it.
 fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(), Invalid> {
     let lists = [
         request.compare.len(),
@@ -152,13 +150,13 @@ fn check_txn(request: &TxnRequest, ops_max: usize, depth_max: usize) -> Result<(
         return Err(Invalid::TooManyOps);
     }
     for compare in &request.compare {
-        key_given(&compare.key)?;
+        check_key(&compare.key)?;
     }
     for op in request.success.iter().chain(&request.failure) {
         match &op.request {
             Some(Request::RequestRange(range)) => check_range(range)?,
             Some(Request::RequestPut(put)) => check_put(put)?,
-            Some(Request::RequestDeleteRange(delete)) => key_given(&delete.key)?,
+            Some(Request::RequestDeleteRange(delete)) => check_key(&delete.key)?,
             Some(Request::RequestTxn(nested)) => check_txn(nested, ops_max - longest, depth_max - 1)?,
             None => return Err(Invalid::OpMissing),
         }
@@ -173,7 +171,7 @@ fn check_size(request: &impl Message, limits: Limits) -> Result<(), Invalid> {
     }
 }
 
-fn take_put(request: PutRequest) -> KvPut {
+fn convert_put(request: PutRequest) -> KvPut {
     KvPut {
         key: request.key,
         value: request.value,
@@ -184,7 +182,7 @@ fn take_put(request: PutRequest) -> KvPut {
     }
 }
 
-fn take_delete(request: DeleteRangeRequest) -> KvDelete {
+fn convert_delete(request: DeleteRangeRequest) -> KvDelete {
     KvDelete {
         key: request.key,
         range_end: request.range_end,
@@ -192,21 +190,21 @@ fn take_delete(request: DeleteRangeRequest) -> KvDelete {
     }
 }
 
-fn take_txn(request: TxnRequest) -> Result<KvTxn, Invalid> {
-    let branch = |ops: Vec<RequestOp>| ops.into_iter().map(take_op).collect::<Result<_, _>>();
+fn convert_txn(request: TxnRequest) -> Result<KvTxn, Invalid> {
+    let branch = |ops: Vec<RequestOp>| ops.into_iter().map(convert_op).collect::<Result<_, _>>();
     Ok(KvTxn {
-        compares: request.compare.into_iter().map(compare::take).collect(),
+        compares: request.compare.into_iter().map(compare::convert).collect(),
         success: branch(request.success)?,
         failure: branch(request.failure)?,
     })
 }
 
-fn take_op(op: RequestOp) -> Result<KvOp, Invalid> {
+fn convert_op(op: RequestOp) -> Result<KvOp, Invalid> {
     Ok(match op.request.ok_or(Invalid::OpMissing)? {
         Request::RequestRange(request) => KvOp::Range(range(request)?),
-        Request::RequestPut(request) => KvOp::Put(take_put(request)),
-        Request::RequestDeleteRange(request) => KvOp::Delete(take_delete(request)),
-        Request::RequestTxn(request) => KvOp::Txn(take_txn(request)?),
+        Request::RequestPut(request) => KvOp::Put(convert_put(request)),
+        Request::RequestDeleteRange(request) => KvOp::Delete(convert_delete(request)),
+        Request::RequestTxn(request) => KvOp::Txn(convert_txn(request)?),
     })
 }
 

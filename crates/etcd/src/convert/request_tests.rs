@@ -1,4 +1,4 @@
-//! What requests come to, as tables.
+//! Table tests of request validation and conversion.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::Compare;
@@ -8,7 +8,7 @@ use crate::testing::{
     bytes, delete, delete_request, get, get_request, is_absent, put, put_request, txn as nested,
 };
 
-fn inside(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> TxnRequest {
+fn txn_request(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> TxnRequest {
     TxnRequest {
         compare: Vec::new(),
         success,
@@ -16,12 +16,12 @@ fn inside(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> TxnRequest {
     }
 }
 
-/// Transactions within transactions, `depth` with the outermost one, around one put.
+/// One put inside `depth` levels of transactions, counting the outermost.
 fn deep(depth: usize) -> TxnRequest {
-    let mut request = inside(vec![put("k")], Vec::new());
+    let mut request = txn_request(vec![put("k")], Vec::new());
     for _ in 1..depth {
         let op = Request::RequestTxn(request);
-        request = inside(vec![RequestOp { request: Some(op) }], Vec::new());
+        request = txn_request(vec![RequestOp { request: Some(op) }], Vec::new());
     }
     request
 }
@@ -32,48 +32,52 @@ fn ops(count: usize) -> Vec<RequestOp> {
 
 #[test]
 fn reads_are_checked_as_etcd_checks_them() {
-    let asked = |change: fn(&mut RangeRequest)| {
+    let convert_with = |change: fn(&mut RangeRequest)| {
         let mut request = get_request("k");
         change(&mut request);
         range(request).map(drop)
     };
     let cases: Vec<(&str, Result<(), Invalid>, Result<(), Invalid>)> = vec![
-        ("a key", asked(|_| ()), Ok(())),
-        ("no key", asked(|r| r.key.clear()), Err(Invalid::KeyMissing)),
+        ("a key", convert_with(|_| ()), Ok(())),
+        (
+            "no key",
+            convert_with(|r| r.key.clear()),
+            Err(Invalid::KeyMissing),
+        ),
         (
             "a range without a key",
-            asked(|r| (r.key, r.range_end) = (Bytes::new(), bytes("z"))),
+            convert_with(|r| (r.key, r.range_end) = (Bytes::new(), bytes("z"))),
             Err(Invalid::KeyMissing),
         ),
         (
             "no key and no order",
-            asked(|r| (r.key, r.sort_order) = (Bytes::new(), 9)),
+            convert_with(|r| (r.key, r.sort_order) = (Bytes::new(), 9)),
             Err(Invalid::KeyMissing),
         ),
-        ("an order", asked(|r| r.sort_order = 2), Ok(())),
+        ("an order", convert_with(|r| r.sort_order = 2), Ok(())),
         (
             "no such order",
-            asked(|r| r.sort_order = 3),
+            convert_with(|r| r.sort_order = 3),
             Err(Invalid::SortOption),
         ),
         (
-            "an order below all",
-            asked(|r| r.sort_order = -1),
+            "a negative order",
+            convert_with(|r| r.sort_order = -1),
             Err(Invalid::SortOption),
         ),
         (
             "no such target",
-            asked(|r| r.sort_target = 5),
+            convert_with(|r| r.sort_target = 5),
             Err(Invalid::SortOption),
         ),
         (
-            "a target below all",
-            asked(|r| r.sort_target = i32::MIN),
+            "a negative target",
+            convert_with(|r| r.sort_target = i32::MIN),
             Err(Invalid::SortOption),
         ),
         (
-            "a key that is no text",
-            asked(|r| r.key = Bytes::from_static(&[0xff, 0x00])),
+            "a binary key",
+            convert_with(|r| r.key = Bytes::from_static(&[0xff, 0x00])),
             Ok(()),
         ),
     ];
@@ -83,7 +87,7 @@ fn reads_are_checked_as_etcd_checks_them() {
 }
 
 #[test]
-fn numbers_below_zero_mean_what_etcd_takes_them_for() {
+fn negative_range_fields_mean_what_they_mean_in_etcd() {
     let whole = RangeRequest {
         key: bytes("k"),
         range_end: bytes("l"),
@@ -138,59 +142,63 @@ fn numbers_below_zero_mean_what_etcd_takes_them_for() {
 
 #[test]
 fn writes_are_checked_as_etcd_checks_them() {
-    let asked = |change: fn(&mut PutRequest)| {
+    let convert_with = |change: fn(&mut PutRequest)| {
         let mut request = put_request("k", "v");
         change(&mut request);
         put_command(request)
     };
     let cases: Vec<(&str, Result<(), Invalid>, Result<(), Invalid>)> = vec![
-        ("a put", asked(|_| ()), Ok(())),
-        ("no key", asked(|p| p.key.clear()), Err(Invalid::KeyMissing)),
-        ("no value", asked(|p| p.value.clear()), Ok(())),
+        ("a put", convert_with(|_| ()), Ok(())),
+        (
+            "no key",
+            convert_with(|p| p.key.clear()),
+            Err(Invalid::KeyMissing),
+        ),
+        ("no value", convert_with(|p| p.value.clear()), Ok(())),
         (
             "a value to ignore",
-            asked(|p| p.ignore_value = true),
+            convert_with(|p| p.ignore_value = true),
             Err(Invalid::ValueProvided),
         ),
         (
             "a lease to ignore",
-            asked(|p| (p.lease, p.ignore_lease) = (-1, true)),
+            convert_with(|p| (p.lease, p.ignore_lease) = (-1, true)),
             Err(Invalid::LeaseProvided),
         ),
         (
             "both",
-            asked(|p| (p.lease, p.ignore_lease, p.ignore_value) = (1, true, true)),
+            convert_with(|p| (p.lease, p.ignore_lease, p.ignore_value) = (1, true, true)),
             Err(Invalid::ValueProvided),
         ),
         (
             "all faults",
-            asked(|p| (p.key, p.ignore_lease, p.ignore_value) = (Bytes::new(), true, true)),
+            convert_with(|p| (p.key, p.ignore_lease, p.ignore_value) = (Bytes::new(), true, true)),
             Err(Invalid::KeyMissing),
         ),
         (
             "too large",
-            asked(|p| p.value = vec![0; REQUEST_BYTES_MAX].into()),
+            convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX].into()),
             Err(Invalid::TooLarge),
         ),
         (
             "too large and no key",
-            asked(|p| (p.key, p.value) = (Bytes::new(), vec![0; REQUEST_BYTES_MAX].into())),
+            convert_with(|p| (p.key, p.value) = (Bytes::new(), vec![0; REQUEST_BYTES_MAX].into())),
             Err(Invalid::KeyMissing),
         ),
-        // Of one byte, key and value have two bytes of head each, and a long value four.
+        // The encoding adds 7 bytes: 3 for the one-byte key, and 4 for the value's tag and length.
         (
-            "as large as can be",
-            asked(|p| p.value = vec![0; REQUEST_BYTES_MAX - 7].into()),
+            "the maximum size",
+            convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX - 7].into()),
             Ok(()),
         ),
         (
             "one byte more",
-            asked(|p| p.value = vec![0; REQUEST_BYTES_MAX - 6].into()),
+            convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX - 6].into()),
             Err(Invalid::TooLarge),
         ),
         ("a delete", delete_command("k", ""), Ok(())),
         (
-            "a delete of nothing",
+            "a delete without a key",
             delete_command("", "z"),
             Err(Invalid::KeyMissing),
         ),
@@ -234,9 +242,9 @@ fn transactions_are_checked_as_etcd_checks_them() {
         ("nothing", TxnRequest::default(), Ok(())),
         ("128 compares", compares(128), Ok(())),
         ("129 compares", compares(129), many),
-        ("128 of each", inside(ops(128), ops(128)), Ok(())),
-        ("129 for success", inside(ops(129), vec![]), many),
-        ("129 for failure", inside(vec![], ops(129)), many),
+        ("128 of each", txn_request(ops(128), ops(128)), Ok(())),
+        ("129 for success", txn_request(ops(129), vec![]), many),
+        ("129 for failure", txn_request(vec![], ops(129)), many),
         (
             "a compare without a key",
             TxnRequest {
@@ -249,59 +257,59 @@ fn transactions_are_checked_as_etcd_checks_them() {
             "a compare without a key before a bad operation",
             TxnRequest {
                 compare: vec![Compare::default()],
-                ..inside(vec![none()], vec![])
+                ..txn_request(vec![none()], vec![])
             },
             Err(Invalid::KeyMissing),
         ),
         (
             "no operation",
-            inside(vec![none()], vec![]),
+            txn_request(vec![none()], vec![]),
             Err(Invalid::OpMissing),
         ),
         (
-            "success is looked at first",
-            inside(vec![none()], vec![bad_put()]),
+            "success is checked first",
+            txn_request(vec![none()], vec![bad_put()]),
             Err(Invalid::OpMissing),
         ),
         (
             "a bad put",
-            inside(vec![bad_put()], vec![]),
+            txn_request(vec![bad_put()], vec![]),
             Err(Invalid::ValueProvided),
         ),
         (
             "a bad get",
-            inside(vec![], vec![bad_get()]),
+            txn_request(vec![], vec![bad_get()]),
             Err(Invalid::SortOption),
         ),
         (
-            "a get of nothing",
-            inside(vec![get("")], vec![]),
+            "a get without a key",
+            txn_request(vec![get("")], vec![]),
             Err(Invalid::KeyMissing),
         ),
         (
-            "a delete of nothing",
-            inside(vec![delete("", "z")], vec![]),
+            "a delete without a key",
+            txn_request(vec![delete("", "z")], vec![]),
             Err(Invalid::KeyMissing),
         ),
         (
             "a bad put within",
-            inside(vec![nested(&[], vec![], vec![bad_put()])], vec![]),
+            txn_request(vec![nested(&[], vec![], vec![bad_put()])], vec![]),
             Err(Invalid::ValueProvided),
         ),
-        // What the outer one's longest list leaves is the inner one's.
+        // A nested transaction may use the operations that the outer one's longest list leaves over.
         (
             "127 within one",
-            inside(vec![nested(&[], ops(127), vec![])], vec![]),
+            txn_request(vec![nested(&[], ops(127), vec![])], vec![]),
             Ok(()),
         ),
         (
             "128 within one",
-            inside(vec![nested(&[], ops(128), vec![])], vec![]),
+            txn_request(vec![nested(&[], ops(128), vec![])], vec![]),
             many,
         ),
         (
             "one within 128",
-            inside(
+            txn_request(
                 ops(127)
                     .into_iter()
                     .chain([nested(&[], vec![put("z")], vec![])])
@@ -312,7 +320,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
         ),
         (
             "an empty one within 128",
-            inside(
+            txn_request(
                 ops(127)
                     .into_iter()
                     .chain([nested(&[], vec![], vec![])])
@@ -323,25 +331,25 @@ fn transactions_are_checked_as_etcd_checks_them() {
         ),
         (
             "compares count within",
-            inside(vec![nested(&["k"; 128], vec![], vec![])], vec![]),
+            txn_request(vec![nested(&["k"; 128], vec![], vec![])], vec![]),
             many,
         ),
-        ("as deep as can be", deep(TXN_DEPTH_MAX), Ok(())),
+        ("the maximum depth", deep(TXN_DEPTH_MAX), Ok(())),
         ("one deeper", deep(TXN_DEPTH_MAX + 1), many),
-        ("far deeper than etcd lets in", deep(1_000), many),
+        ("far deeper than etcd allows", deep(1_000), many),
         (
             "a key twice",
-            inside(vec![put("k"), put("k")], vec![]),
+            txn_request(vec![put("k"), put("k")], vec![]),
             Err(Invalid::DuplicateKey),
         ),
         (
             "a key in both branches",
-            inside(vec![put("k")], vec![put("k")]),
+            txn_request(vec![put("k")], vec![put("k")]),
             Ok(()),
         ),
         (
-            "a key twice, then none",
-            inside(vec![put("k"), put("k"), put("")], vec![]),
+            "a key twice, then an empty key",
+            txn_request(vec![put("k"), put("k"), put("")], vec![]),
             Err(Invalid::KeyMissing),
         ),
     ];
@@ -351,7 +359,7 @@ fn transactions_are_checked_as_etcd_checks_them() {
 }
 
 #[test]
-fn a_large_transaction_is_refused_for_its_size_last() {
+fn the_size_of_a_transaction_is_checked_last() {
     let large = |key: &str| {
         let mut request = put_request(key, "");
         request.value = vec![0; REQUEST_BYTES_MAX / 2].into();
@@ -359,14 +367,14 @@ fn a_large_transaction_is_refused_for_its_size_last() {
             request: Some(Request::RequestPut(request)),
         }
     };
-    let apart = inside(vec![large("a"), large("b")], vec![]);
+    let apart = txn_request(vec![large("a"), large("b")], vec![]);
     assert_eq!(txn(apart, Limits::DEFAULT).map(drop), Err(Invalid::TooLarge));
-    let twice = inside(vec![large("a"), large("a")], vec![]);
+    let twice = txn_request(vec![large("a"), large("a")], vec![]);
     assert_eq!(txn(twice, Limits::DEFAULT).map(drop), Err(Invalid::DuplicateKey));
 }
 
 #[test]
-fn as_many_operations_as_the_bytes_can_hold_are_judged_at_once() {
+fn a_transaction_with_the_most_operations_is_checked_quickly() {
     // A budget of 128 over three levels: 43, 42 and 42 in both branches each.
     let leaves = |at: usize| {
         let ops = |branch: usize| {
@@ -383,7 +391,7 @@ fn as_many_operations_as_the_bytes_can_hold_are_judged_at_once() {
         nested(&[], ops(0), ops(1))
     };
     let middle = |at: usize| nested(&[], (0..42).map(|op| leaves(at * 42 + op)).collect(), vec![]);
-    let request = inside((0..43).map(middle).collect(), vec![]);
+    let request = txn_request((0..43).map(middle).collect(), vec![]);
     let started = std::time::Instant::now();
     assert_eq!(check_txn(&request, TXN_OPS_MAX, TXN_DEPTH_MAX), Ok(()));
     assert_eq!(overlap::check(&request), Ok(()));
@@ -391,7 +399,7 @@ fn as_many_operations_as_the_bytes_can_hold_are_judged_at_once() {
 }
 
 #[test]
-fn a_command_says_what_the_request_says() {
+fn a_command_keeps_every_field_of_its_request() {
     let mut request = put_request("k", "");
     (request.lease, request.prev_kv, request.ignore_value) = (-3, true, true);
     let put = KvPut {
@@ -402,7 +410,10 @@ fn a_command_says_what_the_request_says() {
         ignore_value: true,
         ignore_lease: false,
     };
-    assert_eq!(super::put(request, Limits::DEFAULT), Ok(alone(KvOp::Put(put))));
+    assert_eq!(
+        super::put(request, Limits::DEFAULT),
+        Ok(single_op_txn(KvOp::Put(put)))
+    );
     let mut request = delete_request("a", "b");
     request.prev_kv = true;
     let delete = KvDelete {
@@ -412,33 +423,33 @@ fn a_command_says_what_the_request_says() {
     };
     assert_eq!(
         super::delete(request, Limits::DEFAULT),
-        Ok(alone(KvOp::Delete(delete)))
+        Ok(single_op_txn(KvOp::Delete(delete)))
     );
     let request = TxnRequest {
         compare: vec![is_absent("c")],
         success: vec![get("g")],
         failure: vec![nested(&[], vec![], vec![])],
     };
-    let Ok(Command::Kv(taken)) = txn(request, Limits::DEFAULT) else {
+    let Ok(Command::Kv(converted)) = txn(request, Limits::DEFAULT) else {
         panic!("a good transaction");
     };
-    assert_eq!(taken.compares.len(), 1);
+    assert_eq!(converted.compares.len(), 1);
     let get = KvRange {
         key: bytes("g"),
         ..KvRange::default()
     };
-    assert_eq!(taken.success, [KvOp::Range(get)]);
-    assert_eq!(taken.failure, [KvOp::Txn(KvTxn::default())]);
+    assert_eq!(converted.success, [KvOp::Range(get)]);
+    assert_eq!(converted.failure, [KvOp::Txn(KvTxn::default())]);
 }
 
 #[test]
-fn compactions() {
-    let asked = |revision| {
+fn a_compaction_needs_a_non_negative_revision() {
+    let convert_with = |revision| {
         compaction(CompactionRequest {
             revision,
             physical: true,
         })
     };
-    assert_eq!(asked(5), Ok(Command::CompactKv { revision: 5 }));
-    assert_eq!(asked(-1), Err(Invalid::Compacted));
+    assert_eq!(convert_with(5), Ok(Command::CompactKv { revision: 5 }));
+    assert_eq!(convert_with(-1), Err(Invalid::Compacted));
 }

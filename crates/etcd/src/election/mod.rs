@@ -1,7 +1,7 @@
-//! `Election`: of all candidates, whoever has stood for longest leads, and says something.
+//! The `Election` service. The candidate with the oldest key leads, and publishes a value.
 //!
-//! Promises: what `contest` promises; only who leads, by the key and the revision that it shows, says something else or
-//! resigns; observers see what leaders say ([`observe`]).
+//! Candidates queue as described in `contest`. `Proclaim` and `Resign` take effect only if the key and create
+//! revision in the request still match. Observers receive the leaders' values ([`observe`]).
 
 mod observe;
 #[cfg(test)]
@@ -19,75 +19,74 @@ use quorate_api::v3electionpb::{
 use tonic::{Request, Response, Status};
 
 use crate::contest::queue::{Place, Queue};
-use crate::contest::{Contests, Entry};
-use crate::error::{self, Lost};
+use crate::contest::{WaitQueues, Waiter};
+use crate::error::{self, ConcurrencyError};
 use crate::node::Node;
 
-/// What a call ends with.
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
-pub(crate) struct Election<N>(pub(crate) Arc<Contests<N>>);
+pub(crate) struct Election<N>(pub(crate) Arc<WaitQueues<N>>);
 
 #[tonic::async_trait]
 impl<N: Node> election_server::Election for Election<N> {
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
-    async fn campaign(&self, request: Request<CampaignRequest>) -> Answer<CampaignResponse> {
-        let (call, _, CampaignRequest { name, lease, value }) = request.into_parts();
-        let entry = Entry {
+    async fn campaign(&self, request: Request<CampaignRequest>) -> RpcResult<CampaignResponse> {
+        let (metadata, _, CampaignRequest { name, lease, value }) = request.into_parts();
+        let waiter = Waiter {
             name: name.clone(),
             lease,
-            says: Some(value),
+            value: Some(value),
         };
-        let won = self.0.enter(call, entry).await?;
+        let acquired = self.0.acquire(metadata, waiter).await?;
         let leader = LeaderKey {
             name,
-            key: won.place.key,
-            rev: won.place.created,
-            lease: won.lease,
+            key: acquired.place.key,
+            rev: acquired.place.created,
+            lease: acquired.lease,
         };
         Ok(Response::new(CampaignResponse {
-            // etcd's is of the moment at which the candidate stood up, too.
-            header: Some(won.entered),
+            // As in etcd, this is the header from when the candidate joined the queue.
+            header: Some(acquired.enqueue_header),
             leader: Some(leader),
         }))
     }
 
-    async fn proclaim(&self, request: Request<ProclaimRequest>) -> Answer<ProclaimResponse> {
-        let (call, _, ProclaimRequest { leader, value }) = request.into_parts();
-        let (place, lease) = claimed(leader)?;
-        let (lease, _) = self.0.session(&call, lease).await?;
-        let header = self.0.say(&call, &place, &value, lease).await?;
+    async fn proclaim(&self, request: Request<ProclaimRequest>) -> RpcResult<ProclaimResponse> {
+        let (metadata, _, ProclaimRequest { leader, value }) = request.into_parts();
+        let (place, lease) = parse_leader_key(leader)?;
+        let (lease, _) = self.0.lease_or_grant(&metadata, lease).await?;
+        let header = self.0.proclaim(&metadata, &place, &value, lease).await?;
         Ok(Response::new(ProclaimResponse { header }))
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Answer<LeaderResponse> {
-        let (call, _, LeaderRequest { name }) = request.into_parts();
-        let first = self.0.range(&call, Queue::of(&name).first()).await?;
+    async fn leader(&self, request: Request<LeaderRequest>) -> RpcResult<LeaderResponse> {
+        let (metadata, _, LeaderRequest { name }) = request.into_parts();
+        let first = self.0.range(&metadata, Queue::of(&name).first()).await?;
         let header = first.header;
         let kv = first.kvs.into_iter().next();
-        let kv = kv.ok_or_else(|| error::lost(Lost::NoLeader))?;
+        let kv = kv.ok_or_else(|| error::concurrency(ConcurrencyError::NoLeader))?;
         Ok(Response::new(LeaderResponse { header, kv: Some(kv) }))
     }
 
-    async fn observe(&self, request: Request<LeaderRequest>) -> Answer<Self::ObserveStream> {
-        let (call, _, LeaderRequest { name }) = request.into_parts();
-        let seat = self.0.seat()?;
-        let responses = observe::responses(Arc::clone(&self.0), call, Queue::of(&name), seat);
+    async fn observe(&self, request: Request<LeaderRequest>) -> RpcResult<Self::ObserveStream> {
+        let (metadata, _, LeaderRequest { name }) = request.into_parts();
+        let permit = self.0.try_permit()?;
+        let responses = observe::responses(Arc::clone(&self.0), metadata, Queue::of(&name), permit);
         Ok(Response::new(Box::pin(responses)))
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Answer<ResignResponse> {
-        let (call, _, ResignRequest { leader }) = request.into_parts();
-        let (place, _) = claimed(leader)?;
-        let header = self.0.txn(&call, place.give_up()).await?.header;
+    async fn resign(&self, request: Request<ResignRequest>) -> RpcResult<ResignResponse> {
+        let (metadata, _, ResignRequest { leader }) = request.into_parts();
+        let (place, _) = parse_leader_key(leader)?;
+        let header = self.0.txn(&metadata, place.give_up()).await?.header;
         Ok(Response::new(ResignResponse { header }))
     }
 }
 
-/// The place that a caller says it has, and its lease.
-fn claimed(leader: Option<LeaderKey>) -> Result<(Place, i64), Status> {
-    let leader = leader.ok_or_else(|| error::lost(Lost::LeaderMissing))?;
+/// The queue entry and the lease that a request's `LeaderKey` names.
+fn parse_leader_key(leader: Option<LeaderKey>) -> Result<(Place, i64), Status> {
+    let leader = leader.ok_or_else(|| error::concurrency(ConcurrencyError::LeaderMissing))?;
     let place = Place {
         queue: Queue::of(&leader.name),
         key: leader.key,

@@ -1,9 +1,9 @@
-//! What the leaders of an election say, one after the other.
+//! The `Observe` stream: the values of an election's successive leaders.
 //!
-//! Promises, as etcd: it begins with what the present leader says, or waits for one; whatever this leader says after that
-//! comes in order, each once; when it is gone, the next one is looked for. A leader that came and went meanwhile may be
-//! missed, the present one never is. Beyond etcd: an observer that is so slow that history is forgotten goes on with the
-//! present leader instead of being sent away, and one that cannot go on is told why.
+//! As in etcd, the stream begins with the current leader's value, or waits for a leader. It then delivers
+//! that leader's updates in order, each once, and looks for the next leader when the key is deleted. It may
+//! miss a short-lived leader, but never the current one. Unlike in etcd, an observer that falls behind a
+//! compaction resumes with the current leader, and one that cannot continue gets an error with the reason.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -18,54 +18,53 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use crate::contest::Contests;
+use crate::contest::WaitQueues;
 use crate::contest::queue::Queue;
 use crate::error;
 use crate::node::Node;
 
-/// Answers to a watch.
-type Watched = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
+type WatchResponses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
-/// One observer.
+/// The state of one `Observe` stream.
 struct Observer<N> {
-    contests: Arc<Contests<N>>,
-    call: MetadataMap,
+    queues: Arc<WaitQueues<N>>,
+    metadata: MetadataMap,
     queue: Queue,
-    follows: Follows,
-    /// Read and not looked at yet.
+    watching: Watching,
+    /// Events that were received and not yet handled.
     events: VecDeque<(ResponseHeader, Event)>,
-    _seat: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-/// What an observer waits for.
-enum Follows {
-    /// Nothing: it has to look who leads.
-    Nobody,
-    /// The first one to stand.
-    Queue(Watched),
-    /// What this leader says.
-    Leader(Watched),
+/// What an observer is watching.
+enum Watching {
+    /// Nothing: the observer must look up the leader.
+    Nothing,
+    /// The whole queue, for the first candidate.
+    Queue(WatchResponses),
+    /// The leader's key.
+    Leader(WatchResponses),
 }
 
-/// What the leaders of `queue` say, for as long as somebody listens.
+/// Streams the values of the leaders of `queue` until the stream is dropped.
 pub(super) fn responses<N: Node>(
-    contests: Arc<Contests<N>>,
-    call: MetadataMap,
+    queues: Arc<WaitQueues<N>>,
+    metadata: MetadataMap,
     queue: Queue,
-    seat: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<LeaderResponse, Status>> + Send {
     let observer = Observer {
-        contests,
-        call,
+        queues,
+        metadata,
         queue,
-        follows: Follows::Nobody,
+        watching: Watching::Nothing,
         events: VecDeque::new(),
-        _seat: seat,
+        _permit: permit,
     };
     stream::unfold(Some(observer), |observer| async move {
         let mut observer = observer?;
         let response = observer.next().await;
-        // An error is the last thing that a stream says.
+        // An error ends the stream.
         let observer = response.is_ok().then_some(observer);
         Some((response, observer))
     })
@@ -74,98 +73,103 @@ pub(super) fn responses<N: Node>(
 impl<N: Node> Observer<N> {
     async fn next(&mut self) -> Result<LeaderResponse, Status> {
         loop {
-            if matches!(self.follows, Follows::Nobody) {
+            if matches!(self.watching, Watching::Nothing) {
                 self.events.clear();
-                if let Some(leader) = self.look().await? {
+                if let Some(leader) = self.find_leader().await? {
                     return Ok(leader);
                 }
             }
             while let Some((header, event)) = self.events.pop_front() {
-                if let Some(said) = self.take(header, event)? {
-                    return Ok(said);
+                if let Some(leader) = self.handle_event(header, event)? {
+                    return Ok(leader);
                 }
             }
-            self.read().await?;
+            self.receive_events().await?;
         }
     }
 
-    /// Looks who leads, and follows that, or whoever stands next.
-    async fn look(&mut self) -> Result<Option<LeaderResponse>, Status> {
-        let first = self.contests.range(&self.call, self.queue.first()).await?;
+    /// Reads the current leader and watches its key. If there is no leader, watches the queue.
+    async fn find_leader(&mut self) -> Result<Option<LeaderResponse>, Status> {
+        let first = self.queues.range(&self.metadata, self.queue.first()).await?;
         let header = first.header.unwrap_or_default();
         match first.kvs.into_iter().next() {
             Some(kv) => {
-                self.follow(&kv, header.revision)?;
-                Ok(Some(said(header, kv)))
+                self.watch_leader(&kv, header.revision)?;
+                Ok(Some(leader_response(header, kv)))
             }
             None => {
-                let standing = WatchCreateRequest {
+                let request = WatchCreateRequest {
                     key: self.queue.prefix.clone(),
                     range_end: self.queue.end.clone(),
                     start_revision: header.revision + 1,
                     ..WatchCreateRequest::default()
                 };
-                self.follows = Follows::Queue(self.watch(standing)?);
+                self.watching = Watching::Queue(self.watch(request)?);
                 Ok(None)
             }
         }
     }
 
-    /// Something happened to a candidate or to the leader.
-    fn take(&mut self, header: ResponseHeader, event: Event) -> Result<Option<LeaderResponse>, Status> {
+    /// Handles a change to a candidate's or the leader's key. Returns the response to send, if any.
+    fn handle_event(
+        &mut self,
+        header: ResponseHeader,
+        event: Event,
+    ) -> Result<Option<LeaderResponse>, Status> {
         let is_deletion = event.r#type == i32::from(EventType::Delete);
         let Some(kv) = event.kv.filter(|_| !is_deletion) else {
-            if matches!(self.follows, Follows::Leader(_)) {
-                self.lose();
+            if matches!(self.watching, Watching::Leader(_)) {
+                self.reset();
             }
             return Ok(None);
         };
-        match self.follows {
-            Follows::Queue(_) => {
+        match self.watching {
+            Watching::Queue(_) => {
                 self.events.clear();
                 let revision = kv.mod_revision;
-                self.follow(&kv, revision)?;
-                Ok(Some(said(ResponseHeader { revision, ..header }, kv)))
+                self.watch_leader(&kv, revision)?;
+                Ok(Some(leader_response(ResponseHeader { revision, ..header }, kv)))
             }
-            Follows::Leader(_) => Ok(Some(said(header, kv))),
-            Follows::Nobody => Ok(None),
+            Watching::Leader(_) => Ok(Some(leader_response(header, kv))),
+            Watching::Nothing => Ok(None),
         }
     }
 
-    /// Follows the leader that has this key, from behind a revision on.
-    fn follow(&mut self, kv: &KeyValue, revision: i64) -> Result<(), Status> {
-        let says = WatchCreateRequest {
+    /// Watches the leader's key for changes after `revision`.
+    fn watch_leader(&mut self, kv: &KeyValue, revision: i64) -> Result<(), Status> {
+        let request = WatchCreateRequest {
             key: kv.key.clone(),
             start_revision: revision + 1,
             ..WatchCreateRequest::default()
         };
-        self.follows = Follows::Leader(self.watch(says)?);
+        self.watching = Watching::Leader(self.watch(request)?);
         Ok(())
     }
 
-    fn lose(&mut self) {
+    fn reset(&mut self) {
         self.events.clear();
-        self.follows = Follows::Nobody;
+        self.watching = Watching::Nothing;
     }
 
     /// Waits for events.
-    async fn read(&mut self) -> Result<(), Status> {
-        let watched = match &mut self.follows {
-            Follows::Nobody => return Ok(()),
-            Follows::Queue(watched) | Follows::Leader(watched) => watched.next().await,
+    async fn receive_events(&mut self) -> Result<(), Status> {
+        let responses = match &mut self.watching {
+            Watching::Nothing => return Ok(()),
+            Watching::Queue(responses) | Watching::Leader(responses) => responses.next().await,
         };
-        let response = match watched {
+        let response = match responses {
             Some(response) => response?,
             None => return Err(error::stopped()),
         };
         if response.canceled && response.created {
-            // Its caller may not read any more, or there are too many watches here.
-            self.contests.range(&self.call, self.queue.first()).await?;
+            // The watch was denied, or there are too many watches. In the first case, this read returns the
+            // auth error.
+            self.queues.range(&self.metadata, self.queue.first()).await?;
             return Err(error::too_many_requests());
         }
         if response.canceled {
-            // What it wants next is forgotten: it has read too slowly.
-            self.lose();
+            // The observer was too slow, and its next revision has been compacted.
+            self.reset();
             return Ok(());
         }
         let header = response.header.unwrap_or_default();
@@ -174,12 +178,12 @@ impl<N: Node> Observer<N> {
         Ok(())
     }
 
-    fn watch(&self, request: WatchCreateRequest) -> Result<Watched, Status> {
-        Ok(Box::pin(self.contests.watch.follow(request, &self.call)?))
+    fn watch(&self, request: WatchCreateRequest) -> Result<WatchResponses, Status> {
+        Ok(Box::pin(self.queues.watch.open_single(request, &self.metadata)?))
     }
 }
 
-fn said(header: ResponseHeader, kv: KeyValue) -> LeaderResponse {
+fn leader_response(header: ResponseHeader, kv: KeyValue) -> LeaderResponse {
     LeaderResponse {
         header: Some(header),
         kv: Some(kv),
@@ -190,40 +194,40 @@ fn said(header: ResponseHeader, kv: KeyValue) -> LeaderResponse {
 mod tests {
     use super::*;
     use crate::auth::testing::enable;
-    use crate::testing::{Served, bytes};
+    use crate::testing::{Fixture, bytes};
 
     #[tokio::test]
-    async fn an_observer_that_was_too_slow_goes_on_with_the_present_leader() {
-        let served = Served::with_leases(&[]);
-        served.node.put(&[("e/1", "a"), ("e/1", "b")]);
-        let forgotten = WatchResponse {
+    async fn an_observer_behind_a_compaction_resumes_with_the_current_leader() {
+        let fixture = Fixture::with_leases(&[]);
+        fixture.node.put(&[("e/1", "a"), ("e/1", "b")]);
+        let compacted = WatchResponse {
             canceled: true,
             compact_revision: 3,
             ..WatchResponse::default()
         };
         let mut observer = Observer {
-            contests: Arc::clone(&served.contests),
-            call: MetadataMap::new(),
+            queues: Arc::clone(&fixture.queues),
+            metadata: MetadataMap::new(),
             queue: Queue::of(b"e"),
-            follows: Follows::Leader(Box::pin(stream::iter([Ok(forgotten)]))),
+            watching: Watching::Leader(Box::pin(stream::iter([Ok(compacted)]))),
             events: VecDeque::new(),
-            _seat: served.contests.seat().expect("a seat"),
+            _permit: fixture.queues.try_permit().expect("a permit is free"),
         };
-        let said = observer.next().await.expect("a leader").kv.expect("its key");
-        assert_eq!((said.key, said.value), (bytes("e/1"), bytes("b")));
+        let leader = observer.next().await.expect("a leader").kv.expect("its key");
+        assert_eq!((leader.key, leader.value), (bytes("e/1"), bytes("b")));
 
         let full = WatchResponse {
             created: true,
             canceled: true,
             ..WatchResponse::default()
         };
-        observer.follows = Follows::Leader(Box::pin(stream::iter([Ok(full.clone())])));
+        observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(full.clone())])));
         let status = observer.next().await.expect_err("no watch");
         assert_eq!(status.message(), "etcdserver: too many requests");
 
         // A watch that is denied looks the same.
-        enable(&served.node);
-        observer.follows = Follows::Leader(Box::pin(stream::iter([Ok(full)])));
+        enable(&fixture.node);
+        observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(full)])));
         let status = observer.next().await.expect_err("no user");
         assert_eq!(status.message(), "etcdserver: user name is empty");
     }

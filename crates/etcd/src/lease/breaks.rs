@@ -1,55 +1,57 @@
-//! Connections that break at once are no deaths of clients. Pure: moments in, decisions out.
+//! Distinguishes a network failure from the death of clients.
 //!
-//! Promises: connections that break within [`TOGETHER`] of the first one are judged together; if they are more than half of
-//! those that kept leases here, and at least [`BURST_MIN`], then something between the clients and this replica died (a proxy, a
-//! switch, a firewall's table), and none of their leases is an orphan. Breaks and silences are judged apart. Left out on purpose:
-//! bursts at several replicas, each of which sees only a few. A proxy that carries many clients in one connection is one client
-//! here: behind such a proxy the grace should stay off.
+//! Connections that break within [`BURST_WINDOW`] of the first are evaluated together. They are a burst if
+//! they number at least [`BURST_MIN`], and more than half of this replica's connections with bound leases. A
+//! burst means that something between the clients and the replica failed, such as a proxy, a switch or a
+//! firewall, so none of its leases is orphaned. Broken and silent connections are evaluated separately.
+//!
+//! A burst that is spread thinly over several replicas is not detected. A proxy that carries many clients on
+//! one connection counts as one client, so the grace period should stay off behind it.
 
 use std::time::Duration;
 
-/// What "at once" is.
-pub(super) const TOGETHER: Duration = Duration::from_millis(100);
-/// Fewer than this are no burst.
+/// Connections that break within this time of the first are evaluated together.
+pub(super) const BURST_WINDOW: Duration = Duration::from_millis(100);
+/// The fewest connections that make a burst.
 const BURST_MIN: usize = 4;
 
-/// A connection that kept leases and is gone.
+/// A connection that had bound leases and has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Broken {
+pub(super) struct BrokenConnection {
     pub(super) connection: u64,
     pub(super) host: u64,
     pub(super) at: Duration,
-    /// Bound to it alone.
+    /// The leases that it orphaned.
     pub(super) leases: Vec<i64>,
 }
 
-/// Those that are judged together next. At most as many as there are connections.
+/// The broken connections of the current window. The number of connections bounds its size.
 #[derive(Debug, Default)]
 pub(super) struct Breaks {
-    /// How many kept leases before the first broke.
-    keepers: usize,
-    broken: Vec<Broken>,
+    /// The number of connections with bound leases before the first one broke.
+    connections_before: usize,
+    broken: Vec<BrokenConnection>,
 }
 
 impl Breaks {
-    /// One more; `keepers` are left.
-    pub(super) fn add(&mut self, broken: Broken, keepers: usize) {
+    /// Adds a broken connection. `remaining` is the number of connections that still have bound leases.
+    pub(super) fn add(&mut self, broken: BrokenConnection, remaining: usize) {
         if self.broken.is_empty() {
-            self.keepers = keepers + 1;
+            self.connections_before = remaining + 1;
         }
         self.broken.push(broken);
     }
 
-    /// When they are judged.
+    /// When the current window ends.
     pub(super) fn due(&self) -> Option<Duration> {
-        Some(self.broken.first()?.at + TOGETHER)
+        Some(self.broken.first()?.at + BURST_WINDOW)
     }
 
-    /// Takes those that are due, and whether they are a burst.
-    pub(super) fn take(&mut self, now: Duration) -> Option<(Vec<Broken>, bool)> {
+    /// If the window has ended, returns its connections and whether they are a burst.
+    pub(super) fn take(&mut self, now: Duration) -> Option<(Vec<BrokenConnection>, bool)> {
         self.due().filter(|due| *due <= now)?;
         let broken = std::mem::take(&mut self.broken);
-        let is_burst = broken.len() >= BURST_MIN && broken.len() * 2 > self.keepers;
+        let is_burst = broken.len() >= BURST_MIN && broken.len() * 2 > self.connections_before;
         Some((broken, is_burst))
     }
 }
@@ -63,8 +65,8 @@ mod tests {
     }
 
     #[test]
-    fn half_of_all_and_four_are_a_burst() {
-        // Keepers before, and when connections break.
+    fn a_burst_is_at_least_four_connections_and_more_than_half() {
+        // The connections at the start, the times at which some break, and the expected windows.
         let cases: &[(&str, usize, &[u64], &[(usize, bool)])] = &[
             ("the only one", 1, &[0], &[(1, false)]),
             ("all three", 3, &[0, 0, 0], &[(3, false)]),
@@ -80,30 +82,30 @@ mod tests {
                 &[(3, false), (4, true)],
             ),
         ];
-        for (name, before, moments, want) in cases {
-            let (mut breaks, mut judged) = (Breaks::default(), Vec::new());
+        for (name, before, times, want) in cases {
+            let (mut breaks, mut windows) = (Breaks::default(), Vec::new());
             let mut take = |breaks: &mut Breaks, now| {
                 if let Some((broken, is_burst)) = breaks.take(now) {
-                    judged.push((broken.len(), is_burst));
+                    windows.push((broken.len(), is_burst));
                 }
             };
-            for (number, moment) in (1..).zip(*moments) {
-                // A break in the very moment in which others are judged is one of them.
-                if breaks.due().is_some_and(|due| due < ms(*moment)) {
-                    let due = breaks.due().expect("asked before");
+            for (number, at_ms) in (1..).zip(*times) {
+                // A break exactly at the end of a window belongs to that window.
+                if breaks.due().is_some_and(|due| due < ms(*at_ms)) {
+                    let due = breaks.due().expect("a window is open");
                     take(&mut breaks, due);
                 }
-                let broken = Broken {
+                let broken = BrokenConnection {
                     connection: number,
                     host: 0,
-                    at: ms(*moment),
+                    at: ms(*at_ms),
                     leases: vec![1],
                 };
-                let left = before - usize::try_from(number).expect("few");
-                breaks.add(broken, left);
+                let remaining = before - usize::try_from(number).expect("few");
+                breaks.add(broken, remaining);
             }
             take(&mut breaks, ms(1_000));
-            assert_eq!(judged, *want, "{name}");
+            assert_eq!(windows, *want, "{name}");
             assert_eq!(breaks.due(), None, "{name}");
         }
     }

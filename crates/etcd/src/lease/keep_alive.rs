@@ -1,13 +1,14 @@
 //! A stream of keepalives.
 //!
-//! Promises: answers come in the order of the requests, and a renewal does not wait for the one before it: a client that keeps
-//! ten thousand leases on one stream is no slower than ten thousand clients. A stream without an answer in time ends with
-//! etcd's words, and the client opens another one. What is in flight is bounded: beyond it the stream is not read, so that the
-//! client's own flow control slows it down.
+//! Responses are in request order, but renewals run concurrently, so ten thousand leases on one stream are as
+//! fast as ten thousand clients. If a renewal times out, the stream ends with etcd's error, and the client
+//! opens another. The number of renewals in flight is bounded. At the limit the stream is not read, so flow
+//! control slows the client down.
 //!
-//! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::leader`]), even if it is idle.
+//! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::leader`]), even if it
+//! is idle. The Go client's ends sooner ([`crate::gate`]).
 //!
-//! Where the lease policy asks for it, the stream says which leases are kept on its connection ([`super::keepers`]).
+//! With the lease policy, the stream also records which leases its connection renews ([`super::keepers`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,112 +21,124 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::keepers::Keeping;
+use super::keepers::TrackedStream;
 use crate::auth::{Credentials, Guard};
 use crate::convert::lease as convert;
+use crate::gate::Gate;
 use crate::limits::KEEPALIVES_IN_FLIGHT_MAX;
 use crate::node::Node;
 use crate::{deadline, error, leader};
 
-/// The answers.
+/// The responses of a keepalive stream.
 pub(crate) type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
-/// Who keeps leases, and with whose help.
-pub(super) struct Keeper<N> {
+/// Authorises and performs the renewals of one stream.
+pub(super) struct Renewer<N> {
     pub(super) node: N,
     pub(super) guard: Guard,
-    pub(super) shown: Credentials,
+    pub(super) credentials: Credentials,
     /// The client sent `hasleader`.
     pub(super) requires_leader: bool,
+    pub(super) gate: Gate,
 }
 
-/// Answers `requests` until they end, one of them fails, or `ending`.
-pub(super) fn answers<N, R>(
-    keeper: Keeper<N>,
+/// Responds to `requests` until they end, one of them fails, or the server shuts down.
+pub(super) fn responses<N, R>(
+    renewer: Renewer<N>,
     requests: R,
-    ending: CancellationToken,
-    keeping: Option<Keeping<N>>,
+    shutdown: CancellationToken,
+    tracked: Option<TrackedStream<N>>,
 ) -> KeepAlives
 where
     N: Node,
     R: Stream<Item = Result<LeaseKeepAliveRequest, Status>> + Send + 'static,
 {
-    let connection = keeping.as_ref().map_or(0, Keeping::connection);
-    let heard = keeping.as_ref().map(Keeping::heard);
-    let leader_lost = keeper.requires_leader.then(|| keeper.node.leader_lost());
-    let keeper = Arc::new(keeper);
+    let connection = tracked.as_ref().map_or(0, TrackedStream::connection);
+    let has_request = tracked.as_ref().map(TrackedStream::request_flag);
+    let leader_lost = renewer.requires_leader.then(|| renewer.node.leader_lost());
+    let rejection = renewer.gate.rejection();
+    let renewer = Arc::new(renewer);
     let renewals = requests.map(move |request| {
-        if let Some(heard) = &heard {
-            heard.store(true, Ordering::Relaxed);
+        if let Some(has_request) = &has_request {
+            has_request.store(true, Ordering::Relaxed);
         }
-        let keeper = Arc::clone(&keeper);
+        let renewer = Arc::clone(&renewer);
         async move {
-            let request = request.map_err(Failed::There)?;
-            keeper.renew(connection, request).await.map_err(Failed::Here)
+            let request = request.map_err(Failed::Client)?;
+            renewer.renew(connection, request).await.map_err(Failed::Server)
         }
     });
-    let answers = Box::pin(renewals.buffered(KEEPALIVES_IN_FLIGHT_MAX));
-    let state = Some((answers, ending, leader_lost, keeping));
+    let responses = Box::pin(renewals.buffered(KEEPALIVES_IN_FLIGHT_MAX));
+    let state = Some((responses, shutdown, leader_lost, rejection, tracked));
     Box::pin(stream::unfold(state, |state| async move {
-        let (mut answers, ending, mut leader_lost, mut keeping) = state?;
-        let answer = loop {
-            let tick = keeping.as_ref().and_then(Keeping::next);
+        let (mut responses, shutdown, mut leader_lost, mut rejection, mut tracked) = state?;
+        let response = loop {
+            let tick = tracked.as_ref().and_then(TrackedStream::next_tick);
             tokio::select! {
                 biased;
-                answer = answers.next() => break answer?,
-                () = ending.cancelled() => break Err(Failed::Here(error::stopped())),
-                () = leader::lost(&mut leader_lost) => break Err(Failed::Here(error::no_leader())),
+                response = responses.next() => break response?,
+                () = shutdown.cancelled() => break Err(Failed::Server(error::stopped())),
+                () = leader::lost(&mut leader_lost) => break Err(Failed::Server(error::no_leader())),
+                status = &mut rejection => break Err(Failed::Server(status)),
                 () = async { sleep_until(tick.unwrap_or_else(Instant::now)).await }, if tick.is_some() => {
-                    if let Some(keeping) = &mut keeping {
-                        keeping.tick();
+                    if let Some(tracked) = &mut tracked {
+                        tracked.tick();
                     }
                 }
             }
         };
-        match (&answer, &mut keeping) {
-            (Ok(kept), Some(keeping)) if kept.ttl > 0 => keeping.renewed(kept.id),
-            (Err(Failed::Here(_)), keeping) => {
-                if let Some(keeping) = keeping.take() {
-                    keeping.end();
+        match (&response, &mut tracked) {
+            (Ok(renewed), Some(tracked)) if renewed.ttl > 0 => tracked.renewed(renewed.id),
+            (Err(Failed::Server(_)), tracked) => {
+                if let Some(tracked) = tracked.take() {
+                    tracked.close_by_server();
                 }
             }
             _ => {}
         }
-        // An error is the last thing that a stream says.
-        let state = answer.is_ok().then_some((answers, ending, leader_lost, keeping));
-        Some((answer.map_err(Status::from), state))
+        // An error ends the stream.
+        let state = response
+            .is_ok()
+            .then_some((responses, shutdown, leader_lost, rejection, tracked));
+        Some((response.map_err(Status::from), state))
     }))
 }
 
 /// Why a stream ends.
 enum Failed {
-    /// We cannot answer, or its user may not.
-    Here(Status),
-    /// The client cannot be heard, or understood.
-    There(Status),
+    /// The renewal failed or was denied, or the server ends the stream.
+    Server(Status),
+    /// The client's request could not be read or decoded.
+    Client(Status),
 }
 
 impl From<Failed> for Status {
     fn from(failed: Failed) -> Self {
         match failed {
-            Failed::Here(status) | Failed::There(status) => status,
+            Failed::Server(status) | Failed::Client(status) => status,
         }
     }
 }
 
-impl<N: Node> Keeper<N> {
+impl<N: Node> Renewer<N> {
     async fn renew(
         &self,
         connection: u64,
         request: LeaseKeepAliveRequest,
     ) -> Result<LeaseKeepAliveResponse, Status> {
         let Self {
-            node, guard, shown, ..
+            node,
+            guard,
+            credentials,
+            ..
         } = self;
         let lease = request.id;
-        let deadline = Instant::now() + deadline::PATIENCE_MAX;
+        if credentials.is_end_marker(lease) {
+            return Err(error::stopped());
+        }
+        let deadline = Instant::now() + deadline::REQUEST_TIMEOUT_MAX;
         let need = KvNeed::WriteLease(lease);
-        let required = guard.require_for_keepalive(node, shown, &need, deadline);
+        let required = guard.require_for_keepalive(node, credentials, &need, deadline);
         required.await.map_err(error::denied)?;
         // Before the renewal, as in etcd: the revision must not be later than a revoke that follows it.
         let revision = node.read_stale().map(|image| image.kv_revision());
@@ -133,6 +146,6 @@ impl<N: Node> Keeper<N> {
         let header = node.stamp().header(revision);
         let time = node.renew_lease(connection, lease, deadline).await;
         let time = time.map_err(|unavailable| error::unavailable(&unavailable))?;
-        Ok(convert::kept(header, lease, time))
+        Ok(convert::keep_alive(header, lease, time))
     }
 }

@@ -1,26 +1,32 @@
-//! Who keeps leases at this replica, where the lease policy asks for it, and what the leader hears of it.
+//! Tracks the connections of lease holders for the lease policy, and reports to the leader when they break.
 //!
-//! # What a break is
+//! # What counts as a break
 //!
-//! The client's end of file, its reset, and its goodbye are breaks: the kernel closes the sockets of a program that was killed,
-//! and a program that ends in order closes them itself. So `kill -9`, `SIGTERM` and `Close()` of etcd's Go client look the same
-//! here, and a lease that is to outlive its program is one that was never kept on a stream, or whose stream was closed more than
-//! [`bindings::LEFT_WITHIN`] before the connection. To close a stream alone, by a reset or by half-closing it, is a client's choice
-//! and no break: its lease lives until its time to live is up. Connections that we close are no breaks, for whatever reason
-//! (shutdown, limits, broken rules), nor is the death of this replica, which tells nobody anything. A client that does not answer
-//! pings is silent: it counts as broken after [`super::LeasePolicy::silent_after`], unless it is heard of elsewhere by then.
+//! A connection breaks when the client closes it, resets it or sends GOAWAY. The kernel closes the sockets of
+//! a killed program, so `kill -9`, `SIGTERM` and `Close()` in etcd's Go client all look the same. A lease
+//! outlives its program only if no long-lived stream renewed it, or if that stream was closed more than
+//! [`super::bindings::CLOSE_WINDOW`] before the connection. A client that does not respond to pings is
+//! *silent*. It counts as broken after [`super::LeasePolicy::silent_after`], unless it has appeared on
+//! another connection by then.
 //!
-//! A replica that was frozen or has lost the leader reports no breaks from that time: its clients had reason to leave it.
+//! These are not breaks, and leave the lease to its TTL:
 //!
-//! # What happens then
+//! - The client resets or half-closes only its stream.
+//! - The server closes the connection, because of a shutdown, a limit or a protocol error.
+//! - This replica dies, and so cannot report anything.
+//! - The connection ends while this replica is frozen or has lost the leader, because the client had reason
+//!   to leave.
 //!
-//! Breaks are collected for a moment, in which a burst shows ([`breaks`]), and told to the leader ([`outbox`]), which revokes the
-//! leases after its grace unless there is a sign of life (`quorate-replica`). A new leader knows of nobody who keeps a lease, so
-//! it is told who does, and of breaks again.
+//! # What follows a break
 //!
-//! Promises: everything is bounded, and what is too much is as without a policy; nothing is done when there is none. Left out on
-//! purpose: two programs that keep one lease through two replicas; if one of them is gone and the other does not renew within the
-//! grace, the lease ends.
+//! Breaks are collected briefly to detect a burst ([`super::breaks`]), and then reported to the leader
+//! ([`super::outbox`]). The leader (`quorate-replica`) revokes the leases after the grace period, unless
+//! their holder returns. A new leader knows no holders, so the bindings and recent breaks are reported to it
+//! again.
+//!
+//! All tables are bounded, and a lease that does not fit expires by TTL. Two programs that renew one lease
+//! through different replicas are not recognised: if one exits and the other does not renew within the grace
+//! period, the lease is revoked.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,30 +43,30 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::bindings::Bindings;
-use super::breaks::{Breaks, Broken};
-use super::outbox::{News, Outbox};
+use super::breaks::{Breaks, BrokenConnection};
+use super::outbox::{Outbox, Report};
 use super::policy::LeasePolicy;
 use crate::limits::KEEPER_NEWS_IN_FLIGHT_MAX;
 use crate::node::Node;
 
-/// A keepalive stream that was open for this long binds.
+/// A keepalive stream binds its leases once it has been open for this long.
 const BINDS_AFTER: Duration = Duration::from_secs(1);
-/// A stream on which nothing was said for this long after it was opened is a client's that is back: whoever begins to keep a
-/// lease says so in the same breath.
-const QUIET: Duration = Duration::from_millis(50);
-/// How long the leader may take to hear news before they are told again.
-const TELL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two looks for what can be forgotten.
+/// A stream without a request for this long after it opened belongs to a client that has reconnected. A
+/// client that starts to renew a lease sends its first request at once.
+const QUIET_PERIOD: Duration = Duration::from_millis(50);
+/// The timeout for sending a report to the leader. The report is then sent again.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval between sweeps for expired bindings and reports.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// A gap this long between two looks means that this process was frozen.
+/// A gap this long between two polls means that this process was frozen.
 const FROZEN_AFTER: Duration = Duration::from_secs(3);
 /// The time that a replica needs after a freeze to notice the connections that closed meanwhile.
 const CATCH_UP: Duration = Duration::from_secs(2);
-/// What a report of a break may be late by, all in all.
-const LATE: Duration = Duration::from_secs(5);
+/// The allowance for all delays in reporting a break.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// See the module; cheap to clone.
-pub(super) struct Keepers<N> {
+/// Tracks the lease holders that are connected to this replica. Cheap to clone.
+pub(super) struct HolderTracker<N> {
     inner: Arc<Inner<N>>,
 }
 
@@ -69,45 +75,43 @@ struct Inner<N> {
     silent_after: Duration,
     started: Instant,
     state: Mutex<State>,
-    /// Something is due sooner.
+    /// Wakes [`HolderTracker::run`] when there is a new break or report.
     wake: Notify,
 }
 
 struct State {
     bindings: Bindings,
-    /// Connections whose end is waited for; as many as there are, at most.
-    followed: BTreeSet<u64>,
+    /// The open connections for which an end callback is registered.
+    observed: BTreeSet<u64>,
     broken: Breaks,
     silent: Breaks,
     outbox: Outbox,
-    /// When it was last looked for what can be forgotten.
-    swept: Duration,
-    /// When it was last looked for what is due.
-    looked: Duration,
+    last_sweep: Duration,
+    last_poll: Duration,
     /// Connections that ended before this may have ended through this replica's own fault.
     unreliable_until: Duration,
 }
 
-impl<N> Clone for Keepers<N> {
+impl<N> Clone for HolderTracker<N> {
     fn clone(&self) -> Self {
         let inner = Arc::clone(&self.inner);
         Self { inner }
     }
 }
 
-impl<N: Node> Keepers<N> {
-    /// `None` when the policy leaves leases to their time to live.
+impl<N: Node> HolderTracker<N> {
+    /// `None` if the policy has no grace period, so that leases expire only by TTL.
     pub(super) fn new(node: N, policy: &LeasePolicy) -> Option<Self> {
         let grace = policy.orphan_grace?;
-        let remember = policy.silent_after + grace + LATE;
+        let retention = policy.silent_after + grace + REPORT_DELAY_MAX;
         let state = State {
-            bindings: Bindings::new(remember),
-            followed: BTreeSet::new(),
+            bindings: Bindings::new(retention),
+            observed: BTreeSet::new(),
             broken: Breaks::default(),
             silent: Breaks::default(),
-            outbox: Outbox::new(grace, remember),
-            swept: Duration::ZERO,
-            looked: Duration::ZERO,
+            outbox: Outbox::new(grace, retention),
+            last_sweep: Duration::ZERO,
+            last_poll: Duration::ZERO,
             unreliable_until: Duration::ZERO,
         };
         let inner = Inner {
@@ -122,17 +126,17 @@ impl<N: Node> Keepers<N> {
         })
     }
 
-    /// A keepalive stream was opened on `connection`.
-    pub(super) fn opened(&self, connection: Connection) -> Keeping<N> {
-        Keeping {
-            keepers: self.clone(),
+    /// Starts tracking a keepalive stream that was opened on `connection`.
+    pub(super) fn opened(&self, connection: Connection) -> TrackedStream<N> {
+        TrackedStream {
+            tracker: self.clone(),
             connection,
             opened: Instant::now(),
-            heard: Arc::default(),
+            has_request: Arc::default(),
             leases: BTreeSet::new(),
             is_bound: false,
-            was_quiet: false,
-            is_ours: false,
+            is_quiet_checked: false,
+            is_closed_by_server: false,
         }
     }
 
@@ -144,11 +148,12 @@ impl<N: Node> Keepers<N> {
         self.inner.started.elapsed()
     }
 
-    /// Learns of the connection's end, once.
-    fn follow(&self, connection: &Connection) {
-        if self.state().followed.insert(connection.id()) {
-            let (keepers, id, host) = (self.clone(), connection.id(), connection.host());
-            connection.when_ended(move |ended| keepers.ended(id, host, ended));
+    /// Registers a callback for the connection's end, unless it has one already.
+    fn observe_end(&self, connection: &Connection) {
+        if self.state().observed.insert(connection.id()) {
+            connection.require_prompt_pongs();
+            let (tracker, id, host) = (self.clone(), connection.id(), connection.host());
+            connection.when_ended(move |ended| tracker.ended(id, host, ended));
         }
     }
 
@@ -157,53 +162,54 @@ impl<N: Node> Keepers<N> {
         let mut state = self.state();
         let State {
             bindings,
-            followed,
+            observed,
             broken,
             silent,
             ..
         } = &mut *state;
-        followed.remove(&connection);
+        observed.remove(&connection);
         let Some(leases) = bindings.end(connection, at) else {
             return;
         };
-        let keepers = bindings.keepers();
-        let gone = Broken {
+        let remaining = bindings.bound_connections();
+        let lost = BrokenConnection {
             connection,
             host,
             at,
             leases,
         };
         match ended {
-            Ended::Broken => broken.add(gone, keepers),
-            Ended::Silent => silent.add(gone, keepers),
+            Ended::Broken => broken.add(lost, remaining),
+            Ended::Silent => silent.add(lost, remaining),
             Ended::Closed => return,
         }
         drop(state);
         self.inner.wake.notify_one();
     }
 
-    /// Notices that this replica was frozen or has lost the leader.
-    fn check_self(&self, state: &mut State, now: Duration) {
-        let was_frozen = now > std::mem::replace(&mut state.looked, now) + FROZEN_AFTER;
+    /// Withdraws the reports of breaks if this replica was frozen or has lost the leader.
+    fn check_own_health(&self, state: &mut State, now: Duration) {
+        let was_frozen = now > std::mem::replace(&mut state.last_poll, now) + FROZEN_AFTER;
         if was_frozen || *self.inner.node.leader_lost().borrow() {
             let until = if was_frozen { now + CATCH_UP } else { now };
             state.unreliable_until = state.unreliable_until.max(until);
-            state.outbox.forget_breaks();
+            state.outbox.withdraw_breaks();
         }
     }
 
-    /// Judges breaks that are due; gives how many leases were spared.
-    fn judge(&self, state: &mut State, now: Duration) -> usize {
+    /// Queues reports for the breaks whose window has ended. Returns the number of leases that were spared
+    /// instead.
+    fn evaluate_breaks(&self, state: &mut State, now: Duration) -> usize {
         let mut spared = 0;
         let waits = [Duration::ZERO, self.inner.silent_after];
         for (breaks, wait) in [&mut state.broken, &mut state.silent].into_iter().zip(waits) {
-            let Some((gone, is_burst)) = breaks.take(now) else {
+            let Some((lost, is_burst)) = breaks.take(now) else {
                 continue;
             };
             if is_burst {
-                let leases: usize = gone.iter().map(|gone| gone.leases.len()).sum();
+                let leases: usize = lost.iter().map(|lost| lost.leases.len()).sum();
                 tracing::warn!(
-                    connections = gone.len(),
+                    connections = lost.len(),
                     leases,
                     "many keepalive connections broke at once, as when a proxy fails; their leases will \
                      expire by TTL instead of being revoked early"
@@ -211,162 +217,162 @@ impl<N: Node> Keepers<N> {
                 spared += leases;
                 continue;
             }
-            for gone in gone {
-                if gone.at < state.unreliable_until {
-                    spared += gone.leases.len();
+            for lost in lost {
+                if lost.at < state.unreliable_until {
+                    spared += lost.leases.len();
                     continue;
                 }
-                let news = |lease| News {
-                    connection: gone.connection,
-                    host: gone.host,
-                    at: gone.at,
+                let report = |lease| Report {
+                    connection: lost.connection,
+                    host: lost.host,
+                    at: lost.at,
                     what: KeeperNewsKind::Broke(lease),
                 };
-                for lease in &gone.leases {
-                    // What does not fit is left to its time to live.
-                    state.outbox.put(news(*lease), gone.at + wait);
+                for lease in &lost.leases {
+                    // If the outbox is full, the lease expires by TTL.
+                    state.outbox.put(report(*lease), lost.at + wait);
                 }
             }
         }
         spared
     }
 
-    /// What is to be told now, and when to look again.
-    fn due(&self, under_way: usize) -> (Vec<(u64, News)>, Duration) {
+    /// Returns the reports to send now, and the time of the next poll.
+    fn poll(&self, in_flight: usize) -> (Vec<(u64, Report)>, Duration) {
         let now = self.now();
         let mut state = self.state();
-        self.check_self(&mut state, now);
-        let spared = self.judge(&mut state, now);
-        if state.swept + SWEEP_EVERY <= now {
-            state.swept = now;
+        self.check_own_health(&mut state, now);
+        let spared = self.evaluate_breaks(&mut state, now);
+        if state.last_sweep + SWEEP_EVERY <= now {
+            state.last_sweep = now;
             state.bindings.sweep(now);
             state.outbox.sweep(now);
         }
-        let max = KEEPER_NEWS_IN_FLIGHT_MAX.saturating_sub(under_way);
+        let max = KEEPER_NEWS_IN_FLIGHT_MAX.saturating_sub(in_flight);
         let due = state.outbox.take(now, max);
-        let moments = [state.broken.due(), state.silent.due(), state.outbox.next_due()];
+        let due_times = [state.broken.due(), state.silent.due(), state.outbox.next_due()];
         drop(state);
         if spared > 0 {
             self.inner.node.count_spared_leases(spared);
         }
-        let soonest = moments.into_iter().flatten().min();
+        let soonest = due_times.into_iter().flatten().min();
         let sweep = now + SWEEP_EVERY;
-        // What is due and does not go is waited for.
-        let look = soonest
+        // Overdue reports are held back by the in-flight limit, and a completed send triggers the next poll.
+        let next_poll = soonest
             .filter(|soonest| *soonest > now)
             .map_or(sweep, |soonest| soonest.min(sweep));
-        (due, look)
+        (due, next_poll)
     }
 
-    async fn tell(&self, number: u64, news: News) -> (u64, bool) {
-        let news = KeeperNews {
-            connection: news.connection,
-            host: news.host,
-            at: self.inner.started + news.at,
-            what: news.what,
+    async fn send_report(&self, id: u64, report: Report) -> (u64, bool) {
+        let report = KeeperNews {
+            connection: report.connection,
+            host: report.host,
+            at: self.inner.started + report.at,
+            what: report.what,
         };
-        let told = self
+        let result = self
             .inner
             .node
-            .keeper_news(news, Instant::now() + TELL_TIMEOUT)
+            .keeper_news(report, Instant::now() + REPORT_TIMEOUT)
             .await;
-        (number, told.is_ok())
+        (id, result.is_ok())
     }
 
-    /// The leader is a new one.
-    fn introduce(&self) {
+    /// Queues the reports that a new leader needs: the recent events, and all bindings.
+    fn resend_to_new_leader(&self) {
         let now = self.now();
         let mut state = self.state();
         let State { bindings, outbox, .. } = &mut *state;
-        outbox.again();
-        for (connection, lease, at) in bindings.kept() {
-            let news = News {
+        outbox.on_leader_change();
+        for (connection, lease, at) in bindings.last_renewals() {
+            let report = Report {
                 connection,
                 host: 0,
                 at,
                 what: KeeperNewsKind::Kept(lease),
             };
-            if !outbox.put(news, now) {
+            if !outbox.put(report, now) {
                 break;
             }
         }
     }
 
-    /// Tells the leader what happens here, until `ending`.
-    pub(super) async fn run(self, ending: CancellationToken) {
+    /// Sends reports to the leader until shutdown.
+    pub(super) async fn run(self, shutdown: CancellationToken) {
         let mut leadership = self.inner.node.leadership();
-        let mut known = reign(&leadership.borrow());
-        let mut telling = FuturesUnordered::new();
+        let mut known = leader_term(&leadership.borrow());
+        let mut in_flight = FuturesUnordered::new();
         loop {
-            let (due, look) = self.due(telling.len());
-            for (number, news) in due {
-                telling.push(self.tell(number, news));
+            let (due, next_poll) = self.poll(in_flight.len());
+            for (id, report) in due {
+                in_flight.push(self.send_report(id, report));
             }
             tokio::select! {
-                Some(told) = telling.next(), if !telling.is_empty() => {
-                    // Answers come many at a time, as the calls that carry the news do.
-                    let mut told = vec![told];
-                    while let Some(Some(next)) = telling.next().now_or_never() {
-                        told.push(next);
+                Some(result) = in_flight.next(), if !in_flight.is_empty() => {
+                    // Reports are sent in batches, so their results arrive together.
+                    let mut results = vec![result];
+                    while let Some(Some(next)) = in_flight.next().now_or_never() {
+                        results.push(next);
                     }
                     let now = self.now();
                     let mut state = self.state();
-                    for (number, is_heard) in told {
-                        state.outbox.told(number, is_heard, now);
+                    for (id, is_delivered) in results {
+                        state.outbox.record_result(id, is_delivered, now);
                     }
                 }
-                () = sleep_until(self.inner.started + look) => {}
+                () = sleep_until(self.inner.started + next_poll) => {}
                 () = self.inner.wake.notified() => {}
                 changed = leadership.changed() => {
                     if changed.is_err() {
                         return;
                     }
-                    let now = reign(&leadership.borrow_and_update());
-                    if now.is_some() && now != known {
-                        known = now;
-                        self.introduce();
+                    let current = leader_term(&leadership.borrow_and_update());
+                    if current.is_some() && current != known {
+                        known = current;
+                        self.resend_to_new_leader();
                     }
                 }
-                () = ending.cancelled() => return,
+                () = shutdown.cancelled() => return,
             }
         }
     }
 }
 
-/// Who leads, and since when.
-fn reign(leadership: &Leadership) -> Option<(Term, NodeId)> {
+/// The term and the leader's id, if a leader is known.
+fn leader_term(leadership: &Leadership) -> Option<(Term, NodeId)> {
     let leader = leadership.leader.as_ref()?;
     Some((leadership.term, leader.node))
 }
 
-/// A keepalive stream, for as long as it is open.
-pub(super) struct Keeping<N: Node> {
-    keepers: Keepers<N>,
+/// Tracks the leases of one keepalive stream. Dropping it records that the stream has closed.
+pub(super) struct TrackedStream<N: Node> {
+    tracker: HolderTracker<N>,
     connection: Connection,
     opened: Instant,
-    /// Something was said on it.
-    heard: Arc<AtomicBool>,
-    /// Noted as renewed by this stream.
+    /// Whether the stream has received a request.
+    has_request: Arc<AtomicBool>,
+    /// The leases for which this stream has a binding.
     leases: BTreeSet<i64>,
     is_bound: bool,
-    was_quiet: bool,
-    is_ours: bool,
+    is_quiet_checked: bool,
+    is_closed_by_server: bool,
 }
 
-impl<N: Node> Keeping<N> {
+impl<N: Node> TrackedStream<N> {
     pub(super) fn connection(&self) -> u64 {
         self.connection.id()
     }
 
-    /// To be set with the first request.
-    pub(super) fn heard(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.heard)
+    /// The flag to set when the first request arrives.
+    pub(super) fn request_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.has_request)
     }
 
-    /// When [`Self::tick`] has something to do.
-    pub(super) fn next(&self) -> Option<Instant> {
-        match (self.was_quiet, self.is_bound) {
-            (false, _) => Some(self.opened + QUIET),
+    /// When [`Self::tick`] is next due.
+    pub(super) fn next_tick(&self) -> Option<Instant> {
+        match (self.is_quiet_checked, self.is_bound) {
+            (false, _) => Some(self.opened + QUIET_PERIOD),
             (true, false) => Some(self.opened + BINDS_AFTER),
             (true, true) => None,
         }
@@ -374,41 +380,41 @@ impl<N: Node> Keeping<N> {
 
     pub(super) fn tick(&mut self) {
         let open = self.opened.elapsed();
-        if !self.was_quiet && open >= QUIET {
-            self.was_quiet = true;
-            if !self.heard.load(Ordering::Relaxed) {
-                self.back();
+        if !self.is_quiet_checked && open >= QUIET_PERIOD {
+            self.is_quiet_checked = true;
+            if !self.has_request.load(Ordering::Relaxed) {
+                self.report_reconnect();
             }
         }
         if !self.is_bound && open >= BINDS_AFTER {
             self.is_bound = true;
-            let mut state = self.keepers.state();
+            let mut state = self.tracker.state();
             for lease in &self.leases {
                 state.bindings.bind(self.connection.id(), *lease);
             }
         }
     }
 
-    fn back(&self) {
-        let at = self.opened.duration_since(self.keepers.inner.started);
-        let news = News {
+    fn report_reconnect(&self) {
+        let at = self.opened.duration_since(self.tracker.inner.started);
+        let report = Report {
             connection: self.connection.id(),
             host: self.connection.host(),
             at,
             what: KeeperNewsKind::Back,
         };
-        // What does not fit is lost: then the client has to renew within the grace.
-        self.keepers.state().outbox.put(news, at);
-        self.keepers.inner.wake.notify_one();
+        // If the outbox is full, the report is lost and the client must renew within the grace period.
+        self.tracker.state().outbox.put(report, at);
+        self.tracker.inner.wake.notify_one();
     }
 
-    /// The leader has renewed a lease.
+    /// Records that the leader has renewed a lease for this stream.
     pub(super) fn renewed(&mut self, lease: i64) {
         if self.leases.is_empty() {
-            self.keepers.follow(&self.connection);
+            self.tracker.observe_end(&self.connection);
         }
-        let (now, id) = (self.keepers.now(), self.connection.id());
-        let mut state = self.keepers.state();
+        let (now, id) = (self.tracker.now(), self.connection.id());
+        let mut state = self.tracker.state();
         if self.leases.contains(&lease) {
             state.bindings.renewed(id, lease, now);
             return;
@@ -421,20 +427,20 @@ impl<N: Node> Keeping<N> {
         }
     }
 
-    /// We end the stream.
-    pub(super) fn end(mut self) {
-        self.is_ours = true;
+    /// Records that the server, not the client, ends the stream.
+    pub(super) fn close_by_server(mut self) {
+        self.is_closed_by_server = true;
     }
 }
 
-impl<N: Node> Drop for Keeping<N> {
+impl<N: Node> Drop for TrackedStream<N> {
     fn drop(&mut self) {
-        let (now, id) = (self.keepers.now(), self.connection.id());
-        let mut state = self.keepers.state();
+        let (now, id) = (self.tracker.now(), self.connection.id());
+        let mut state = self.tracker.state();
         for lease in &self.leases {
-            match self.is_ours {
-                true => state.bindings.dismiss(id, *lease),
-                false => state.bindings.leave(id, *lease, now),
+            match self.is_closed_by_server {
+                true => state.bindings.close_by_server(id, *lease),
+                false => state.bindings.close_by_client(id, *lease, now),
             }
         }
     }

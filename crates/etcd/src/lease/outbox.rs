@@ -1,11 +1,11 @@
-//! What the leader is to be told of keepers of leases. Pure: moments in, decisions out.
+//! Queues the reports about lease holders that this replica sends to the leader.
 //!
-//! Promises: each piece of news is told until some leader has heard it, or [`UNTOLD_MAX`] has passed; a new leader is told
-//! again what may still matter: of a break until the grace is certainly over, of a client that is back for as long as any
-//! replica may still report a break that came before it. What is under way while the leader changes is told again. Left out on
-//! purpose: who leads.
+//! A report is retried until a leader has received it, or [`UNSENT_MAX`] has passed. A new leader is sent the
+//! reports that may still matter: a break until its grace period is certainly over, a reconnect for as long
+//! as any replica may still report an earlier break, and any of these that was in flight during the leader
+//! change.
 //!
-//! Moments are durations since any fixed start, so that the tables need no clock.
+//! Times are durations since an arbitrary start, so this module needs no clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use quorate_replica::KeeperNewsKind;
 
 use crate::limits::KEEPER_NEWS_MAX;
 
-/// News that nobody has heard by then are out of date: there was no leader for this long, or none that could be reached.
-const UNTOLD_MAX: Duration = Duration::from_secs(30);
-/// Before news are told again that nobody took.
-const AGAIN_AFTER: Duration = Duration::from_millis(20);
-/// How long after its grace a break is certainly decided.
+/// A report that no leader has received for this long is out of date, and is dropped.
+const UNSENT_MAX: Duration = Duration::from_secs(30);
+/// The delay before a failed report is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+/// This long after the grace period, the leader has certainly acted on a break.
 const DECIDED_AFTER: Duration = Duration::from_secs(1);
 
-/// A piece of news.
+/// An event on a lease holder's connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct News {
+pub(super) struct Report {
     pub(super) connection: u64,
     pub(super) host: u64,
     /// When it happened.
@@ -31,130 +31,136 @@ pub(super) struct News {
     pub(super) what: KeeperNewsKind,
 }
 
-/// See the module.
+/// The reports that are pending, in flight, or kept for a new leader.
 #[derive(Debug)]
 pub(super) struct Outbox {
     grace: Duration,
-    /// How long a client that is back is remembered.
-    remember: Duration,
+    /// How long the report of a reconnect is kept.
+    retention: Duration,
     items: BTreeMap<u64, Item>,
-    next: u64,
+    next_id: u64,
 }
 
 #[derive(Debug)]
 struct Item {
-    news: News,
-    /// Not told before.
+    report: Report,
+    /// The earliest time to send the report.
     due: Duration,
-    state: Told,
+    state: SendState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
-    No,
-    /// Since the leader is this one, or since one before it.
-    UnderWay {
+enum SendState {
+    Pending,
+    /// `is_stale` is true if the leader has changed since the report was sent.
+    InFlight {
         is_stale: bool,
     },
-    At(Duration),
+    Delivered(Duration),
 }
 
 impl Outbox {
-    pub(super) fn new(grace: Duration, remember: Duration) -> Self {
+    pub(super) fn new(grace: Duration, retention: Duration) -> Self {
         Self {
             grace,
-            remember,
+            retention,
             items: BTreeMap::new(),
-            next: 0,
+            next_id: 0,
         }
     }
 
-    /// Adds news that are not told before `due`; false when there are too many, and these are lost.
-    pub(super) fn put(&mut self, news: News, due: Duration) -> bool {
+    /// Adds a report to send no earlier than `due`. Returns false, and drops the report, if the outbox is
+    /// full.
+    pub(super) fn put(&mut self, report: Report, due: Duration) -> bool {
         if self.items.len() >= KEEPER_NEWS_MAX {
             return false;
         }
         let item = Item {
-            news,
+            report,
             due,
-            state: Told::No,
+            state: SendState::Pending,
         };
-        self.items.insert(self.next, item);
-        self.next += 1;
+        self.items.insert(self.next_id, item);
+        self.next_id += 1;
         true
     }
 
-    /// Takes news that are due, at most `max`: their numbers, and what they are.
-    pub(super) fn take(&mut self, now: Duration, max: usize) -> Vec<(u64, News)> {
-        let is_due = |item: &Item| item.state == Told::No && item.due <= now;
+    /// Marks up to `max` due reports as in flight, and returns them with their ids.
+    pub(super) fn take(&mut self, now: Duration, max: usize) -> Vec<(u64, Report)> {
+        let is_due = |item: &Item| item.state == SendState::Pending && item.due <= now;
         let due = self.items.iter_mut().filter(|(_, item)| is_due(item)).take(max);
-        let take = |(number, item): (&u64, &mut Item)| {
-            item.state = Told::UnderWay { is_stale: false };
-            (*number, item.news)
+        let take = |(id, item): (&u64, &mut Item)| {
+            item.state = SendState::InFlight { is_stale: false };
+            (*id, item.report)
         };
         due.map(take).collect()
     }
 
-    /// A leader has heard it, or nobody has.
-    pub(super) fn told(&mut self, number: u64, is_heard: bool, now: Duration) {
-        let Some(item) = self.items.get_mut(&number) else {
+    /// Records whether a leader received the report.
+    pub(super) fn record_result(&mut self, id: u64, is_delivered: bool, now: Duration) {
+        let Some(item) = self.items.get_mut(&id) else {
             return;
         };
-        // Who keeps a lease is told once: the next leader is told what is so by then.
-        let is_told = is_heard && item.state == (Told::UnderWay { is_stale: false });
-        if is_told && matches!(item.news.what, KeeperNewsKind::Kept(_)) {
-            self.items.remove(&number);
+        // A binding is reported only once, because the next leader is sent the bindings that exist by then.
+        let is_done = is_delivered && item.state == (SendState::InFlight { is_stale: false });
+        if is_done && matches!(item.report.what, KeeperNewsKind::Kept(_)) {
+            self.items.remove(&id);
             return;
         }
-        item.state = match (item.state, is_heard) {
-            (Told::UnderWay { is_stale: false }, true) => Told::At(now),
-            (Told::UnderWay { is_stale: true }, true) => Told::No,
+        item.state = match (item.state, is_delivered) {
+            (SendState::InFlight { is_stale: false }, true) => SendState::Delivered(now),
+            (SendState::InFlight { is_stale: true }, true) => SendState::Pending,
             (state, true) => state,
             (_, false) => {
-                item.due = item.due.max(now + AGAIN_AFTER);
-                Told::No
+                item.due = item.due.max(now + RETRY_AFTER);
+                SendState::Pending
             }
         };
     }
 
-    /// The leader is a new one; what it is to know of who keeps leases is put in anew.
-    pub(super) fn again(&mut self) {
+    /// Marks the reports for resending to a new leader. Drops those of bindings, which the caller adds again.
+    pub(super) fn on_leader_change(&mut self) {
         self.items
-            .retain(|_, item| !matches!(item.news.what, KeeperNewsKind::Kept(_)));
+            .retain(|_, item| !matches!(item.report.what, KeeperNewsKind::Kept(_)));
         for item in self.items.values_mut() {
             item.state = match item.state {
-                Told::UnderWay { .. } => Told::UnderWay { is_stale: true },
-                Told::No | Told::At(_) => Told::No,
+                SendState::InFlight { .. } => SendState::InFlight { is_stale: true },
+                SendState::Pending | SendState::Delivered(_) => SendState::Pending,
             };
         }
     }
 
     /// Withdraws all reports of broken connections.
-    pub(super) fn forget_breaks(&mut self) {
+    pub(super) fn withdraw_breaks(&mut self) {
         self.items
-            .retain(|_, item| !matches!(item.news.what, KeeperNewsKind::Broke(_)));
+            .retain(|_, item| !matches!(item.report.what, KeeperNewsKind::Broke(_)));
     }
 
-    /// Forgets what does not matter any more.
+    /// Drops the reports that are out of date.
     pub(super) fn sweep(&mut self, now: Duration) {
-        let (grace, remember) = (self.grace, self.remember);
+        let (grace, retention) = (self.grace, self.retention);
         self.items.retain(|_, item| {
-            let told_until = |told: Duration| match item.news.what {
-                KeeperNewsKind::Kept(_) => told,
-                KeeperNewsKind::Broke(_) => told + grace + DECIDED_AFTER,
-                KeeperNewsKind::Back => item.news.at + remember,
+            let expires_at = |delivered_at: Duration| match item.report.what {
+                KeeperNewsKind::Kept(_) => delivered_at,
+                KeeperNewsKind::Broke(_) => delivered_at + grace + DECIDED_AFTER,
+                KeeperNewsKind::Back => item.report.at + retention,
             };
             match item.state {
-                Told::At(told) => now < told_until(told),
-                Told::No | Told::UnderWay { .. } => now < item.due.max(item.news.at) + UNTOLD_MAX,
+                SendState::Delivered(delivered_at) => now < expires_at(delivered_at),
+                SendState::Pending | SendState::InFlight { .. } => {
+                    now < item.due.max(item.report.at) + UNSENT_MAX
+                }
             }
         });
     }
 
-    /// When the next news are due.
+    /// When the next pending report is due.
     pub(super) fn next_due(&self) -> Option<Duration> {
-        let untold = self.items.values().filter(|item| item.state == Told::No);
-        untold.map(|item| item.due).min()
+        let pending = self
+            .items
+            .values()
+            .filter(|item| item.state == SendState::Pending);
+        pending.map(|item| item.due).min()
     }
 
     #[cfg(test)]
@@ -168,7 +174,7 @@ mod tests {
     use super::*;
 
     const GRACE: Duration = Duration::from_secs(1);
-    const REMEMBER: Duration = Duration::from_secs(16);
+    const RETENTION: Duration = Duration::from_secs(16);
     const BROKE: KeeperNewsKind = KeeperNewsKind::Broke(7);
     const KEPT: KeeperNewsKind = KeeperNewsKind::Kept(7);
     const BACK: KeeperNewsKind = KeeperNewsKind::Back;
@@ -178,88 +184,89 @@ mod tests {
     }
 
     fn outbox(what: KeeperNewsKind, due: u64) -> Outbox {
-        let mut outbox = Outbox::new(GRACE, REMEMBER);
-        let news = News {
+        let mut outbox = Outbox::new(GRACE, RETENTION);
+        let report = Report {
             connection: 1,
             host: 2,
             at: ms(100),
             what,
         };
-        assert!(outbox.put(news, ms(due)));
+        assert!(outbox.put(report, ms(due)));
         outbox
     }
 
     fn take(outbox: &mut Outbox, now: u64) -> Vec<u64> {
         let taken = outbox.take(ms(now), 10);
-        taken.into_iter().map(|(number, _)| number).collect()
+        taken.into_iter().map(|(id, _)| id).collect()
     }
 
     #[test]
-    fn news_are_told_when_they_are_due_and_until_they_are_heard() {
+    fn a_report_is_sent_when_due_and_retried_until_delivered() {
         let mut outbox = outbox(BROKE, 10_100);
         assert_eq!(outbox.next_due(), Some(ms(10_100)));
         assert_eq!(take(&mut outbox, 10_099), []);
         assert_eq!(take(&mut outbox, 10_100), [0]);
-        assert_eq!(take(&mut outbox, 10_100), [], "it is under way");
-        outbox.told(0, false, ms(10_200));
-        assert_eq!(outbox.next_due(), Some(ms(10_200) + AGAIN_AFTER));
+        assert_eq!(take(&mut outbox, 10_100), [], "it is in flight");
+        outbox.record_result(0, false, ms(10_200));
+        assert_eq!(outbox.next_due(), Some(ms(10_200) + RETRY_AFTER));
         assert_eq!(take(&mut outbox, 10_300), [0]);
-        outbox.told(0, true, ms(10_300));
+        outbox.record_result(0, true, ms(10_300));
         assert_eq!((take(&mut outbox, 10_400), outbox.next_due()), (vec![], None));
     }
 
     #[test]
-    fn a_new_leader_is_told_again_what_still_matters() {
-        // News, when the leader changes after they were told at 200 ms, and whether the new one is told.
+    fn recent_reports_are_resent_to_a_new_leader() {
+        // The report is delivered at 200 ms. Each case has the time of the leader change, and whether the
+        // report is resent.
         let cases = [
-            ("of a break", BROKE, 2_199, true),
-            ("of one that is decided", BROKE, 2_200, false),
-            ("of a client that is back", BACK, 16_099, true),
-            ("of one that is back for long", BACK, 16_100, false),
-            ("of who keeps a lease, which is found out anew", KEPT, 200, false),
+            ("a recent break", BROKE, 2_199, true),
+            ("a break past its grace period", BROKE, 2_200, false),
+            ("a recent reconnect", BACK, 16_099, true),
+            ("an old reconnect", BACK, 16_100, false),
+            ("a binding, which the caller adds again", KEPT, 200, false),
         ];
-        for (name, what, changes, want) in cases {
+        for (name, what, change_ms, want) in cases {
             let mut outbox = outbox(what, 100);
             assert_eq!(take(&mut outbox, 200), [0], "{name}");
-            outbox.told(0, true, ms(200));
-            outbox.sweep(ms(changes));
-            outbox.again();
-            assert_eq!(!take(&mut outbox, changes).is_empty(), want, "{name}");
+            outbox.record_result(0, true, ms(200));
+            outbox.sweep(ms(change_ms));
+            outbox.on_leader_change();
+            assert_eq!(!take(&mut outbox, change_ms).is_empty(), want, "{name}");
         }
     }
 
     #[test]
-    fn what_is_under_way_while_the_leader_changes_is_told_again() {
+    fn a_report_in_flight_during_a_leader_change_is_resent() {
         let mut outbox = outbox(BROKE, 100);
         assert_eq!(take(&mut outbox, 100), [0]);
-        outbox.again();
+        outbox.on_leader_change();
         assert_eq!(take(&mut outbox, 150), []);
-        outbox.told(0, true, ms(150));
+        outbox.record_result(0, true, ms(150));
         assert_eq!(take(&mut outbox, 150), [0]);
-        outbox.told(0, true, ms(160));
+        outbox.record_result(0, true, ms(160));
         assert_eq!(take(&mut outbox, 200), []);
     }
 
     #[test]
-    fn what_nobody_hears_is_forgotten() {
+    fn an_undelivered_report_expires() {
         let mut outbox = outbox(BROKE, 10_000);
         outbox.sweep(ms(39_999));
         assert_eq!(outbox.len(), 1);
         outbox.sweep(ms(40_000));
         assert_eq!(outbox.len(), 0);
-        outbox.told(0, true, ms(40_000));
+        outbox.record_result(0, true, ms(40_000));
         assert_eq!(outbox.len(), 0);
     }
 
     #[test]
-    fn what_is_too_much_is_lost() {
+    fn a_full_outbox_drops_new_reports() {
         let mut outbox = outbox(BROKE, 0);
-        let news = outbox.take(ms(0), 1)[0].1;
+        let report = outbox.take(ms(0), 1)[0].1;
         for _ in 1..KEEPER_NEWS_MAX {
-            assert!(outbox.put(news, ms(0)));
+            assert!(outbox.put(report, ms(0)));
         }
-        assert!(!outbox.put(news, ms(0)));
+        assert!(!outbox.put(report, ms(0)));
         assert_eq!(outbox.len(), KEEPER_NEWS_MAX);
-        assert_eq!(outbox.take(ms(0), 100).len(), 100, "so many at once");
+        assert_eq!(outbox.take(ms(0), 100).len(), 100, "a batch is limited");
     }
 }

@@ -1,7 +1,6 @@
-//! The lease policy: what etcd has not. Off by default, and then leases are exactly etcd's.
+//! The lease policy: optional extensions to etcd's leases.
 //!
-//! Promises: settings that would cost living clients their leases are refused. The same at all replicas: the grace that counts
-//! is the leader's.
+//! Validation rejects settings under which live clients would lose their leases.
 
 use std::time::Duration;
 
@@ -9,11 +8,12 @@ use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 
 use crate::limits::LEASE_TTL_S_MIN;
 
-/// Shortest grace: etcd's Go client waits 500 ms before it opens its keepalive again, and then it has to arrive.
+/// The shortest grace period. etcd's Go client waits 500 ms before it reopens its keepalive stream, and the
+/// request then needs time to arrive.
 pub const ORPHAN_GRACE_MIN: Duration = Duration::from_millis(800);
-/// Longest grace, and longest wait for a silent client; longer than any lease should wait.
+/// The upper limit of both `orphan_grace` and `silent_after`.
 const ORPHAN_GRACE_MAX: Duration = Duration::from_secs(600);
-/// Shortest wait for a silent client: what a network may be away for without anybody's being dead.
+/// The lower limit of `silent_after`. A network outage this short does not mean that a client has died.
 const SILENT_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// Optional extensions to etcd's leases. With the default policy, leases behave exactly as in etcd.
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policies_that_would_do_harm_are_refused() {
+    fn out_of_range_policies_are_rejected() {
         let ms = Duration::from_millis;
         let off = LeasePolicy::default();
         let grace = |grace| LeasePolicy {
@@ -163,10 +163,10 @@ mod tests {
             ("none", capped(0), Some("lease.ttl_max_s: 0 is out of range")),
         ];
         for (name, policy, want) in cases {
-            let said = policy.checked().err().map(|error| error.to_string());
+            let message = policy.checked().err().map(|error| error.to_string());
             match want {
-                None => assert_eq!(said, None, "{name}"),
-                Some(want) => assert!(said.is_some_and(|said| said.starts_with(want)), "{name}"),
+                None => assert_eq!(message, None, "{name}"),
+                Some(want) => assert!(message.is_some_and(|message| message.starts_with(want)), "{name}"),
             }
         }
     }

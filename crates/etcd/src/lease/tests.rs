@@ -1,4 +1,4 @@
-//! The service on a machine in memory, in which no lease runs out.
+//! Tests of the `Lease` service on an in-memory node, where leases never expire.
 
 use futures_util::{FutureExt, StreamExt, stream};
 use quorate_api::etcdserverpb::kv_server::Kv as _;
@@ -8,64 +8,65 @@ use quorate_types::Term;
 use tonic::Code;
 
 use super::*;
-use crate::auth::testing::{by, enable};
+use crate::auth::testing::{enable, request_as};
 use crate::kv::Kv;
-use crate::testing::{Memory, get_request, put_request};
+use crate::testing::{TestNode, get_request, put_request};
 
-fn service() -> Lease<Memory> {
-    with(&LeasePolicy::default())
+fn service() -> Lease<TestNode> {
+    service_with_policy(&LeasePolicy::default())
 }
 
-fn with(policy: &LeasePolicy) -> Lease<Memory> {
-    Lease::new(Memory::new(), Guard::new(), CancellationToken::new(), policy)
+fn service_with_policy(policy: &LeasePolicy) -> Lease<TestNode> {
+    Lease::new(TestNode::new(), Guard::new(), CancellationToken::new(), policy)
 }
 
-fn keeper(lease: &Lease<Memory>) -> Keeper<Memory> {
-    Keeper {
+fn renewer(lease: &Lease<TestNode>) -> Renewer<TestNode> {
+    Renewer {
         node: lease.node.clone(),
         guard: Guard::new(),
-        shown: Credentials::default(),
+        credentials: Credentials::default(),
         requires_leader: false,
+        gate: crate::gate::Gate::default(),
     }
 }
 
-async fn grant(lease: &Lease<Memory>, id: i64) -> Answer<LeaseGrantResponse> {
+async fn grant(lease: &Lease<TestNode>, id: i64) -> RpcResult<LeaseGrantResponse> {
     let request = LeaseGrantRequest { id, ttl: 60 };
     lease.lease_grant(Request::new(request)).await
 }
 
-async fn revoke(lease: &Lease<Memory>, id: i64) -> Answer<LeaseRevokeResponse> {
+async fn revoke(lease: &Lease<TestNode>, id: i64) -> RpcResult<LeaseRevokeResponse> {
     lease.lease_revoke(Request::new(LeaseRevokeRequest { id })).await
 }
 
-async fn time(lease: &Lease<Memory>, id: i64) -> LeaseTimeToLiveResponse {
+async fn time(lease: &Lease<TestNode>, id: i64) -> LeaseTimeToLiveResponse {
     let request = LeaseTimeToLiveRequest { id, keys: true };
-    let answer = lease.lease_time_to_live(Request::new(request)).await;
-    answer.expect("a time").into_inner()
+    let response = lease.lease_time_to_live(Request::new(request)).await;
+    response.expect("a time").into_inner()
 }
 
-async fn put(kv: &Kv<Memory>, key: &str, lease: i64) {
+async fn put(kv: &Kv<TestNode>, key: &str, lease: i64) {
     let mut request = put_request(key, "v");
     request.lease = lease;
     kv.put(Request::new(request)).await.expect("a put");
 }
 
-fn told<T>(answer: Answer<T>) -> (Code, String) {
-    let status = answer.map(|_| ()).expect_err("an error");
+fn error_of<T>(response: RpcResult<T>) -> (Code, String) {
+    let status = response.map(|_| ()).expect_err("an error");
     (status.code(), status.message().to_owned())
 }
 
 #[tokio::test]
-async fn keys_go_with_their_lease() {
+async fn revoking_a_lease_deletes_its_keys() {
     let lease = service();
     let kv = Kv::new(lease.node.clone(), Guard::new());
     let granted = grant(&lease, 7).await.expect("a grant").into_inner();
     assert_eq!((granted.id, granted.ttl), (7, 60));
     put(&kv, "b", 7).await;
     put(&kv, "a", 7).await;
-    let lives = time(&lease, 7).await;
-    assert_eq!((lives.ttl, lives.granted_ttl), (59, 60));
-    assert_eq!(lives.keys, ["a", "b"]);
+    let live = time(&lease, 7).await;
+    assert_eq!((live.ttl, live.granted_ttl), (59, 60));
+    assert_eq!(live.keys, ["a", "b"]);
     let header = revoke(&lease, 7).await.expect("a revoke").into_inner().header;
     assert_eq!(header.map(|header| header.revision), Some(4));
     let read = kv.range(Request::new(get_request("a"))).await.expect("a read");
@@ -76,68 +77,84 @@ async fn keys_go_with_their_lease() {
 }
 
 #[tokio::test]
-async fn a_cap_on_times_to_live_is_stated_and_kept_to() {
-    let lease = with(&LeasePolicy {
+async fn the_ttl_cap_is_applied_and_reported() {
+    let lease = service_with_policy(&LeasePolicy {
         ttl_max_s: Some(10),
         ..LeasePolicy::default()
     });
-    for (asked, want) in [(60, 10), (10, 10), (9, 9), (0, 2)] {
-        let request = LeaseGrantRequest { id: 0, ttl: asked };
+    for (requested, want) in [(60, 10), (10, 10), (9, 9), (0, 2)] {
+        let request = LeaseGrantRequest {
+            id: 0,
+            ttl: requested,
+        };
         let granted = lease.lease_grant(Request::new(request)).await;
         let granted = granted.expect("a grant").into_inner();
-        assert_eq!(granted.ttl, want, "{asked}");
-        let lives = time(&lease, granted.id).await;
-        assert_eq!(lives.granted_ttl, want, "{asked}");
+        assert_eq!(granted.ttl, want, "{requested}");
+        let live = time(&lease, granted.id).await;
+        assert_eq!(live.granted_ttl, want, "{requested}");
     }
 }
 
 #[tokio::test]
-async fn faults_are_told_in_etcds_words() {
+async fn failed_lease_requests_get_etcds_errors() {
     let lease = service();
     grant(&lease, 7).await.expect("a grant");
-    let said = |code, text: &str| (code, text.to_owned());
+    let expected_error = |code, text: &str| (code, text.to_owned());
     assert_eq!(
-        told(grant(&lease, 7).await),
-        said(Code::FailedPrecondition, "etcdserver: lease already exists")
+        error_of(grant(&lease, 7).await),
+        expected_error(Code::FailedPrecondition, "etcdserver: lease already exists")
     );
     assert_eq!(
-        told(revoke(&lease, 8).await),
-        said(Code::NotFound, "etcdserver: requested lease not found")
+        error_of(revoke(&lease, 8).await),
+        expected_error(Code::NotFound, "etcdserver: requested lease not found")
     );
     let long = LeaseGrantRequest { id: 0, ttl: i64::MAX };
     assert_eq!(
-        told(lease.lease_grant(Request::new(long)).await),
-        said(Code::OutOfRange, "etcdserver: too large lease TTL")
+        error_of(lease.lease_grant(Request::new(long)).await),
+        expected_error(Code::OutOfRange, "etcdserver: too large lease TTL")
     );
 }
 
 #[tokio::test]
-async fn leases_are_listed_with_those_whose_ids_are_ours() {
+async fn leases_with_chosen_and_generated_ids_are_listed() {
     let lease = service();
     grant(&lease, 7).await.expect("a grant");
-    let ours = grant(&lease, 0).await.expect("a grant").into_inner().id;
-    assert!(ours > 0);
-    let answer = lease.lease_leases(Request::new(LeaseLeasesRequest {})).await;
-    let listed = answer.expect("a list").into_inner().leases;
-    let mut want = vec![7, ours];
+    let generated = grant(&lease, 0).await.expect("a grant").into_inner().id;
+    assert!(generated > 0);
+    let response = lease.lease_leases(Request::new(LeaseLeasesRequest {})).await;
+    let listed = response.expect("a list").into_inner().leases;
+    let mut want = vec![7, generated];
     want.sort_unstable();
     assert_eq!(listed.iter().map(|status| status.id).collect::<Vec<_>>(), want);
 }
 
-fn asked(ids: &[i64]) -> impl stream::Stream<Item = Result<LeaseKeepAliveRequest, Status>> + Send + 'static {
+fn keep_alive_requests(
+    ids: &[i64],
+) -> impl stream::Stream<Item = Result<LeaseKeepAliveRequest, Status>> + Send + 'static {
     let requests = ids.iter().map(|id| Ok(LeaseKeepAliveRequest { id: *id }));
     stream::iter(requests.collect::<Vec<_>>())
 }
 
 #[tokio::test]
-async fn keepalives_are_answered_in_their_order_and_unknown_leases_have_no_time() {
+async fn keepalive_responses_are_in_order_and_an_unknown_lease_has_ttl_zero() {
     let lease = service();
     grant(&lease, 7).await.expect("a grant");
-    let answers = keep_alive::answers(keeper(&lease), asked(&[7, 8, 7]), lease.ending.clone(), None);
-    let answers: Vec<_> = answers.map(|answer| answer.expect("an answer")).collect().await;
-    let said: Vec<_> = answers.iter().map(|answer| (answer.id, answer.ttl)).collect();
-    assert_eq!(said, [(7, 60), (8, 0), (7, 60)]);
-    assert!(answers.iter().all(|answer| answer.header.is_some()));
+    let responses = keep_alive::responses(
+        renewer(&lease),
+        keep_alive_requests(&[7, 8, 7]),
+        lease.shutdown.clone(),
+        None,
+    );
+    let responses: Vec<_> = responses
+        .map(|response| response.expect("a response"))
+        .collect()
+        .await;
+    let ttls: Vec<_> = responses
+        .iter()
+        .map(|response| (response.id, response.ttl))
+        .collect();
+    assert_eq!(ttls, [(7, 60), (8, 0), (7, 60)]);
+    assert!(responses.iter().all(|response| response.header.is_some()));
 }
 
 #[tokio::test]
@@ -145,11 +162,16 @@ async fn a_stream_ends_with_its_first_error_and_when_the_server_stops() {
     let lease = service();
     grant(&lease, 7).await.expect("a grant");
     let (term, leader) = (Term(3), None);
-    lease.node.breaks(Unavailable::NotLeader { term, leader });
-    let answers = keep_alive::answers(keeper(&lease), asked(&[7, 7]), lease.ending.clone(), None);
-    let answers: Vec<_> = answers.collect().await;
-    assert_eq!(answers.len(), 1);
-    let status = answers[0].as_ref().expect_err("no leader");
+    lease.node.fail_with(Unavailable::NotLeader { term, leader });
+    let responses = keep_alive::responses(
+        renewer(&lease),
+        keep_alive_requests(&[7, 7]),
+        lease.shutdown.clone(),
+        None,
+    );
+    let responses: Vec<_> = responses.collect().await;
+    assert_eq!(responses.len(), 1);
+    let status = responses[0].as_ref().expect_err("no leader");
     assert_eq!(
         (status.code(), status.message()),
         (Code::Unavailable, "etcdserver: no leader")
@@ -157,10 +179,10 @@ async fn a_stream_ends_with_its_first_error_and_when_the_server_stops() {
 
     let lease = service();
     let silent = stream::pending::<Result<LeaseKeepAliveRequest, Status>>();
-    let answers = keep_alive::answers(keeper(&lease), silent, lease.ending.clone(), None);
-    lease.ending.cancel();
-    let answers: Vec<_> = answers.collect().await;
-    let status = answers[0].as_ref().expect_err("stopped");
+    let responses = keep_alive::responses(renewer(&lease), silent, lease.shutdown.clone(), None);
+    lease.shutdown.cancel();
+    let responses: Vec<_> = responses.collect().await;
+    let status = responses[0].as_ref().expect_err("stopped");
     assert_eq!(status.message(), "etcdserver: server stopped");
 }
 
@@ -169,14 +191,14 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
     let lease = service();
     grant(&lease, 7).await.expect("a grant");
     let open = |requires_leader, ids: &[i64]| {
-        let keeper = Keeper {
+        let renewer = Renewer {
             requires_leader,
-            ..keeper(&lease)
+            ..renewer(&lease)
         };
-        let requests = asked(ids).chain(stream::pending());
-        keep_alive::answers(keeper, requests, lease.ending.clone(), None)
+        let requests = keep_alive_requests(ids).chain(stream::pending());
+        keep_alive::responses(renewer, requests, lease.shutdown.clone(), None)
     };
-    lease.node.leads(false);
+    lease.node.set_has_leader(false);
     let (mut idle, mut waiting, mut other) = (open(true, &[]), open(true, &[7]), open(false, &[7]));
     for responses in [&mut idle, &mut waiting, &mut other] {
         assert!(
@@ -185,7 +207,7 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         );
     }
 
-    lease.node.loses_leader();
+    lease.node.lose_leader();
     for mut responses in [idle, waiting, open(true, &[7])] {
         let status = responses.next().await.expect("a status").expect_err("no leader");
         assert_eq!(
@@ -195,7 +217,7 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         assert!(responses.next().await.is_none());
     }
     assert!(other.next().now_or_never().is_none());
-    lease.node.leads(true);
+    lease.node.set_has_leader(true);
     assert_eq!(other.next().await.expect("a response").expect("renewed").ttl, 60);
 }
 
@@ -203,44 +225,53 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
 async fn a_keepalive_response_has_the_revision_from_before_the_renewal() {
     let lease = service();
     grant(&lease, 7).await.expect("a grant");
-    lease.node.leads(false);
-    let mut responses = keep_alive::answers(keeper(&lease), asked(&[7]), lease.ending.clone(), None);
+    lease.node.set_has_leader(false);
+    let mut responses = keep_alive::responses(
+        renewer(&lease),
+        keep_alive_requests(&[7]),
+        lease.shutdown.clone(),
+        None,
+    );
     assert!(responses.next().now_or_never().is_none());
     lease.node.put(&[("a", "1")]);
-    lease.node.leads(true);
+    lease.node.set_has_leader(true);
     let response = responses.next().await.expect("a response").expect("renewed");
     assert_eq!(response.header.map(|header| header.revision), Some(1));
 }
 
 #[tokio::test]
-async fn leases_are_for_who_may_write_their_keys() {
+async fn lease_requests_need_permission_for_the_attached_keys() {
     let lease = service();
     let kv = Kv::new(lease.node.clone(), Guard::new());
     enable(&lease.node);
-    let said = |code, text: &str| (code, format!("etcdserver: {text}"));
-    let denied = || said(Code::PermissionDenied, "permission denied");
-    let grant = |user, id| lease.lease_grant(by(user, LeaseGrantRequest { id, ttl: 60 }));
+    let expected_error = |code, text: &str| (code, format!("etcdserver: {text}"));
+    let denied = || expected_error(Code::PermissionDenied, "permission denied");
+    let grant = |user, id| lease.lease_grant(request_as(user, LeaseGrantRequest { id, ttl: 60 }));
     assert!(grant("one", 7).await.is_ok());
     assert!(grant("one", 8).await.is_ok());
     assert_eq!(
-        told(grant("", 9).await),
-        said(Code::InvalidArgument, "user name is empty")
+        error_of(grant("", 9).await),
+        expected_error(Code::InvalidArgument, "user name is empty")
     );
-    let under = |key: &str, lease| {
+    let put_with_lease = |key: &str, lease| {
         let mut request = put_request(key, "1");
         request.lease = lease;
         request
     };
-    assert!(kv.put(by("one", under("b", 7))).await.is_ok());
-    assert!(kv.put(by("root", under("z", 8))).await.is_ok());
-    assert_eq!(told(kv.put(by("one", under("b", 8))).await), denied());
-    let time = |user, id, keys| lease.lease_time_to_live(by(user, LeaseTimeToLiveRequest { id, keys }));
+    assert!(kv.put(request_as("one", put_with_lease("b", 7))).await.is_ok());
+    assert!(kv.put(request_as("root", put_with_lease("z", 8))).await.is_ok());
+    assert_eq!(
+        error_of(kv.put(request_as("one", put_with_lease("b", 8))).await),
+        denied()
+    );
+    let time =
+        |user, id, keys| lease.lease_time_to_live(request_as(user, LeaseTimeToLiveRequest { id, keys }));
     assert!(time("one", 7, true).await.is_ok());
     assert!(time("one", 8, false).await.is_ok());
-    assert_eq!(told(time("one", 8, true).await), denied());
+    assert_eq!(error_of(time("one", 8, true).await), denied());
     assert!(time("", 8, false).await.is_err());
-    let list = |user| lease.lease_leases(by(user, LeaseLeasesRequest {}));
-    assert_eq!(told(list("one").await), denied());
+    let list = |user| lease.lease_leases(request_as(user, LeaseLeasesRequest {}));
+    assert_eq!(error_of(list("one").await), denied());
     assert!(list("root").await.is_ok());
     for (user, id, want) in [
         ("one", 7, true),
@@ -248,17 +279,17 @@ async fn leases_are_for_who_may_write_their_keys() {
         ("one", 404, true),
         ("", 7, false),
     ] {
-        let keeper = Keeper {
-            shown: Credentials::of(by(user, ()).metadata()),
-            ..keeper(&lease)
+        let renewer = Renewer {
+            credentials: Credentials::of(request_as(user, ()).metadata()),
+            ..renewer(&lease)
         };
         let requests = stream::iter([Ok(LeaseKeepAliveRequest { id })]);
-        let mut answers = keep_alive::answers(keeper, requests, lease.ending.clone(), None);
-        let kept = answers.next().await.expect("an answer");
-        assert_eq!(kept.is_ok(), want, "{user} {id}");
+        let mut responses = keep_alive::responses(renewer, requests, lease.shutdown.clone(), None);
+        let response = responses.next().await.expect("a response");
+        assert_eq!(response.is_ok(), want, "{user} {id}");
     }
-    let revoke = |user, id| lease.lease_revoke(by(user, LeaseRevokeRequest { id }));
-    assert_eq!(told(revoke("one", 8).await), denied());
+    let revoke = |user, id| lease.lease_revoke(request_as(user, LeaseRevokeRequest { id }));
+    assert_eq!(error_of(revoke("one", 8).await), denied());
     assert!(revoke("one", 7).await.is_ok());
     assert!(revoke("root", 8).await.is_ok());
 }

@@ -1,7 +1,7 @@
 //! The budget for response bytes in flight.
 //!
-//! Small responses need none. Medium and large ones have a pool each, so that a get of one big value does not queue behind a list
-//! of everything. Each pool serves its waiters in order.
+//! Small responses need none. Medium and large ones have a pool each, so that a get of one big value does not
+//! queue behind a list of everything. Each pool serves its waiters in order.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

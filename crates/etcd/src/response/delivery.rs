@@ -1,7 +1,7 @@
-//! Hands the pieces of a response to the connection as fast as the client reads them.
+//! Passes the chunks of a response to the connection as fast as the client reads them.
 //!
-//! The connection does not poll a response whose client has stopped reading. So a task holds the rows and the reservation, and
-//! gives both up when the client is too slow.
+//! The connection does not poll a response whose client has stopped reading. So a task holds the rows and the
+//! reservation, and gives both up when the client is too slow.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -18,42 +18,42 @@ use crate::limits::{RESPONSE_BYTES_PER_SECOND_MIN, RESPONSE_IDLE_MAX, RESPONSE_L
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// The pieces of a response. Ends with an error if the client was too slow.
+/// The chunks of a response. Ends with an error if the client was too slow.
 pub(crate) struct Delivery<T> {
-    /// `None` follows the last piece.
-    pieces: mpsc::Receiver<Option<T>>,
-    is_over: bool,
+    /// `None` follows the last chunk.
+    chunks: mpsc::Receiver<Option<T>>,
+    is_finished: bool,
 }
 
 impl<T: Send + 'static> Delivery<T> {
-    /// Each piece comes with its size in bytes.
+    /// Each chunk comes with its size in bytes.
     pub(super) fn start(
-        mut pieces: impl Iterator<Item = (usize, T)> + Send + 'static,
+        mut chunks: impl Iterator<Item = (usize, T)> + Send + 'static,
         reservation: Option<Reservation>,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(2);
         tokio::spawn(async move {
             let mut reservation = reservation;
-            if deliver(&mut pieces, &mut reservation, sender).await.is_none() {
+            if deliver(&mut chunks, &mut reservation, sender).await.is_none() {
                 // There may be millions of rows left.
-                blocking(|| drop(pieces));
+                blocking(|| drop(chunks));
             }
         });
         Self {
-            pieces: receiver,
-            is_over: false,
+            chunks: receiver,
+            is_finished: false,
         }
     }
 }
 
 /// `None` if the client has left or is too slow.
 async fn deliver<T>(
-    pieces: &mut impl Iterator<Item = (usize, T)>,
+    chunks: &mut impl Iterator<Item = (usize, T)>,
     reservation: &mut Option<Reservation>,
     sender: mpsc::Sender<Option<T>>,
 ) -> Option<()> {
     let mut last_read = Instant::now();
-    // Each piece that the client reads moves this on by the time that it would take at the lowest rate.
+    // Each chunk that the client reads extends this by the time that it would take at the minimum rate.
     let mut due = last_read + RESPONSE_LAG_MAX;
     loop {
         let slot = timeout(CHECK_EVERY, sender.reserve()).await;
@@ -66,8 +66,8 @@ async fn deliver<T>(
         let Ok(slot) = slot else {
             continue;
         };
-        let (bytes, piece) = pieces.next().unzip();
-        slot.ok()?.send(piece);
+        let (bytes, chunk) = chunks.next().unzip();
+        slot.ok()?.send(chunk);
         let Some(bytes) = bytes else {
             return Some(());
         };
@@ -87,11 +87,11 @@ impl<T> Stream for Delivery<T> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.is_over {
+        if self.is_finished {
             return Poll::Ready(None);
         }
-        let piece = ready!(self.pieces.poll_recv(context));
-        self.is_over = !matches!(piece, Some(Some(_)));
-        Poll::Ready(piece.ok_or_else(client_too_slow).transpose())
+        let chunk = ready!(self.chunks.poll_recv(context));
+        self.is_finished = !matches!(chunk, Some(Some(_)));
+        Poll::Ready(chunk.ok_or_else(client_too_slow).transpose())
     }
 }

@@ -1,6 +1,7 @@
 //! Encodes a response a chunk at a time, so that its values are never all copied at once.
 //!
-//! Protobuf allows fields in any order. So each message is encoded by prost without its rows, and the rows follow as further fields.
+//! Protobuf allows fields in any order. So each message is encoded by prost without its rows, and the rows
+//! follow as further fields.
 
 use std::collections::VecDeque;
 use std::vec::IntoIter;
@@ -48,7 +49,7 @@ impl Encoded {
     /// The response to a put or a delete.
     pub(crate) fn single(stamp: &Stamp, reply: KvReply) -> Option<Self> {
         let header = stamp.header(reply.revision);
-        Some(Self::operation(header, answer::only(reply)?).1)
+        Some(Self::operation(header, answer::single_result(reply)?).1)
     }
 
     pub(crate) fn txn(header: ResponseHeader, result: KvTxnResult) -> Self {
@@ -161,7 +162,7 @@ impl Encoded {
     }
 }
 
-/// The numbers of a `KeyValue` by field, without zeros.
+/// The integer fields of a `KeyValue` with their field numbers, omitting zeros.
 fn numbers(KeyRow { row, .. }: &KeyRow) -> impl Iterator<Item = (u32, u64)> + use<> {
     let fields = [
         (2, row.create_revision.0),
@@ -172,7 +173,7 @@ fn numbers(KeyRow { row, .. }: &KeyRow) -> impl Iterator<Item = (u32, u64)> + us
     fields.into_iter().filter(|(_, number)| *number != 0)
 }
 
-/// Its key and value by field, unless empty.
+/// The key and the value with their field numbers, omitting empty ones.
 fn strings(row: &KeyRow) -> impl Iterator<Item = (u32, &Bytes)> {
     let fields = [(1, &row.key), (5, &row.row.value)];
     fields.into_iter().filter(|(_, bytes)| !bytes.is_empty())
@@ -185,7 +186,8 @@ fn row_len(row: &KeyRow) -> usize {
         .sum()
 }
 
-/// Not through prost's `KeyValue`: the first clone of a stored value allocates a reference count, which stays as long as the value.
+/// Not through prost's `KeyValue`: the first clone of a stored value allocates a reference count, which stays
+/// as long as the value.
 fn put_row(field: u32, row: &KeyRow, buffer: &mut Vec<u8>) {
     put_prefix(field, row_len(row), buffer);
     for (field, bytes) in strings(row) {
@@ -198,7 +200,7 @@ fn put_row(field: u32, row: &KeyRow, buffer: &mut Vec<u8>) {
     }
 }
 
-/// Of a length-delimited field whose number is below 16.
+/// The encoded size of a length-delimited field whose number is below 16.
 fn field_len(bytes: usize) -> usize {
     1 + encoded_len_varint(bytes as u64) + bytes
 }
@@ -208,7 +210,8 @@ fn put_prefix(field: u32, bytes: usize, buffer: &mut Vec<u8>) {
     encode_varint(bytes as u64, buffer);
 }
 
-/// The messages of `RangeStream` with their sizes. As in etcd, only the last has the header, `more` and `count`.
+/// The messages of `RangeStream` with their sizes. As in etcd, only the last has the header, `more` and
+/// `count`.
 pub(super) fn range_stream(
     header: ResponseHeader,
     KvRanged { rows, more, count }: KvRanged,

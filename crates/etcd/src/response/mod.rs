@@ -1,8 +1,8 @@
 //! Large responses of the KV service.
 //!
-//! A read that visits many keys runs off the runtime's threads. It first finds the size of its result and reserves that in the
-//! [budget]. The result only refers to the rows of the state, and is [encoded](encode) a chunk at a time while the client
-//! [reads](delivery) it. Small reads take part in none of this.
+//! A read that visits many keys runs off the runtime's threads. It first finds the size of its result and
+//! reserves that in the [budget]. The result only refers to the rows of the state, and is [encoded](encode) a
+//! chunk at a time while the client [reads](delivery) it. Small reads take part in none of this.
 
 mod budget;
 mod delivery;
@@ -29,15 +29,16 @@ use budget::{Budget, Reservation};
 pub(crate) use delivery::Delivery;
 pub(crate) use encode::Encoded;
 
-/// Memory for each row of a result beside its key and value, which it shares with the state.
+/// The memory that each row of a result takes in addition to its key and value, which it shares with the
+/// state.
 const ROW_BYTES: usize = 128;
 
 /// Builds and sends the responses of one replica.
 pub(crate) struct Responder {
     budget: Budget,
-    /// Long scans that run at once.
+    /// Limits the number of concurrent long scans.
     scans: Semaphore,
-    /// Off for callers within the process, who need whole messages.
+    /// False for in-process callers, which need whole messages.
     is_chunked: bool,
 }
 
@@ -103,7 +104,8 @@ impl Responder {
         Ok(blocking(work))
     }
 
-    /// The response of a unary call: a `whole` message if it is small, and otherwise a placeholder for the `encoded` one.
+    /// The response of a unary call: a `whole` message if it is small, and otherwise a placeholder for the
+    /// `encoded` one.
     pub(crate) async fn respond<T: Rows, M: Default>(
         &self,
         Built { result, reservation }: Built<T>,
@@ -154,7 +156,8 @@ fn too_large() -> Status {
     Status::resource_exhausted("etcdserver: response is too large; read fewer keys in each request")
 }
 
-/// The rows of a write's response cannot be sent. Clients do not retry this code, so the write is not repeated.
+/// The rows of a write's response cannot be sent. Clients do not retry this code, so the write is not
+/// repeated.
 pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> Status {
     let cause = cause.message().trim_start_matches("etcdserver: ");
     Status::unknown(format!(
@@ -170,7 +173,8 @@ fn blocking<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// The real body of a response. tonic encodes a unary response in one piece, so this goes past it as an extension.
+/// The real body of a response. tonic encodes a unary response in one piece, so this goes past it as an
+/// extension.
 #[derive(Clone)]
 struct Chunks(Arc<Mutex<Option<Delivery<Bytes>>>>);
 
@@ -185,7 +189,7 @@ pub(crate) fn with_chunks(mut response: http::Response<Body>) -> http::Response<
 
 /// A result that holds rows.
 pub(crate) trait Rows {
-    /// What its rows leave of `bytes`. Stops at the first one that does not fit.
+    /// Returns how much of `bytes` remains after the rows, or `None` as soon as they exceed it.
     fn fit_into(&self, bytes: usize) -> Option<usize>;
 }
 

@@ -1,4 +1,4 @@
-//! Large responses, on a machine in memory.
+//! Tests of large responses on an in-memory node.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ use crate::auth::Guard;
 use crate::kv::Kv;
 use crate::limits::{RESPONSE_IDLE_MAX, RESPONSE_LAG_MAX, SHORT_READ_KEYS};
 use crate::node::Node;
-use crate::testing::{Memory, bytes, delete_request, get_request, put_command, put_request, txn};
+use crate::testing::{TestNode, bytes, delete_request, get_request, put_command, put_request, txn};
 
 /// Enough values of 1 MB to take the whole budget.
 const LARGE_VALUES: usize = RESPONSE_BUDGET_BYTES_MIN / 1_000_000 + 2;
 
 /// Keys from "k0" on.
-fn service(keys: usize, value_bytes: usize) -> Kv<Memory> {
-    let (node, value) = (Memory::new(), "v".repeat(value_bytes));
-    node.wrote((0..keys).map(|number| put_command(&format!("k{number}"), &value)));
+fn service(keys: usize, value_bytes: usize) -> Kv<TestNode> {
+    let (node, value) = (TestNode::new(), "v".repeat(value_bytes));
+    node.apply_all((0..keys).map(|number| put_command(&format!("k{number}"), &value)));
     Kv {
         responder: Responder::chunked(0),
         ..Kv::new(node, Guard::new())
@@ -49,7 +49,7 @@ fn delivery<M>(response: &Response<M>) -> Delivery<Bytes> {
     chunks.0.lock().unwrap().take().unwrap()
 }
 
-async fn list(kv: &Kv<Memory>) -> Result<Delivery<Bytes>, Status> {
+async fn list(kv: &Kv<TestNode>) -> Result<Delivery<Bytes>, Status> {
     Ok(delivery(&kv.range(Request::new(all())).await?))
 }
 
@@ -63,7 +63,7 @@ async fn receive<M: Message + Default>(mut delivery: Delivery<Bytes>) -> Result<
     Ok(M::decode(&frame[5..]).unwrap())
 }
 
-async fn same<M: Message + Default + PartialEq>(
+async fn assert_same_message<M: Message + Default + PartialEq>(
     chunked: Result<Response<M>, Status>,
     whole: Result<Response<M>, Status>,
 ) {
@@ -78,7 +78,8 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
     let mut large = put_request("k7", &"w".repeat(300_000));
     (large.prev_kv, large.lease) = (true, -5);
     for kv in [&chunked, &whole] {
-        kv.node.wrote([Command::GrantKvLease { lease: -5, ttl_s: 60 }]);
+        kv.node
+            .apply_all([Command::GrantKvLease { lease: -5, ttl_s: 60 }]);
         kv.put(Request::new(large.clone())).await.unwrap();
     }
     let ranges = [
@@ -100,7 +101,7 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
     ];
     for range in &ranges {
         let request = || Request::new(range.clone());
-        same(chunked.range(request()).await, whole.range(request()).await).await;
+        assert_same_message(chunked.range(request()).await, whole.range(request()).await).await;
 
         let messages = chunked.range_stream(request()).await.unwrap().into_inner();
         let mut messages: Vec<_> = messages
@@ -119,7 +120,7 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
         assert!(merged == whole.range(request()).await.unwrap().into_inner());
     }
     let put = || Request::new(large.clone());
-    same(chunked.put(put()).await, whole.put(put()).await).await;
+    assert_same_message(chunked.put(put()).await, whole.put(put()).await).await;
 
     let mut delete = delete_request("k1", "k2");
     delete.prev_kv = true;
@@ -138,11 +139,11 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
                 ..TxnRequest::default()
             })
         };
-        same(chunked.txn(request()).await, whole.txn(request()).await).await;
+        assert_same_message(chunked.txn(request()).await, whole.txn(request()).await).await;
     }
     delete.range_end = bytes("l");
     let delete = || Request::new(delete.clone());
-    same(
+    assert_same_message(
         chunked.delete_range(delete()).await,
         whole.delete_range(delete()).await,
     )
@@ -150,7 +151,7 @@ async fn chunks_make_the_same_message_as_a_whole_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_responses_take_turns_and_others_do_not_wait() {
+async fn large_responses_queue_without_delaying_smaller_ones() {
     let kv = service(LARGE_VALUES, 1_000_000);
     let first = list(&kv).await.unwrap();
     let mut second = Box::pin(list(&kv));
@@ -163,9 +164,9 @@ async fn large_responses_take_turns_and_others_do_not_wait() {
         assert!(get.is_some_and(|get| get.is_ok()), "{key}");
     }
 
-    let mut hurried = Request::new(all());
-    hurried.set_timeout(Duration::from_secs(1));
-    let status = kv.range(hurried).await.unwrap_err();
+    let mut short_timeout = Request::new(all());
+    short_timeout.set_timeout(Duration::from_secs(1));
+    let status = kv.range(short_timeout).await.unwrap_err();
     assert_eq!(
         (status.code(), status.message()),
         (Code::ResourceExhausted, "etcdserver: too many requests")
@@ -201,7 +202,7 @@ async fn a_slow_client_loses_its_share_once_another_needs_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_delays_nobody_may_pause_but_not_for_ever() {
+async fn a_client_may_pause_up_to_the_idle_limit_if_no_response_waits() {
     let kv = service(LARGE_VALUES, 1_000_000);
     for (pause, is_served) in [(RESPONSE_IDLE_MAX / 2, true), (RESPONSE_IDLE_MAX * 2, false)] {
         let delivery = list(&kv).await.unwrap();
@@ -267,7 +268,7 @@ async fn only_reads_of_many_keys_wait_for_a_scan() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lease_is_renewed_during_a_scan() {
     let kv = service(0, 0);
-    kv.node.wrote([Command::GrantKvLease { lease: 1, ttl_s: 60 }]);
+    kv.node.apply_all([Command::GrantKvLease { lease: 1, ttl_s: 60 }]);
     let deadline = Instant::now() + Duration::from_secs(60);
     let scan = async move {
         let renew = || {

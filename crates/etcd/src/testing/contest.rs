@@ -1,4 +1,4 @@
-//! Locks and elections on a machine in memory.
+//! The test fixture for locks and elections.
 
 use std::sync::Arc;
 
@@ -7,51 +7,51 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::Memory;
+use super::TestNode;
 use crate::auth::Guard;
-use crate::contest::Contests;
+use crate::contest::WaitQueues;
 use crate::kv::Kv;
 use crate::lease::Lease;
 use crate::lease::policy::LeasePolicy;
 use crate::watch::Watch;
 
-/// What both services stand on, and the task that tells them what has changed.
-pub(crate) struct Served {
-    pub(crate) node: Memory,
-    pub(crate) contests: Arc<Contests<Memory>>,
-    pub(crate) ending: CancellationToken,
+/// The wait queues on an in-memory node, with the task that distributes changes.
+pub(crate) struct Fixture {
+    pub(crate) node: TestNode,
+    pub(crate) queues: Arc<WaitQueues<TestNode>>,
+    pub(crate) shutdown: CancellationToken,
     pub(crate) tasks: TaskTracker,
     work: JoinHandle<()>,
 }
 
-impl Drop for Served {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.work.abort();
     }
 }
 
-impl Served {
-    /// With these leases.
+impl Fixture {
+    /// A fixture in which these leases are granted.
     pub(crate) fn with_leases(leases: &[i64]) -> Self {
-        let (node, ending, tasks) = (Memory::new(), CancellationToken::new(), TaskTracker::new());
-        node.wrote(leases.iter().map(|lease| lease_grant(*lease)));
+        let (node, shutdown, tasks) = (TestNode::new(), CancellationToken::new(), TaskTracker::new());
+        node.apply_all(leases.iter().map(|lease| lease_grant(*lease)));
         let guard = Guard::new();
-        let watch = Arc::new(Watch::new(node.clone(), guard.clone(), ending.clone()));
-        let work = tokio::spawn(watch.work());
+        let watch = Arc::new(Watch::new(node.clone(), guard.clone(), shutdown.clone()));
+        let work = tokio::spawn(watch.background_task());
         let policy = LeasePolicy::default();
-        let lease = Lease::new(node.clone(), guard.clone(), ending.clone(), &policy);
+        let lease = Lease::new(node.clone(), guard.clone(), shutdown.clone(), &policy);
         let kv = Kv::new(node.clone(), guard);
-        let contests = Contests::new(kv, Arc::new(lease), watch, ending.clone(), tasks.clone());
+        let queues = WaitQueues::new(kv, Arc::new(lease), watch, shutdown.clone(), tasks.clone());
         Self {
-            contests: Arc::new(contests),
+            queues: Arc::new(queues),
             node,
-            ending,
+            shutdown,
             tasks,
             work,
         }
     }
 
-    /// Whether a key is there.
+    /// Whether a key exists.
     pub(crate) fn has(&self, key: &str) -> bool {
         let range = quorate_replica::machine::KvRange {
             key: super::bytes(key),
@@ -60,15 +60,14 @@ impl Served {
         self.node.image().kv_range(&range).expect("a read").count == 1
     }
 
-    /// Waits until a key is there, or is not.
-    pub(crate) async fn until(&self, key: &str, is_there: bool) {
+    /// Waits until a key exists, or until it does not.
+    pub(crate) async fn wait_for_key(&self, key: &str, exists: bool) {
         let mut revisions = crate::node::Node::kv_revisions(&self.node).await;
-        let seen = revisions.wait_for(|_| self.has(key) == is_there).await;
-        seen.expect("a machine that is there");
+        let seen = revisions.wait_for(|_| self.has(key) == exists).await;
+        seen.expect("the node is alive");
     }
 }
 
-/// A lease of a minute.
 fn lease_grant(lease: i64) -> Command {
     Command::GrantKvLease { lease, ttl_s: 60 }
 }

@@ -1,11 +1,11 @@
-//! The group around a machine in memory.
+//! The membership and leadership of an in-memory node.
 
 use bytes::Bytes;
 use quorate_replica::{MemberChange, MemberError, TransferError, Unavailable};
 use quorate_types::{Incarnation, Index, Member, MemberName, NodeId};
 use tokio::time::Instant;
 
-use super::Memory;
+use super::TestNode;
 use crate::group::{Group, Progress, Roster, StateFile};
 
 /// Members `r1`, ... with these node ids.
@@ -27,22 +27,22 @@ pub(crate) fn roster(voters: &[u64], learners: &[u64]) -> Roster {
 pub(super) struct State {
     roster: Roster,
     leader: Option<NodeId>,
-    /// Said to a change instead of making it.
-    refuses: Option<MemberError>,
-    /// Who comes to lead instead of who was asked to.
-    usurper: Option<NodeId>,
-    /// Pieces of a state.
+    /// The error that membership changes fail with, if one is injected.
+    change_error: Option<MemberError>,
+    /// The node that becomes leader instead of a transfer's target.
+    transfer_winner: Option<NodeId>,
+    /// The chunks of a snapshot.
     file: Vec<Bytes>,
 }
 
 impl Default for State {
-    /// Three voters and a learner; node 2, which is the one asked, leads.
+    /// Three voters and a learner. Node 2 serves the requests, and is the leader.
     fn default() -> Self {
         Self {
             roster: roster(&[1, 2, 3], &[4]),
             leader: Some(NodeId(2)),
-            refuses: None,
-            usurper: None,
+            change_error: None,
+            transfer_winner: None,
             file: vec![
                 Bytes::from_static(b"piece"),
                 Bytes::from_static(b"by"),
@@ -52,21 +52,21 @@ impl Default for State {
     }
 }
 
-impl Memory {
-    pub(crate) fn led_by(&self, leader: Option<u64>) {
+impl TestNode {
+    pub(crate) fn set_leader(&self, leader: Option<u64>) {
         self.with(|inner| inner.group.leader = leader.map(NodeId));
     }
 
-    pub(crate) fn refuses(&self, error: MemberError) {
-        self.with(|inner| inner.group.refuses = Some(error));
+    pub(crate) fn reject_changes_with(&self, error: MemberError) {
+        self.with(|inner| inner.group.change_error = Some(error));
     }
 
-    pub(crate) fn usurped_by(&self, node: u64) {
-        self.with(|inner| inner.group.usurper = Some(NodeId(node)));
+    pub(crate) fn divert_transfers_to(&self, node: u64) {
+        self.with(|inner| inner.group.transfer_winner = Some(NodeId(node)));
     }
 }
 
-impl Group for Memory {
+impl Group for TestNode {
     async fn roster(&self) -> Result<Roster, Unavailable> {
         Ok(self.with(|inner| inner.group.roster.clone()))
     }
@@ -75,7 +75,7 @@ impl Group for Memory {
         assert!(change.force, "etcd's clients change one at a time");
         self.with(|inner| {
             let group = &mut inner.group;
-            if let Some(error) = &group.refuses {
+            if let Some(error) = &group.change_error {
                 return Err(error.clone());
             }
             group
@@ -83,8 +83,12 @@ impl Group for Memory {
                 .retain(|(member, _)| !change.remove.contains(&member.node));
             for (member, votes) in &mut group.roster {
                 *votes |= change.promote.contains(&member.node);
-                if let Some(wish) = change.relocate.as_ref().filter(|wish| wish.node == member.node) {
-                    member.peer_address.clone_from(&wish.peer_address);
+                if let Some(relocation) = change
+                    .relocate
+                    .as_ref()
+                    .filter(|relocation| relocation.node == member.node)
+                {
+                    member.peer_address.clone_from(&relocation.peer_address);
                 }
             }
             Ok(group.roster.clone())
@@ -98,7 +102,7 @@ impl Group for Memory {
             if !group.roster.iter().any(votes) {
                 return Err(TransferError::NotVoter(to));
             }
-            group.leader = group.usurper.or(Some(to));
+            group.leader = group.transfer_winner.or(Some(to));
             Ok(group.leader)
         })
     }
@@ -115,10 +119,10 @@ impl Group for Memory {
     }
 
     async fn state_file(&self, _: Instant) -> Result<StateFile, Unavailable> {
-        self.with(|inner| match &inner.out_of_order {
+        self.with(|inner| match &inner.failure {
             Some(unavailable) => Err(unavailable.clone()),
             None => Ok(StateFile {
-                bytes: inner.group.file.iter().map(|piece| piece.len() as u64).sum(),
+                bytes: inner.group.file.iter().map(|chunk| chunk.len() as u64).sum(),
                 chunks: Box::new(inner.group.file.clone().into_iter()),
             }),
         })

@@ -5,32 +5,32 @@ use tonic::Code;
 
 use super::testing::{on, serve};
 use crate::auth::testing::{as_root, enable};
-use crate::testing::{Memory, put_command};
+use crate::testing::{TestNode, put_command};
 
 #[tokio::test(start_paused = true)]
 async fn a_lagging_replica_checks_a_new_watch_against_the_current_state() {
-    let served = serve(Memory::new()).await;
-    served.node.lags(false);
-    enable(&served.node);
-    let reason = served.client().refused(on("a", "")).await;
+    let fixture = serve(TestNode::new()).await;
+    fixture.node.start_lagging(false);
+    enable(&fixture.node);
+    let reason = fixture.client().create_rejected(on("a", "")).await;
     assert!(reason.ends_with("user name is empty"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_created_without_a_leader_ends_when_authentication_turns_out_to_be_on() {
-    let served = serve(Memory::new()).await;
-    served.node.breaks(Unavailable::TimedOut);
-    let mut client = served.client();
+    let fixture = serve(TestNode::new()).await;
+    fixture.node.fail_with(Unavailable::TimedOut);
+    let mut client = fixture.client();
     client.create(on("a", "")).await;
-    served.node.works();
-    served.node.put(&[("a", "public")]);
+    fixture.node.recover();
+    fixture.node.put(&[("a", "public")]);
     assert_eq!(client.next().await.events.len(), 1);
 
-    enable(&served.node);
-    served
+    enable(&fixture.node);
+    fixture
         .node
-        .wrote([as_root(&served.node, put_command("a", "secret"))]);
-    let (code, message) = client.end().await;
+        .apply_all([as_root(&fixture.node, put_command("a", "secret"))]);
+    let (code, message) = client.expect_error().await;
     assert_eq!(code, Code::Unavailable);
     assert!(message.contains("authentication was enabled"), "{message}");
 }

@@ -1,117 +1,71 @@
-//! Watches that are behind read the history, all those of a stream together, a page at a time.
+//! Reads the history for the unsynced watches of a stream, all together and one page at a time.
 //!
-//! Promises: a page is bounded in sets and in what comes of it; who was behind and has read everything of a state is synced
-//! with what the hub hands out later, without a gap and without a double; who wants what is forgotten ends and is told
-//! from where on there is something.
+//! A page is bounded in the revisions that it scans and in the matches that it returns. A watch that has
+//! caught up continues with live events, and misses or repeats none. A watch on a compacted revision is
+//! cancelled with the compaction revision.
 //!
-//! Why there is no gap: a stream subscribes to a watch's keys before it takes the state that the watch reads, so the hub
-//! hands it everything of interest that is newer than that state. Why there is no double: what the watch has read is
-//! below its next revision.
+//! No event is missed, because a stream subscribes to a watch's keys before it takes the image that the watch
+//! reads. So the hub delivers every relevant change that is newer than that image. No event is repeated,
+//! because each watch skips the revisions below its next one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_replica::machine::{Change, ChangeSet, Image, KeyRow, KvRange};
+use quorate_replica::machine::{ChangeSet, Image};
 use quorate_types::Revision;
 
-use super::keys::Keys;
 use super::watches::{Watch, WatchId, Watches};
 
-/// Sets that one page looks at: a fraction of a millisecond.
+/// The maximum number of change sets that one page scans. That takes a fraction of a millisecond.
 const PAGE_SETS: usize = 1_024;
-/// Sets for all watches together that a page gives, beyond which it ends with the revision.
-const PAGE_FINDS: usize = 4_096;
+/// A page ends after the revision at which its matches, over all watches, reach this number.
+const PAGE_MATCHES: usize = 4_096;
 
-/// What came of a page.
+/// The result of reading one page of the history.
 #[derive(Debug, Default)]
 pub(super) struct Page {
-    /// These have ended.
+    /// The watches that ended because their next revision is compacted.
     pub(super) ended: Vec<(WatchId, Watch)>,
-    /// What they wanted is older than this.
+    /// The oldest revision at which those watches can be restarted.
     pub(super) compacted: Revision,
-    /// What the others get, each in the order of revisions.
+    /// The matching change sets of each remaining watch, in revision order.
     pub(super) found: BTreeMap<WatchId, Vec<Arc<ChangeSet>>>,
-    /// How far they are now.
+    /// The last revision that was scanned.
     pub(super) position: Revision,
 }
 
-/// Reads the next page for the watches that are behind.
+/// Reads the next page for the unsynced watches.
 pub(super) fn read(watches: &mut Watches, image: &Image) -> Page {
-    let (compacted, floor) = (image.kv_compacted(), image.kv_history_floor());
+    let floor = image.kv_history_floor();
     let mut page = Page {
-        ended: watches.end_below(floor.min(compacted)),
-        compacted,
+        ended: watches.end_compacted(floor),
+        // The floor is above the compacted revision if this replica does not have that revision's changes.
+        compacted: image.kv_compacted().max(floor),
         ..Page::default()
     };
-    let Some((id, next)) = watches.last() else {
+    let Some((_, next)) = watches.oldest_unsynced() else {
         return page;
     };
-    if next < floor {
-        page.read_compacted(watches, id, image);
-        return page;
-    }
     page.position = Revision(next.0 - 1);
     let Ok(history) = image.kv_history(next) else {
         // Not reached: `next` is not below the floor.
         return page;
     };
-    let mut finds = 0;
+    let mut matches = 0;
     for set in history.take(PAGE_SETS) {
-        for id in watches.missed(&set) {
+        for id in watches.unsynced_matches(&set) {
             page.found.entry(id).or_default().push(Arc::clone(&set));
-            finds += 1;
+            matches += 1;
         }
         page.position = set.revision;
-        if finds >= PAGE_FINDS {
+        if matches >= PAGE_MATCHES {
             break;
         }
     }
-    // Above all that there is: watches of the future.
-    let is_all = page.position >= image.kv_revision();
-    watches.reach(page.position, is_all);
+    // The position is above the current revision if the watches start in the future.
+    let is_caught_up = page.position >= image.kv_revision();
+    watches.advance_unsynced(page.position, is_caught_up);
     page
-}
-
-impl Page {
-    /// A watch begins at the revision that was compacted, and its changes are no longer known here. The rows that it wrote
-    /// last still stand; what it deleted is not known any more, as in earlier releases of etcd.
-    fn read_compacted(&mut self, watches: &mut Watches, id: WatchId, image: &Image) {
-        let Some(watch) = watches.get_mut(id) else {
-            return;
-        };
-        self.position = self.compacted;
-        watch.next = self.compacted.next();
-        let rows = written_at(image, &watch.keys, self.compacted);
-        if !rows.is_empty() {
-            let change = |row: KeyRow| Change {
-                key: row.key,
-                before: None,
-                after: Some(row.row),
-            };
-            let set = ChangeSet {
-                revision: self.compacted,
-                changes: rows.into_iter().map(change).collect(),
-            };
-            self.found.insert(id, vec![Arc::new(set)]);
-        }
-    }
-}
-
-/// The rows that stood at `revision` and were written last by it.
-fn written_at(image: &Image, keys: &Keys, revision: Revision) -> Vec<KeyRow> {
-    let (key, range_end) = keys.bounds();
-    let range = KvRange {
-        key,
-        range_end,
-        revision: revision.0,
-        min_mod_revision: revision.0,
-        ..KvRange::default()
-    };
-    // A compacted revision can be read.
-    image
-        .kv_range(&range)
-        .map(|ranged| ranged.rows)
-        .unwrap_or_default()
 }
 
 #[cfg(test)]

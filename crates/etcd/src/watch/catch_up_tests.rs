@@ -1,15 +1,16 @@
-//! Pages of the history of a machine in memory.
+//! Tests of reading the history in pages.
 
 use quorate_replica::machine::Command;
 
 use super::*;
-use crate::testing::{Memory, delete_command, put_command};
-use crate::watch::events::Wanted;
+use crate::testing::{TestNode, delete_command, put_command};
+use crate::watch::events::EventFilter;
+use crate::watch::keys::Keys;
 
 fn watch(key: &str, range_end: &str, next: u64) -> Watch {
     Watch {
         keys: Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys"),
-        wanted: Wanted::new(&[], false),
+        filter: EventFilter::new(&[], false),
         fragment: false,
         notify: false,
         is_quiet: true,
@@ -18,7 +19,7 @@ fn watch(key: &str, range_end: &str, next: u64) -> Watch {
     }
 }
 
-fn behind(list: &[(WatchId, &str, &str, u64)]) -> Watches {
+fn unsynced(list: &[(WatchId, &str, &str, u64)]) -> Watches {
     let mut watches = Watches::default();
     for (id, key, range_end, next) in list {
         watches.add(*id, watch(key, range_end, *next), true);
@@ -32,11 +33,11 @@ fn found(page: &Page) -> Vec<(WatchId, Vec<u64>)> {
     found.map(|(id, sets)| (*id, revisions(sets))).collect()
 }
 
-/// Revisions 2 to 7: a, b, a, then a is deleted, b, a.
-fn story() -> Memory {
-    let node = Memory::new();
+/// Revisions 2 to 7: put a, put b, put a, delete a, put b, put a.
+fn node_with_history() -> TestNode {
+    let node = TestNode::new();
     node.put(&[("a", "1"), ("b", "1"), ("a", "2")]);
-    node.wrote([
+    node.apply_all([
         delete_command("a", ""),
         put_command("b", "2"),
         put_command("a", "3"),
@@ -45,9 +46,9 @@ fn story() -> Memory {
 }
 
 #[test]
-fn all_that_are_behind_read_one_page_together() {
-    let node = story();
-    let mut watches = behind(&[
+fn all_unsynced_watches_share_one_page() {
+    let node = node_with_history();
+    let mut watches = unsynced(&[
         (1, "a", "", 2),
         (2, "a", "", 4),
         (3, "b", "", 4),
@@ -66,27 +67,27 @@ fn all_that_are_behind_read_one_page_together() {
         ]
     );
     assert_eq!((page.position, page.ended.len()), (Revision(7), 0));
-    assert!(!watches.are_behind());
+    assert!(!watches.has_unsynced());
     let next = |id| watches.get(id).map(|watch| watch.next.0);
     assert_eq!([1, 5, 6].map(next), [Some(8), Some(8), Some(9)]);
 }
 
 #[test]
-fn a_page_is_bounded_and_the_next_one_goes_on() {
-    let node = Memory::new();
+fn a_page_is_bounded_and_the_next_one_continues() {
+    let node = TestNode::new();
     let last = 1 + 2 * PAGE_SETS as u64 + 10;
-    node.wrote((2..=last).map(|_| put_command("a", "v")));
-    // One that reads everything, one that joins it half-way, and many that end a page early.
-    for (crowd, pages) in [(0, 3), (8, 5)] {
-        let mut watches = behind(&[(1, "a", "", 2), (2, "a", "", PAGE_SETS as u64)]);
-        for id in 0..crowd {
+    node.apply_all((2..=last).map(|_| put_command("a", "v")));
+    // One watch reads everything and one starts half-way. The extra watches make pages reach the match limit.
+    for (extra_watches, pages) in [(0, 3), (8, 5)] {
+        let mut watches = unsynced(&[(1, "a", "", 2), (2, "a", "", PAGE_SETS as u64)]);
+        for id in 0..extra_watches {
             watches.add(10 + id, watch("a", "", 2), true);
         }
         let (mut first, mut second, mut count) = (Vec::new(), Vec::new(), 0);
-        while watches.are_behind() {
+        while watches.has_unsynced() {
             let page = read(&mut watches, &node.image());
-            let finds: usize = page.found.values().map(Vec::len).sum();
-            assert!(finds < PAGE_FINDS + watches.len());
+            let matches: usize = page.found.values().map(Vec::len).sum();
+            assert!(matches < PAGE_MATCHES + watches.len());
             for (id, revisions) in found(&page) {
                 match id {
                     1 => first.extend(revisions),
@@ -96,18 +97,18 @@ fn a_page_is_bounded_and_the_next_one_goes_on() {
             }
             count += 1;
         }
-        assert_eq!(count, pages, "{crowd}");
+        assert_eq!(count, pages, "{extra_watches}");
         assert_eq!(first, (2..=last).collect::<Vec<_>>());
         assert_eq!(second, (PAGE_SETS as u64..=last).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn what_is_forgotten_for_good_ends_a_watch() {
-    let node = story();
+fn a_watch_below_the_retained_history_ends() {
+    let node = node_with_history();
     node.compact(5);
     let node = node.restored();
-    let mut watches = behind(&[(1, "b", "", 4), (2, "b", "", 6), (3, "x", "", 2)]);
+    let mut watches = unsynced(&[(1, "b", "", 4), (2, "b", "", 6), (3, "x", "", 2)]);
     let page = read(&mut watches, &node.image());
     let mut ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
     ended.sort_unstable();
@@ -116,49 +117,56 @@ fn what_is_forgotten_for_good_ends_a_watch() {
 }
 
 #[test]
-fn what_is_forgotten_just_now_is_still_read() {
-    let node = story();
-    node.wrote([
+fn recently_compacted_revisions_can_still_be_read() {
+    let node = node_with_history();
+    node.apply_all([
         put_command("a", "4"),
         delete_command("a", ""),
         Command::CompactKv { revision: 9 },
     ]);
-    let mut watches = behind(&[(1, "a", "", 7), (2, "a", "", 9)]);
+    let mut watches = unsynced(&[(1, "a", "", 7), (2, "a", "", 9)]);
     let page = read(&mut watches, &node.image());
     assert_eq!(found(&page), [(1, vec![7, 8, 9]), (2, vec![9])]);
 }
 
 #[test]
-fn a_watch_of_the_compacted_revision_gets_what_is_known_of_it() {
-    // At each revision: what it wrote, as far as that stands, for everybody and for b alone.
-    let cases = [
-        (2, vec!["a"], vec![]),
-        (3, vec!["b"], vec!["b"]),
-        (4, vec!["a"], vec![]),
-        (5, vec![], vec![]),
-        (6, vec!["b"], vec!["b"]),
-    ];
-    for (compacted, everybody, alone) in cases {
-        let node = story();
+fn a_watch_at_the_compacted_revision_gets_the_same_changes_after_a_snapshot() {
+    for compacted in 2..=7 {
+        let node = node_with_history();
+        let pages = |node: &TestNode| read(&mut unsynced(&[(1, "", "\0", compacted)]), &node.image()).found;
+        let want = pages(&node);
+        assert_eq!(want[&1][0].revision, Revision(compacted));
         node.compact(compacted);
-        for (key, range_end, want) in [("", "\0", &everybody), ("b", "", &alone)] {
-            let mut watches = behind(&[(1, key, range_end, compacted), (2, "a", "", 7)]);
-            let image = node.restored().image();
-            let page = read(&mut watches, &image);
-            let sets = page.found.get(&1).cloned().unwrap_or_default();
-            let written = sets.iter().flat_map(|set| &set.changes);
-            let written: Vec<_> = written
-                .map(|change| {
-                    let row = change.after.as_ref().expect("a put");
-                    assert_eq!(row.mod_revision, Revision(compacted));
-                    String::from_utf8_lossy(&change.key).into_owned()
-                })
-                .collect();
-            assert_eq!(written, *want, "{compacted} {key}");
-            assert_eq!(watches.last(), Some((1, Revision(compacted + 1))));
-            let page = read(&mut watches, &image);
-            assert_eq!(page.found[&2].len(), 1);
-            assert!(!watches.are_behind());
-        }
+        assert_eq!(pages(&node.restored().restored()), want, "{compacted}");
     }
+}
+
+#[test]
+fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
+    let node = TestNode::new();
+    // The deletion, revision 7, is too large for a snapshot to keep.
+    let value = "v".repeat(1 << 20);
+    node.apply_all(["a", "b", "c", "d", "e"].map(|key| put_command(key, &value)));
+    node.apply_all([delete_command("a", "z"), put_command("a", "again")]);
+    node.compact(7);
+    let mut watches = unsynced(&[(1, "a", "z", 7), (2, "a", "z", 8)]);
+    let page = read(&mut watches, &node.restored().image());
+    let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
+    assert_eq!((ended, page.compacted), (vec![1], Revision(8)));
+    assert_eq!(found(&page), [(2, vec![8])]);
+}
+
+#[test]
+fn a_watch_at_a_bumped_revision_waits_for_the_next_write() {
+    let image = node_with_history()
+        .image()
+        .with_bumped_revisions(100)
+        .expect("a small bump");
+    let records = image.snapshot_records().map(Ok::<_, std::convert::Infallible>);
+    let restored = quorate_replica::machine::Machine::restore(records).expect("its own snapshot");
+    let mut watches = unsynced(&[(1, "a", "", 106), (2, "a", "", 107)]);
+    let page = read(&mut watches, &restored.image());
+    let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
+    assert_eq!((ended, page.compacted), (vec![1], Revision(107)));
+    assert!(page.found.is_empty() && !watches.has_unsynced());
 }

@@ -1,7 +1,7 @@
-//! Changes of the machine to etcd's events. Pure.
+//! Converts the state machine's changes to etcd's events.
 //!
-//! Promises: events are in the order of the writes; a deletion has its key and its revision and nothing else; what was there
-//! before comes only when it was asked for, and never with a key that came into being.
+//! Events are in the order of the writes. A delete event has only the key and the revision. `prev_kv` is set
+//! only if the watch asked for it, and never for a newly created key.
 
 use std::sync::Arc;
 
@@ -14,27 +14,26 @@ use super::keys::Keys;
 use crate::convert::answer::key_value;
 use crate::convert::signed;
 
-/// Which events of its keys a watch gets, and what is in them.
+/// Which events a watch receives, and whether they include the previous key-value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct EventFilter {
     puts: bool,
     deletes: bool,
-    /// The keys as they were.
-    before: bool,
+    with_prev_kv: bool,
 }
 
-impl Wanted {
-    /// As a request says it. Filters that there are not filter nothing.
-    pub(super) fn new(filters: &[i32], before: bool) -> Self {
+impl EventFilter {
+    /// As in etcd, unknown filter types are ignored.
+    pub(super) fn new(filters: &[i32], with_prev_kv: bool) -> Self {
         let filtered = |filter: FilterType| filters.contains(&(filter as i32));
         Self {
             puts: !filtered(FilterType::Noput),
             deletes: !filtered(FilterType::Nodelete),
-            before,
+            with_prev_kv,
         }
     }
 
-    fn takes(self, change: &Change) -> bool {
+    fn accepts(self, change: &Change) -> bool {
         match change.after {
             Some(_) => self.puts,
             None => self.deletes,
@@ -42,18 +41,18 @@ impl Wanted {
     }
 }
 
-/// The events of a set for a watch.
+/// The events that a change set produces for one watch.
 pub(super) fn events<'a>(
     set: &'a ChangeSet,
     keys: &'a Keys,
-    wanted: Wanted,
+    filter: EventFilter,
 ) -> impl Iterator<Item = Event> + use<'a> {
-    let taken = move |change: &&Change| wanted.takes(change) && keys.contains(&change.key);
-    let changes = set.changes.iter().filter(taken);
-    changes.map(move |change| event(set, change, wanted.before))
+    let is_wanted = move |change: &&Change| filter.accepts(change) && keys.contains(&change.key);
+    let changes = set.changes.iter().filter(is_wanted);
+    changes.map(move |change| event(set, change, filter.with_prev_kv))
 }
 
-fn event(set: &ChangeSet, change: &Change, before: bool) -> Event {
+fn event(set: &ChangeSet, change: &Change, with_prev_kv: bool) -> Event {
     let row = |row: &Arc<Row>| {
         key_value(KeyRow {
             key: change.key.clone(),
@@ -64,8 +63,8 @@ fn event(set: &ChangeSet, change: &Change, before: bool) -> Event {
         .after
         .as_ref()
         .is_some_and(|row| row.create_revision == row.mod_revision);
-    let prev_kv = match before && !is_created {
-        true => stood(set, change).map(row),
+    let prev_kv = match with_prev_kv && !is_created {
+        true => previous_row(set, change).map(row),
         false => None,
     };
     let (kind, kv) = match &change.after {
@@ -86,13 +85,13 @@ fn event(set: &ChangeSet, change: &Change, before: bool) -> Event {
     }
 }
 
-/// What stood under the change's key before the set's revision.
-fn stood<'a>(set: &'a ChangeSet, change: &'a Change) -> Option<&'a Arc<Row>> {
+/// The row that the change's key had before the set's revision.
+fn previous_row<'a>(set: &'a ChangeSet, change: &'a Change) -> Option<&'a Arc<Row>> {
     let before = change.before.as_ref()?;
     if before.mod_revision != set.revision {
         return Some(before);
     }
-    // The same revision has written the key twice: what it found at first counts.
+    // This revision wrote the key twice, so use the row that the first write replaced.
     let first = set.changes.iter().find(|first| first.key == change.key)?;
     first.before.as_ref()
 }
@@ -122,7 +121,7 @@ mod tests {
         }
     }
 
-    /// Revision 9: a comes, b is written, c goes, d is deleted and put again, e is written twice.
+    /// Revision 9 creates a, updates b, deletes c, deletes and recreates d, and updates e twice.
     fn set() -> ChangeSet {
         ChangeSet {
             revision: Revision(9),
@@ -138,7 +137,7 @@ mod tests {
         }
     }
 
-    fn shown(event: &Event) -> String {
+    fn format_event(event: &Event) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let kv = event.kv.as_ref().expect("every event has a key");
         let kind = match event.r#type() {
@@ -160,28 +159,22 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_gets_the_events_that_it_wants() {
+    fn events_match_the_watchs_keys_and_filters() {
         use FilterType::{Nodelete, Noput};
         let cases: Vec<(&str, (&str, &str), Vec<i32>, bool, Vec<&str>)> = vec![
             ("a key", ("a", ""), vec![], false, vec!["+a=1@9.9v1"]),
             (
-                "a key that is created has no past",
+                "a new key has no prev_kv",
                 ("a", ""),
                 vec![],
                 true,
                 vec!["+a=1@9.9v1"],
             ),
             ("another key", ("x", ""), vec![], false, vec![]),
-            (
-                "what was there",
-                ("b", ""),
-                vec![],
-                true,
-                vec!["+b=2@3.9v7 was 1@5"],
-            ),
+            ("prev_kv", ("b", ""), vec![], true, vec!["+b=2@3.9v7 was 1@5"]),
             ("a deletion", ("c", ""), vec![], false, vec!["-c=@0.9v0"]),
             (
-                "a deletion, and what was there",
+                "a deletion, and prev_kv",
                 ("c", ""),
                 vec![],
                 true,
@@ -216,14 +209,14 @@ mod tests {
                 vec![],
             ),
             (
-                "a filter that there is not",
+                "unknown filters",
                 ("a", ""),
                 vec![7, -1],
                 false,
                 vec!["+a=1@9.9v1"],
             ),
             (
-                "what was there before the revision, not within it",
+                "prev_kv is from before the revision",
                 ("e", ""),
                 vec![],
                 true,
@@ -231,10 +224,10 @@ mod tests {
             ),
         ];
         let set = set();
-        for (case, (key, range_end), filters, before, want) in cases {
+        for (case, (key, range_end), filters, with_prev_kv, want) in cases {
             let keys = Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys");
-            let got: Vec<_> = events(&set, &keys, Wanted::new(&filters, before)).collect();
-            assert_eq!(got.iter().map(shown).collect::<Vec<_>>(), want, "{case}");
+            let got: Vec<_> = events(&set, &keys, EventFilter::new(&filters, with_prev_kv)).collect();
+            assert_eq!(got.iter().map(format_event).collect::<Vec<_>>(), want, "{case}");
         }
     }
 }

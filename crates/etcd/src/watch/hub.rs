@@ -1,9 +1,9 @@
-//! Hands each change to the streams that are interested in it.
+//! Distributes each change to the streams that watch its key.
 //!
-//! Promises: one task reads each set of changes once, whatever the number of watches, and finds by an index who is
-//! interested; it waits for nobody. A stream that has subscribed to keys is handed every change of them that is newer than
-//! any state that it takes from then on. Streams, watches and the bytes of their keys are bounded, for all clients of a
-//! replica together.
+//! One task reads each change set once, however many watches there are, and finds the interested streams in
+//! an index. It never waits for a stream. After a stream has subscribed to keys and then taken an image, it
+//! receives every change to those keys that is newer than the image. The numbers of streams and watches, and
+//! the total size of their keys, are bounded per replica.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ use super::keys::Keys;
 use crate::limits;
 use crate::node::Node;
 
-/// Changes that are looked up at once: so long those wait who subscribe.
-const CHANGES_PER_LOOK: usize = 256;
-/// A set is handed to so many streams before those have a turn: what they write leaves while the next ones are told.
-const DELIVERIES_PER_TURN: usize = 64;
-/// Sets that are taken out of one state.
-const SETS_PER_STATE: usize = 256;
+/// The number of changes that are looked up while holding the lock, which blocks new subscriptions.
+const CHANGES_PER_LOOKUP: usize = 256;
+/// The hub yields after this many deliveries, so that the first streams can send while it serves the rest.
+const DELIVERIES_PER_YIELD: usize = 64;
+/// The maximum number of change sets that are read from one image.
+const SETS_PER_IMAGE: usize = 256;
 
-/// What is bounded.
+/// The limits on all watch streams of a replica together.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     pub(super) streams: usize,
@@ -45,17 +45,17 @@ impl Default for Limits {
     }
 }
 
-/// A limit is reached.
+/// A limit on streams, watches or watched key bytes is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Full;
 
-/// See the module.
+/// The subscriptions of all watch streams of a replica.
 pub(super) struct Hub {
     limits: Limits,
     subscriptions: Mutex<Subscriptions>,
-    /// Everything up to here is handed out.
+    /// All revisions up to this one have been distributed.
     distributed: watch::Sender<Revision>,
-    /// Somebody listens who did not before.
+    /// Notified when a stream is opened.
     opened: Notify,
 }
 
@@ -104,7 +104,7 @@ impl Hub {
         })
     }
 
-    /// A place for one more stream.
+    /// Registers a new stream.
     pub(super) fn open(self: &Arc<Self>) -> Result<Feed, Full> {
         let mut subscriptions = self.subscriptions();
         if subscriptions.inboxes.len() >= self.limits.streams {
@@ -125,13 +125,19 @@ impl Hub {
         })
     }
 
-    /// Hands out what happens, for as long as it runs.
+    /// The number of watches of all streams.
+    pub(super) fn watch_count(&self) -> usize {
+        self.subscriptions().watches
+    }
+
+    /// Distributes changes until the replica stops.
     pub(super) async fn distribute<N: Node>(&self, node: N) {
         let mut revisions = node.kv_revisions().await;
         let mut next = None;
         loop {
             if self.subscriptions().inboxes.is_empty() {
-                // Nobody listens, and a state that nobody looks at costs its replica less. Whoever comes begins with the history.
+                // There are no streams, so take no images, which would slow down writes. The next stream
+                // starts from the history.
                 next = None;
                 let ended = async { while revisions.changed().await.is_ok() {} };
                 tokio::select! {
@@ -139,43 +145,44 @@ impl Hub {
                     () = ended => return,
                 }
             }
-            let goes_on = match node.read_stale() {
+            let is_running = match node.read_stale() {
                 Ok(image) => {
-                    let wanted = self.turn(next, &image).await;
-                    next = Some(wanted);
-                    revisions.wait_for(|revision| *revision >= wanted).await.is_ok()
+                    let awaited = self.distribute_from(next, &image).await;
+                    next = Some(awaited);
+                    revisions.wait_for(|revision| *revision >= awaited).await.is_ok()
                 }
-                // A fault has stopped the replica: nothing happens any more.
+                // A fault has stopped the replica, so no more changes will come.
                 Err(_) => revisions.changed().await.is_ok(),
             };
-            if !goes_on {
+            if !is_running {
                 return;
             }
         }
     }
 
-    /// Hands out some of what a state has from `next` on, and gives what comes after that.
-    pub(super) async fn turn(&self, next: Option<Revision>, image: &Image) -> Revision {
+    /// Distributes a bounded number of the change sets in `image`, starting at `next`. Returns the next
+    /// revision to distribute.
+    pub(super) async fn distribute_from(&self, next: Option<Revision>, image: &Image) -> Revision {
         let history = next.map(|next| (next, image.kv_history(next)));
         let Some((mut next, Ok(history))) = history else {
-            // It has just begun, or what comes next is forgotten: whoever has subscribed reads the history, as far as it goes.
-            self.lose(next.unwrap_or_default());
+            // The hub has just started, or `next` is compacted. All streams must catch up from the history.
+            self.mark_gap(next.unwrap_or_default());
             self.distributed.send_replace(image.kv_revision());
             return image.kv_revision().next();
         };
-        for set in history.take(SETS_PER_STATE) {
-            self.hand_out(&set).await;
+        for set in history.take(SETS_PER_IMAGE) {
+            self.distribute_set(&set).await;
             self.distributed.send_replace(set.revision);
             next = set.revision.next();
         }
         next
     }
 
-    async fn hand_out(&self, set: &Arc<ChangeSet>) {
+    async fn distribute_set(&self, set: &Arc<ChangeSet>) {
         let bytes = set.bytes();
         let mut delivered = 0;
-        // Who is found again in a later part of a large set has it already.
-        for changes in set.changes.chunks(CHANGES_PER_LOOK) {
+        // A stream may match several chunks of a large set. Its inbox ignores the duplicates.
+        for changes in set.changes.chunks(CHANGES_PER_LOOKUP) {
             let interested: Vec<Arc<Inbox>> = {
                 let subscriptions = self.subscriptions();
                 let groups = subscriptions.index.interested(changes).into_iter();
@@ -187,17 +194,17 @@ impl Hub {
             for inbox in interested {
                 inbox.deliver(set, bytes);
                 delivered += 1;
-                if delivered % DELIVERIES_PER_TURN == 0 {
+                if delivered % DELIVERIES_PER_YIELD == 0 {
                     yield_now().await;
                 }
             }
         }
     }
 
-    fn lose(&self, from: Revision) {
+    fn mark_gap(&self, from: Revision) {
         let inboxes: Vec<_> = self.subscriptions().inboxes.values().cloned().collect();
         for inbox in inboxes {
-            inbox.lose(from);
+            inbox.mark_gap(from);
         }
     }
 
@@ -207,18 +214,18 @@ impl Hub {
     }
 }
 
-/// A stream's place at the hub, until it is dropped.
+/// A stream's registration at the hub. Dropping it removes the stream's subscriptions.
 pub(super) struct Feed {
     hub: Arc<Hub>,
     stream: u64,
     inbox: Arc<Inbox>,
-    /// How many watches are on which keys.
+    /// The number of the stream's watches on each key or range.
     subscribed: BTreeMap<Keys, usize>,
     distributed: watch::Receiver<Revision>,
 }
 
 impl Feed {
-    /// One more watch is on these keys.
+    /// Adds a watch on these keys.
     pub(super) fn subscribe(&mut self, keys: &Keys) -> Result<(), Full> {
         let limits = self.hub.limits;
         {
@@ -238,7 +245,7 @@ impl Feed {
         Ok(())
     }
 
-    /// A watch on these keys has ended.
+    /// Removes a watch on these keys.
     pub(super) fn unsubscribe(&mut self, keys: &Keys) {
         let Some(watches) = self.subscribed.get_mut(keys) else {
             return;
@@ -248,24 +255,24 @@ impl Feed {
         if is_last {
             self.subscribed.remove(keys);
         }
-        self.leave(keys, 1, is_last);
+        self.release(keys, 1, is_last);
     }
 
     pub(super) fn inbox(&self) -> &Inbox {
         &self.inbox
     }
 
-    /// Everything of interest up to here is in the inbox, or was.
+    /// Every relevant change up to this revision has been delivered to the inbox.
     pub(super) fn distributed(&self) -> Revision {
         *self.distributed.borrow()
     }
 
-    /// For waiting until a revision is handed out.
+    /// A receiver for waiting until a revision has been distributed.
     pub(super) fn distribution(&self) -> watch::Receiver<Revision> {
         self.distributed.clone()
     }
 
-    fn leave(&self, keys: &Keys, watches: usize, is_last: bool) {
+    fn release(&self, keys: &Keys, watches: usize, is_last: bool) {
         let subscriber = self.subscriber();
         let mut subscriptions = self.hub.subscriptions();
         subscriptions.watches -= watches;
@@ -286,7 +293,7 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         for (keys, watches) in std::mem::take(&mut self.subscribed) {
-            self.leave(&keys, watches, true);
+            self.release(&keys, watches, true);
         }
         self.hub.subscriptions().inboxes.remove(&self.stream);
     }

@@ -1,12 +1,12 @@
-//! Who is handed what.
+//! Tests of which changes the hub delivers to which streams.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_replica::machine::{Change, Command, KvOp, KvPut, KvTxn};
 
 use super::*;
-use crate::testing::Memory;
-use crate::watch::inbox::News;
+use crate::testing::TestNode;
+use crate::watch::inbox::Update;
 
 fn keys(key: &str, range_end: &str) -> Keys {
     Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys")
@@ -14,34 +14,35 @@ fn keys(key: &str, range_end: &str) -> Keys {
 
 /// A stream with watches on these keys.
 fn feed(hub: &Arc<Hub>, watched: &[(&str, &str)]) -> Feed {
-    let mut feed = hub.open().expect("a place");
+    let mut feed = hub.open().expect("the stream limit is not reached");
     for (key, range_end) in watched {
-        feed.subscribe(&keys(key, range_end)).expect("room");
+        feed.subscribe(&keys(key, range_end))
+            .expect("the watch limits are not reached");
     }
     feed
 }
 
-/// The revisions in its inbox, and from where on it lacks something.
+/// Drains the inbox. Returns its revisions, and the first missed revision if there is a gap.
 fn read(feed: &Feed) -> (Vec<u64>, Option<u64>) {
-    let (mut revisions, mut lost) = (Vec::new(), None);
-    while let Some(news) = feed.inbox().news().now_or_never() {
-        match news {
-            News::Set(set) => revisions.push(set.revision.0),
-            News::Lost(from) => lost = Some(from.0),
+    let (mut revisions, mut gap_from) = (Vec::new(), None);
+    while let Some(update) = feed.inbox().recv().now_or_never() {
+        match update {
+            Update::Set(set) => revisions.push(set.revision.0),
+            Update::Gap(from) => gap_from = Some(from.0),
         }
     }
-    (revisions, lost)
+    (revisions, gap_from)
 }
 
 #[tokio::test]
-async fn each_stream_is_handed_what_it_is_interested_in() {
-    let (node, hub) = (Memory::new(), Hub::new(Limits::default()));
-    let next = hub.turn(None, &node.image()).await;
+async fn each_stream_receives_only_matching_changes() {
+    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
+    let next = hub.distribute_from(None, &node.image()).await;
     let one = feed(&hub, &[("a", ""), ("a", "c"), ("", "\0")]);
     let two = feed(&hub, &[("a", ""), ("a", "")]);
     let three = feed(&hub, &[("x", "")]);
     node.put(&[("a", "1"), ("b", "1"), ("c", "1"), ("x", "1")]);
-    let next = hub.turn(Some(next), &node.image()).await;
+    let next = hub.distribute_from(Some(next), &node.image()).await;
     assert_eq!((next, one.distributed()), (Revision(6), Revision(5)));
     assert_eq!(read(&one), (vec![2, 3, 4, 5], None));
     assert_eq!(read(&two), (vec![2], None));
@@ -49,9 +50,9 @@ async fn each_stream_is_handed_what_it_is_interested_in() {
 }
 
 #[tokio::test]
-async fn a_large_set_comes_once() {
-    let (node, hub) = (Memory::new(), Hub::new(Limits::default()));
-    let next = hub.turn(None, &node.image()).await;
+async fn a_large_change_set_is_delivered_once() {
+    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
+    let next = hub.distribute_from(None, &node.image()).await;
     let everything = feed(&hub, &[("", "\0"), ("k1", ""), ("k999", "")]);
     let last = feed(&hub, &[("k999", "")]);
     let put = |number| {
@@ -60,47 +61,47 @@ async fn a_large_set_comes_once() {
             ..KvPut::default()
         })
     };
-    node.wrote([Command::Kv(KvTxn {
-        success: (0..4 * CHANGES_PER_LOOK).map(put).collect(),
+    node.apply_all([Command::Kv(KvTxn {
+        success: (0..4 * CHANGES_PER_LOOKUP).map(put).collect(),
         ..KvTxn::default()
     })]);
-    hub.turn(Some(next), &node.image()).await;
+    hub.distribute_from(Some(next), &node.image()).await;
     assert_eq!(read(&everything), (vec![2], None));
     assert_eq!(read(&last), (vec![2], None));
 }
 
 #[tokio::test]
-async fn who_was_there_before_the_hub_reads_the_history() {
-    let (node, hub) = (Memory::new(), Hub::new(Limits::default()));
+async fn a_stream_opened_before_the_hub_starts_gets_a_gap() {
+    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
     let early = feed(&hub, &[("a", "")]);
     node.put(&[("a", "1")]);
-    let next = hub.turn(None, &node.image()).await;
+    let next = hub.distribute_from(None, &node.image()).await;
     let late = feed(&hub, &[("a", "")]);
     node.put(&[("a", "2")]);
-    hub.turn(Some(next), &node.image()).await;
-    // What is lost is said behind what is queued; the stream reads everything from its own revision on.
+    hub.distribute_from(Some(next), &node.image()).await;
+    // The early stream gets only a gap, so each of its watches reads the history from its own next revision.
     assert_eq!(read(&early), (vec![], Some(0)));
     assert_eq!(read(&late), (vec![3], None));
 }
 
 #[tokio::test]
-async fn a_compaction_takes_nothing_from_who_is_about_to_read() {
-    let (node, hub) = (Memory::new(), Hub::new(Limits::default()));
-    let next = hub.turn(None, &node.image()).await;
+async fn a_compaction_causes_a_gap_only_after_a_snapshot_restore() {
+    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
+    let next = hub.distribute_from(None, &node.image()).await;
     let feed = feed(&hub, &[("a", "")]);
     node.put(&[("a", "1"), ("a", "2")]);
     node.compact(3);
-    let next = hub.turn(Some(next), &node.image()).await;
+    let next = hub.distribute_from(Some(next), &node.image()).await;
     assert_eq!(read(&feed), (vec![2, 3], None));
-    // A state out of a snapshot has not got what was compacted.
+    // A state that is restored from a snapshot lacks the compacted changes.
     node.put(&[("a", "3"), ("a", "4")]);
     node.compact(5);
-    let next = hub.turn(Some(next), &node.restored().image()).await;
+    let next = hub.distribute_from(Some(next), &node.restored().image()).await;
     assert_eq!((next, read(&feed)), (Revision(6), (vec![], Some(4))));
 }
 
 #[tokio::test]
-async fn places_are_bounded_and_given_back() {
+async fn limits_are_enforced_and_capacity_is_released() {
     let limits = Limits {
         streams: 2,
         watches: 3,

@@ -1,8 +1,8 @@
-//! What waits for one stream.
+//! The bounded queue of change sets from the hub to one stream.
 //!
-//! Promises: nobody waits for a stream that does not read: what is interesting to it is queued up to a bound, in sets and
-//! in bytes; above that, the stream is told from which revision on it lacks something, and reads the history instead. The
-//! sets are shared with everybody else, so a queue costs its places.
+//! The hub never waits for a slow stream. The queue is bounded in sets and in bytes. When it overflows, the
+//! stream learns the first revision that it missed, and reads the history from there. All streams share the
+//! sets, so a queue holds only pointers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,34 +13,34 @@ use tokio::sync::Notify;
 
 use crate::limits::{WATCH_QUEUE_BYTES, WATCH_QUEUE_SETS};
 
-/// See the module.
+/// The updates that wait for one stream.
 #[derive(Default)]
 pub(super) struct Inbox {
     queue: Mutex<Queue>,
-    news: Notify,
+    has_update: Notify,
 }
 
 #[derive(Default)]
 struct Queue {
     sets: VecDeque<(Arc<ChangeSet>, usize)>,
     bytes: usize,
-    /// The newest revision that was handed in.
+    /// The newest revision that was delivered.
     newest: Revision,
-    /// Nothing is queued any more until the stream knows.
-    lost: Option<Revision>,
+    /// The first revision that was missed. Nothing more is queued until the stream has received this.
+    gap_from: Option<Revision>,
 }
 
-/// What a stream learns.
+/// A message from the hub to a stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum News {
-    /// Some of its watches are interested in this.
+pub(super) enum Update {
+    /// A change set that matches some of the stream's watches.
     Set(Arc<ChangeSet>),
-    /// It may lack what is interesting from this revision on; from now on it gets everything again.
-    Lost(Revision),
+    /// The stream may have missed changes from this revision on. Delivery resumes after this message.
+    Gap(Revision),
 }
 
 impl Inbox {
-    /// Hands in a set of `bytes`, unless it was handed in before. Sets come in the order of their revisions.
+    /// Queues a change set of `bytes`, unless it is a duplicate. Sets must be delivered in revision order.
     pub(super) fn deliver(&self, set: &Arc<ChangeSet>, bytes: usize) {
         {
             let mut queue = self.queue();
@@ -48,53 +48,53 @@ impl Inbox {
                 return;
             }
             queue.newest = set.revision;
-            if queue.lost.is_some() {
+            if queue.gap_from.is_some() {
                 return;
             }
             let is_full = queue.sets.len() >= WATCH_QUEUE_SETS
                 || !queue.sets.is_empty() && queue.bytes + bytes > WATCH_QUEUE_BYTES;
             if is_full {
-                queue.lost = Some(set.revision);
+                queue.gap_from = Some(set.revision);
             } else {
                 queue.bytes += bytes;
                 queue.sets.push_back((Arc::clone(set), bytes));
             }
         }
-        self.news.notify_one();
+        self.has_update.notify_one();
     }
 
-    /// Whatever there is from `from` on could not be handed in.
-    pub(super) fn lose(&self, from: Revision) {
+    /// Records that the changes from `from` on could not be delivered.
+    pub(super) fn mark_gap(&self, from: Revision) {
         {
             let mut queue = self.queue();
-            queue.lost = Some(queue.lost.map_or(from, |lost| lost.min(from)));
+            queue.gap_from = Some(queue.gap_from.map_or(from, |gap_from| gap_from.min(from)));
         }
-        self.news.notify_one();
+        self.has_update.notify_one();
     }
 
-    /// Waits for the next news. Cancel-safe.
-    pub(super) async fn news(&self) -> News {
+    /// Waits for the next update. Cancel-safe.
+    pub(super) async fn recv(&self) -> Update {
         loop {
-            if let Some(news) = self.take() {
-                return news;
+            if let Some(update) = self.take() {
+                return update;
             }
-            self.news.notified().await;
+            self.has_update.notified().await;
         }
     }
 
-    /// Nothing waits.
+    /// Whether no update is pending.
     pub(super) fn is_empty(&self) -> bool {
         let queue = self.queue();
-        queue.sets.is_empty() && queue.lost.is_none()
+        queue.sets.is_empty() && queue.gap_from.is_none()
     }
 
-    fn take(&self) -> Option<News> {
+    fn take(&self) -> Option<Update> {
         let mut queue = self.queue();
         if let Some((set, bytes)) = queue.sets.pop_front() {
             queue.bytes -= bytes;
-            return Some(News::Set(set));
+            return Some(Update::Set(set));
         }
-        queue.lost.take().map(News::Lost)
+        queue.gap_from.take().map(Update::Gap)
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -116,13 +116,13 @@ mod tests {
         })
     }
 
-    /// The revisions that are queued, and where it ends.
+    /// Returns the queued revisions, and the first missed revision if there is a gap.
     fn drain(inbox: &Inbox) -> (Vec<u64>, Option<u64>) {
         let mut revisions = Vec::new();
         loop {
             match inbox.take() {
-                Some(News::Set(set)) => revisions.push(set.revision.0),
-                Some(News::Lost(from)) => return (revisions, Some(from.0)),
+                Some(Update::Set(set)) => revisions.push(set.revision.0),
+                Some(Update::Gap(from)) => return (revisions, Some(from.0)),
                 None => return (revisions, None),
             }
         }
@@ -131,18 +131,18 @@ mod tests {
     #[test]
     fn sets_come_once_and_in_order() {
         let inbox = Inbox::default();
-        assert!(inbox.news().now_or_never().is_none());
+        assert!(inbox.recv().now_or_never().is_none());
         for revision in [2, 2, 5, 5, 7] {
             inbox.deliver(&set(revision), 1);
         }
-        assert_eq!(inbox.news().now_or_never(), Some(News::Set(set(2))));
+        assert_eq!(inbox.recv().now_or_never(), Some(Update::Set(set(2))));
         assert!(!inbox.is_empty());
         assert_eq!(drain(&inbox), (vec![5, 7], None));
         assert!(inbox.is_empty());
     }
 
     #[test]
-    fn a_full_queue_says_from_where_it_lacks_something() {
+    fn an_overflow_reports_the_first_missed_revision() {
         let count = WATCH_QUEUE_SETS as u64;
         let cases: [(&str, Vec<(u64, usize)>, Vec<u64>, Option<u64>); 4] = [
             (
@@ -170,25 +170,25 @@ mod tests {
                 Some(4),
             ),
         ];
-        for (case, sets, queued, lost) in cases {
+        for (case, sets, queued, gap_from) in cases {
             let inbox = Inbox::default();
             for (revision, bytes) in sets {
                 inbox.deliver(&set(revision), bytes);
             }
-            assert_eq!(drain(&inbox), (queued, lost), "{case}");
-            // It is told once, and gets everything again from there on.
+            assert_eq!(drain(&inbox), (queued, gap_from), "{case}");
+            // The gap is reported once, and delivery then resumes.
             inbox.deliver(&set(1_000), 1);
             assert_eq!(drain(&inbox), (vec![1_000], None), "{case}");
         }
     }
 
     #[test]
-    fn what_is_lost_first_counts() {
+    fn the_earliest_gap_is_reported() {
         let inbox = Inbox::default();
         inbox.deliver(&set(2), 1);
-        inbox.lose(Revision(9));
-        inbox.lose(Revision(5));
-        inbox.lose(Revision(7));
+        inbox.mark_gap(Revision(9));
+        inbox.mark_gap(Revision(5));
+        inbox.mark_gap(Revision(7));
         inbox.deliver(&set(10), 1);
         assert_eq!(drain(&inbox), (vec![2], Some(5)));
     }

@@ -1,6 +1,6 @@
-//! Who is interested in a change.
+//! Finds the subscribers that are interested in a change.
 //!
-//! Promises: finding costs what is found, and not how many there are: single keys are looked up, ranges are searched.
+//! Single keys are in a hash map and ranges in an interval tree, so a lookup does not scan all subscribers.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,7 +10,7 @@ use quorate_replica::machine::Change;
 use super::keys::Keys;
 use super::ranges::Ranges;
 
-/// See the module. Who is interested in the same keys is in one group.
+/// Maps keys and ranges to subscribers. The subscribers of the same key or range form a group.
 pub(super) struct Index<T> {
     single: HashMap<Bytes, BTreeSet<T>>,
     ranges: Ranges<BTreeSet<T>>,
@@ -26,25 +26,25 @@ impl<T> Default for Index<T> {
 }
 
 impl<T: Ord> Index<T> {
-    pub(super) fn insert(&mut self, keys: &Keys, who: T) {
+    pub(super) fn insert(&mut self, keys: &Keys, subscriber: T) {
         match keys {
             Keys::One(key) => {
-                self.single.entry(key.clone()).or_default().insert(who);
+                self.single.entry(key.clone()).or_default().insert(subscriber);
             }
             Keys::Range(range) => match self.ranges.get_mut(range) {
                 Some(group) => {
-                    group.insert(who);
+                    group.insert(subscriber);
                 }
-                None => self.ranges.insert(range.clone(), BTreeSet::from([who])),
+                None => self.ranges.insert(range.clone(), BTreeSet::from([subscriber])),
             },
         }
     }
 
-    pub(super) fn remove(&mut self, keys: &Keys, who: &T) {
+    pub(super) fn remove(&mut self, keys: &Keys, subscriber: &T) {
         match keys {
             Keys::One(key) => {
                 if let Some(group) = self.single.get_mut(key) {
-                    group.remove(who);
+                    group.remove(subscriber);
                     if group.is_empty() {
                         self.single.remove(key);
                     }
@@ -52,7 +52,7 @@ impl<T: Ord> Index<T> {
             }
             Keys::Range(range) => {
                 if let Some(group) = self.ranges.get_mut(range) {
-                    group.remove(who);
+                    group.remove(subscriber);
                     if group.is_empty() {
                         self.ranges.remove(range);
                     }
@@ -66,7 +66,8 @@ impl<T: Ord> Index<T> {
         let mut groups: Vec<&BTreeSet<T>> = Vec::new();
         for change in changes {
             groups.extend(self.single.get(&change.key));
-            self.ranges.each(&change.key, &mut |group| groups.push(group));
+            self.ranges
+                .for_each_containing(&change.key, &mut |group| groups.push(group));
         }
         if changes.len() > 1 {
             groups.sort_unstable_by_key(|group| std::ptr::from_ref(*group));
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_interested_is_found_once() {
+    fn each_interested_subscriber_is_found_once() {
         let watches = [
             (1, "a", ""),
             (2, "a", ""),
@@ -109,8 +110,8 @@ mod tests {
         ];
         let keys = |key: &str, end: &str| Keys::of(key.as_bytes(), end.as_bytes()).unwrap();
         let mut index = Index::default();
-        for (who, key, end) in watches {
-            index.insert(&keys(key, end), who);
+        for (subscriber, key, end) in watches {
+            index.insert(&keys(key, end), subscriber);
         }
         let cases: &[(&[&'static str], &[u32])] = &[
             (&["a"], &[1, 2, 4, 5, 6]),
@@ -124,13 +125,13 @@ mod tests {
         for (changed, want) in cases {
             assert_eq!(found(&index, changed), *want, "{changed:?}");
         }
-        for who in [1, 4, 6] {
-            let (_, key, end) = watches[who - 1];
-            index.remove(&keys(key, end), &u32::try_from(who).unwrap());
+        for subscriber in [1, 4, 6] {
+            let (_, key, end) = watches[subscriber - 1];
+            index.remove(&keys(key, end), &u32::try_from(subscriber).unwrap());
         }
         assert_eq!(found(&index, &["a", "c"]), [2, 5]);
-        for (who, key, end) in watches {
-            index.remove(&keys(key, end), &who);
+        for (subscriber, key, end) in watches {
+            index.remove(&keys(key, end), &subscriber);
         }
         assert!(index.single.is_empty());
         assert_eq!(found(&index, &["a", "b"]), [0_u32; 0]);

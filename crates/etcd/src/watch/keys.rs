@@ -1,59 +1,60 @@
-//! Which keys a watch is on. Pure.
+//! The key or key range of a watch.
 //!
-//! Promises: a key and a range's end mean what they mean in etcd; what is kept is a copy, so that a watch does not hold on to
-//! the message that asked for it.
+//! `key` and `range_end` have etcd's meaning. They are copied, so that a watch does not keep its request's
+//! buffer alive.
 
 use bytes::Bytes;
 
-/// A key alone, or a range of keys.
+/// A single key, or a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Keys {
     One(Bytes),
     Range(Range),
 }
 
-/// Keys from the first one until an end. In the order of their first keys.
+/// A half-open range of keys. Ranges are ordered by their first key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Range {
     pub(super) first: Bytes,
-    pub(super) until: Until,
+    pub(super) end: RangeEnd,
 }
 
-/// Where a range ends. In the order of what they leave out.
+/// The exclusive end of a range. `Unbounded` sorts last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Until {
+pub(super) enum RangeEnd {
     Before(Bytes),
-    Never,
+    Unbounded,
 }
 
-impl Until {
-    /// Whether the end lies behind `key`.
-    pub(super) fn is_behind(&self, key: &[u8]) -> bool {
+impl RangeEnd {
+    /// Whether `key` is before the end.
+    pub(super) fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => *key < **end,
-            Self::Never => true,
+            Self::Unbounded => true,
         }
     }
 }
 
 impl Range {
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        *self.first <= *key && self.until.is_behind(key)
+        *self.first <= *key && self.end.is_after(key)
     }
 }
 
 impl Keys {
-    /// What a request means; `None` when that is nothing. No key stands for the smallest one.
+    /// Parses a request's `key` and `range_end`. `None` if the range is empty. An empty key means the
+    /// smallest key.
     pub(super) fn of(key: &[u8], range_end: &[u8]) -> Option<Self> {
         let key: &[u8] = if key.is_empty() { &[0] } else { key };
         let first = Bytes::copy_from_slice(key);
-        let until = match range_end {
+        let end = match range_end {
             [] => return Some(Self::One(first)),
-            [0] => Until::Never,
-            end if key < end => Until::Before(Bytes::copy_from_slice(end)),
+            [0] => RangeEnd::Unbounded,
+            bound if key < bound => RangeEnd::Before(Bytes::copy_from_slice(bound)),
             _ => return None,
         };
-        Some(Self::Range(Range { first, until }))
+        Some(Self::Range(Range { first, end }))
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
@@ -63,18 +64,18 @@ impl Keys {
         }
     }
 
-    /// As a read of these keys has them: the key, and the range's end.
+    /// The `key` and `range_end` of a read of these keys.
     pub(super) fn bounds(&self) -> (Bytes, Bytes) {
         match self {
             Self::One(one) => (one.clone(), Bytes::new()),
-            Self::Range(Range { first, until }) => match until {
-                Until::Before(end) => (first.clone(), end.clone()),
-                Until::Never => (first.clone(), Bytes::from_static(&[0])),
+            Self::Range(Range { first, end }) => match end {
+                RangeEnd::Before(bound) => (first.clone(), bound.clone()),
+                RangeEnd::Unbounded => (first.clone(), Bytes::from_static(&[0])),
             },
         }
     }
 
-    /// How many are kept in memory.
+    /// The size that counts toward the limit on watched key bytes.
     pub(super) fn bytes(&self) -> usize {
         let (key, range_end) = self.bounds();
         key.len() + range_end.len()

@@ -1,15 +1,18 @@
-//! `Watch`: changes of keys as they happen, and as they happened.
+//! The `Watch` service.
 //!
-//! Promises, as etcd: each watch gets the events of its keys from its first revision on, in order, each once, all of a
-//! revision in one response unless the client lets it be split; a watch of the past joins the present without a gap; what
-//! is compacted is said with the revision from which on something is left. Beyond etcd: a client that does not read costs a
-//! bounded queue, whatever it watches; watches, streams and keys are bounded.
+//! As in etcd, a watch receives the events of its keys from its start revision on, in order and each once.
+//! All events of a revision are in one response, unless the client allows fragments. A watch on a past
+//! revision continues with live events without a gap. A watch on a compacted revision is cancelled with the
+//! compaction revision. Unlike in etcd, the numbers of watches and streams and the size of their keys are
+//! bounded. A client that does not read costs one bounded queue: watches have no queues of their own, and
+//! catch up from the history instead.
 //!
-//! Where things are: `hub` hands each change to the streams that are interested, found by `index` (`keys`, `ranges`), through
-//! their `inbox`; `stream` is one client's stream, `watches` what is on it, `catch_up` reads the history, `outgoing`
-//! makes responses (`events`, `fragments`), `progress` says how far it is; `notices` tells other services that something
-//! has changed.
-//! Left out on purpose: queues for single watches. The history is the queue.
+//! - `hub` finds the streams for each change in an `index` (`keys`, `ranges`), and queues it in their
+//!   `inbox`.
+//! - `stream` serves one client's stream, and `watches` holds its watches.
+//! - `catch_up` reads the history, and `progress` decides when to send progress notifications.
+//! - `outgoing` builds the responses (`events`, `fragments`).
+//! - `notices` notifies lock and election waiters of changes.
 
 mod catch_up;
 mod events;
@@ -39,32 +42,33 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 pub(crate) use hub::Full;
-pub(crate) use notices::Notices;
+pub(crate) use notices::KeyNotifier;
 
 use crate::auth::{Credentials, Guard};
+use crate::gate::Gate;
 use crate::limits::WATCH_PROGRESS_EVERY;
 use crate::node::Node;
 use crate::{error, leader};
 use hub::{Hub, Limits};
-use stream::{Surroundings, WatchStream};
+use stream::{StreamContext, WatchStream};
 
-/// See the module.
+/// The `Watch` service of one replica.
 pub(crate) struct Watch<N> {
     node: N,
     guard: Guard,
     hub: Arc<Hub>,
-    ending: CancellationToken,
+    shutdown: CancellationToken,
     progress_every: Duration,
 }
 
 impl<N: Node> Watch<N> {
-    /// Over `node`; streams end with `ending`.
-    pub(crate) fn new(node: N, guard: Guard, ending: CancellationToken) -> Self {
+    /// All streams end when `shutdown` is cancelled.
+    pub(crate) fn new(node: N, guard: Guard, shutdown: CancellationToken) -> Self {
         Self {
             node,
             guard,
             hub: Hub::new(Limits::default()),
-            ending,
+            shutdown,
             progress_every: WATCH_PROGRESS_EVERY,
         }
     }
@@ -76,66 +80,72 @@ impl<N: Node> Watch<N> {
         self
     }
 
-    /// What must run for as long as there are streams; it ends with them.
-    pub(crate) fn work(&self) -> impl Future<Output = ()> + Send + use<N> {
-        let (node, hub, ending) = (self.node.clone(), Arc::clone(&self.hub), self.ending.clone());
+    /// The task that distributes changes to the streams until shutdown.
+    pub(crate) fn background_task(&self) -> impl Future<Output = ()> + Send + use<N> {
+        let (node, hub, shutdown) = (self.node.clone(), Arc::clone(&self.hub), self.shutdown.clone());
         async move {
             tokio::select! {
                 () = hub.distribute(node) => {}
-                () = ending.cancelled() => {}
+                () = shutdown.cancelled() => {}
             }
         }
     }
 
-    /// To be told of keys, for the other services.
-    pub(crate) fn notices(&self) -> Result<Notices, Full> {
-        Notices::open(&self.hub)
+    /// A function that counts the open watches.
+    pub(crate) fn counter(&self) -> Box<dyn Fn() -> usize + Send + Sync> {
+        let hub = Arc::clone(&self.hub);
+        Box::new(move || hub.watch_count())
     }
 
-    /// What this replica has, at least as new as what it was told of.
+    /// Opens a subscription to key changes for another service.
+    pub(crate) fn key_notifier(&self) -> Result<KeyNotifier, Full> {
+        KeyNotifier::open(&self.hub)
+    }
+
+    /// The local state. It includes every change that has been distributed.
     pub(crate) fn image(&self) -> Result<Image, Status> {
         let image = self.node.read_stale();
         image.map_err(|unavailable| error::unavailable(&unavailable))
     }
 
-    /// A single watch, for the other services, as if the caller of `call` had opened it.
-    pub(crate) fn follow(
+    /// Opens a stream with one watch for another service, on behalf of the caller in `metadata`.
+    pub(crate) fn open_single(
         &self,
         request: WatchCreateRequest,
-        call: &MetadataMap,
+        metadata: &MetadataMap,
     ) -> Result<impl Stream<Item = Result<WatchResponse, Status>> + Send + use<N>, Status> {
         let request = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(request)),
         };
         let requests = streams::iter([Ok(request)]);
-        let shown = Credentials::of(call);
-        let stream = self.open(requests, shown, leader::is_required(call))?;
+        let credentials = Credentials::of(metadata);
+        let stream = self.open(requests, credentials, leader::is_required(metadata))?;
         Ok(responses(stream))
     }
 
-    /// A stream that answers `requests`.
+    /// Opens a stream that serves `requests`.
     fn open<R>(
         &self,
         requests: R,
-        shown: Credentials,
-        wants_leader: bool,
+        credentials: Credentials,
+        requires_leader: bool,
     ) -> Result<WatchStream<N, R>, Status>
     where
         R: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
     {
-        // Part of a group, and not stopped.
+        // Fail unless the replica is part of a cluster and has not stopped.
         self.image()?;
-        let around = Surroundings {
+        let context = StreamContext {
             node: self.node.clone(),
             guard: self.guard.clone(),
-            shown,
+            credentials,
             feed: self.hub.open().map_err(error::full)?,
-            // Of its own, so that ten thousand streams do not queue at one lock.
-            ending: self.ending.child_token(),
-            leader_lost: wants_leader.then(|| self.node.leader_lost()),
+            // A child token, so that thousands of streams do not contend for one lock.
+            shutdown: self.shutdown.child_token(),
+            leader_lost: requires_leader.then(|| self.node.leader_lost()),
             progress_every: self.progress_every,
         };
-        Ok(WatchStream::new(around, requests))
+        Ok(WatchStream::new(context, requests))
     }
 }
 
@@ -147,9 +157,12 @@ impl<N: Node> watch_server::Watch for Watch<N> {
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let wants_leader = leader::is_required(request.metadata());
-        let shown = Credentials::of(request.metadata());
-        let stream = self.open(request.into_inner(), shown, wants_leader)?;
+        let requires_leader = leader::is_required(request.metadata());
+        let credentials = Credentials::of(request.metadata());
+        let gate = Gate::of(&request);
+        let stream = self
+            .open(request.into_inner(), credentials, requires_leader)?
+            .with_gate(&gate);
         Ok(Response::new(Box::pin(responses(stream))))
     }
 }

@@ -1,28 +1,26 @@
-//! Being told that keys have changed, for who then looks at the state.
+//! Notifies a waiter that a key has changed, so that it rechecks the state.
 //!
-//! Promises: whoever has asked for a key and then takes a state is told of every change of the key that this state does not
-//! have; several changes may be told as one. Left out on purpose: what has changed, and the history.
+//! A waiter that subscribes to a key and then takes an image is notified of every later change to the key.
+//! Several changes may cause one notification, which does not say what changed.
 
 use std::sync::Arc;
 
 use super::hub::{Feed, Full, Hub};
 use super::keys::Keys;
 
-/// See the module. Until it is dropped.
-pub(crate) struct Notices(Feed);
+/// A subscription to changes of individual keys. It ends when dropped.
+pub(crate) struct KeyNotifier(Feed);
 
-impl Notices {
+impl KeyNotifier {
     pub(super) fn open(hub: &Arc<Hub>) -> Result<Self, Full> {
         hub.open().map(Self)
     }
 
-    /// Of this key, too.
-    pub(crate) fn also(&mut self, key: &[u8]) -> Result<(), Full> {
+    pub(crate) fn subscribe(&mut self, key: &[u8]) -> Result<(), Full> {
         Keys::of(key, &[]).map_or(Ok(()), |keys| self.0.subscribe(&keys))
     }
 
-    /// Not of this key any more.
-    pub(crate) fn no_longer(&mut self, key: &[u8]) {
+    pub(crate) fn unsubscribe(&mut self, key: &[u8]) {
         if let Some(keys) = Keys::of(key, &[]) {
             self.0.unsubscribe(&keys);
         }
@@ -30,6 +28,6 @@ impl Notices {
 
     /// Waits until one of the keys has changed. Cancel-safe.
     pub(crate) async fn changed(&self) {
-        self.0.inbox().news().await;
+        self.0.inbox().recv().await;
     }
 }

@@ -1,9 +1,9 @@
-//! What a stream has to say and has not said yet.
+//! The responses that a stream has yet to send.
 //!
-//! Promises: responses are made one by one, when the client has room for them, out of shared sets: ten thousand watches of a
-//! stream that get the same change cost a number each; a response is never mixed with another one's fragments; what a
-//! watch does not want makes no response. Nothing is taken in before everything is said, so it is bounded by what comes at
-//! once.
+//! Responses are built one at a time from shared change sets, when the client can take them. So a change that
+//! matches ten thousand watches of a stream costs one id for each. The fragments of a response are never
+//! interleaved with other responses, and a change that a watch filters out produces no response. The stream
+//! takes no new input until this queue is empty, which bounds its size.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,19 +20,20 @@ use super::watches::{WatchId, Watches};
 use crate::limits::{MESSAGE_BYTES_MAX, WATCH_RESPONSE_BYTES, WATCH_RESPONSE_REVISIONS};
 use crate::node::Stamp;
 
-/// See the module.
+/// A stream's queue of responses and event batches.
 #[derive(Default)]
 pub(super) struct Outgoing {
     responses: VecDeque<WatchResponse>,
     batches: VecDeque<(Stamp, Batch)>,
 }
 
-/// Events of which no responses are made yet.
+/// Events whose responses have not been built yet.
 pub(super) enum Batch {
-    /// One set for several watches, as it happened.
-    News(Arc<ChangeSet>, IntoIter<WatchId>),
-    /// Several sets for one watch out of the history, which was read up to the revision.
-    Past(WatchId, IntoIter<Arc<ChangeSet>>, Revision),
+    /// One live change set, for several watches.
+    Live(Arc<ChangeSet>, IntoIter<WatchId>),
+    /// Several change sets from the history, for one watch, and the revision up to which the history was
+    /// read.
+    History(WatchId, IntoIter<Arc<ChangeSet>>, Revision),
 }
 
 impl Outgoing {
@@ -40,12 +41,12 @@ impl Outgoing {
         self.responses.is_empty() && self.batches.is_empty()
     }
 
-    pub(super) fn say(&mut self, response: WatchResponse) {
+    pub(super) fn push(&mut self, response: WatchResponse) {
         self.responses.push_back(response);
     }
 
-    /// Says the events, behind everything else.
-    pub(super) fn say_events(&mut self, stamp: Stamp, batch: Batch) {
+    /// Queues a batch of events after all other responses.
+    pub(super) fn push_events(&mut self, stamp: Stamp, batch: Batch) {
         self.batches.push_back((stamp, batch));
     }
 
@@ -84,16 +85,17 @@ impl Outgoing {
 }
 
 impl Batch {
-    /// The events of the next response, perhaps none, and the revision in its head; `None` when there is no more.
+    /// The watch id, the events (possibly none) and the header revision of the next response. `None` when the
+    /// batch is exhausted.
     fn next(&mut self, watches: &mut Watches) -> Option<(WatchId, Vec<Event>, Revision)> {
         match self {
-            Self::News(set, ids) => {
+            Self::Live(set, ids) => {
                 let id = ids.next()?;
                 let watch = watches.get_mut(id);
-                let events = watch.map(|watch| events(set, &watch.keys, watch.wanted).collect());
+                let events = watch.map(|watch| events(set, &watch.keys, watch.filter).collect());
                 Some((id, events.unwrap_or_default(), set.revision))
             }
-            Self::Past(id, sets, read) => {
+            Self::History(id, sets, read_up_to) => {
                 let first = sets.next()?;
                 let (mut all, mut bytes, mut last) = (Vec::new(), 0, first.revision);
                 let mut next = Some(first);
@@ -102,21 +104,21 @@ impl Batch {
                         break;
                     };
                     if let Some(watch) = watches.get_mut(*id) {
-                        for event in events(&set, &watch.keys, watch.wanted) {
+                        for event in events(&set, &watch.keys, watch.filter) {
                             bytes += event_bytes(&event);
                             all.push(event);
                         }
                     }
                     last = set.revision;
-                    // Whole revisions; a response is closed by the one that fills it.
+                    // Never split a revision: the one that reaches a limit is the last in the response.
                     if count >= WATCH_RESPONSE_REVISIONS || bytes >= WATCH_RESPONSE_BYTES {
                         break;
                     }
                     next = sets.next();
                 }
-                // The last response says how far the watch is, beyond its events.
+                // The last response reports how far the history was read, which may be beyond its events.
                 let is_last = sets.as_slice().is_empty();
-                Some((*id, all, if is_last { *read } else { last }))
+                Some((*id, all, if is_last { *read_up_to } else { last }))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Responses out of sets.
+//! Tests of building responses from change sets.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
@@ -6,7 +6,7 @@ use quorate_replica::machine::{Change, Row};
 use quorate_types::{ClusterId, NodeId, Term};
 
 use super::*;
-use crate::watch::events::Wanted;
+use crate::watch::events::EventFilter;
 use crate::watch::keys::Keys;
 use crate::watch::watches::Watch;
 
@@ -21,7 +21,7 @@ fn watches(list: &[(WatchId, &str, bool, &[i32])]) -> Watches {
     for (id, key, fragment, filters) in list {
         let watch = Watch {
             keys: Keys::of(key.as_bytes(), b"").expect("keys"),
-            wanted: Wanted::new(filters, false),
+            filter: EventFilter::new(filters, false),
             fragment: *fragment,
             notify: true,
             is_quiet: true,
@@ -53,36 +53,36 @@ fn set(revision: u64, keys: &[&'static str], bytes: usize) -> Arc<ChangeSet> {
     })
 }
 
-/// Of each response: the watch, the revision in its head, how many events.
-fn said(outgoing: &mut Outgoing, watches: &mut Watches) -> Vec<(WatchId, i64, usize)> {
-    let mut said = Vec::new();
+/// Drains the queue. Returns each response's watch id, header revision and number of events.
+fn drain(outgoing: &mut Outgoing, watches: &mut Watches) -> Vec<(WatchId, i64, usize)> {
+    let mut responses = Vec::new();
     while let Some(response) = outgoing.next(watches) {
-        let header = response.header.expect("a head");
-        said.push((response.watch_id, header.revision, response.events.len()));
+        let header = response.header.expect("the response has a header");
+        responses.push((response.watch_id, header.revision, response.events.len()));
     }
     assert!(outgoing.is_empty());
-    said
+    responses
 }
 
 #[test]
-fn news_come_to_each_watch_that_wants_them() {
+fn a_live_change_reaches_each_matching_watch() {
     let noput: &[i32] = &[FilterType::Noput as i32];
     let mut watches = watches(&[(1, "a", false, &[]), (2, "a", false, noput), (3, "b", false, &[])]);
     let mut outgoing = Outgoing::default();
     let ids = vec![1, 2, 3, 99].into_iter();
-    outgoing.say_events(STAMP, Batch::News(set(7, &["a", "a", "b"], 1), ids));
-    assert_eq!(said(&mut outgoing, &mut watches), [(1, 7, 2), (3, 7, 1)]);
+    outgoing.push_events(STAMP, Batch::Live(set(7, &["a", "a", "b"], 1), ids));
+    assert_eq!(drain(&mut outgoing, &mut watches), [(1, 7, 2), (3, 7, 1)]);
     let quiet = [1, 2, 3].map(|id| watches.get(id).map(|watch| watch.is_quiet));
     assert_eq!(quiet, [Some(false), Some(true), Some(false)]);
 }
 
 #[test]
-fn the_past_comes_in_whole_revisions_and_bounded_responses() {
+fn history_is_sent_in_whole_revisions_and_bounded_responses() {
     let many = WATCH_RESPONSE_REVISIONS as u64;
     let half = WATCH_RESPONSE_BYTES / 2;
     let cases: Vec<(&str, Vec<Arc<ChangeSet>>, Vec<(WatchId, i64, usize)>)> = vec![
         (
-            "a few in one, which says how far the watch is",
+            "a few revisions share a response with the position in its header",
             vec![set(3, &["a"], 1), set(5, &["a", "a"], 1)],
             vec![(1, 9_999, 3)],
         ),
@@ -102,7 +102,7 @@ fn the_past_comes_in_whole_revisions_and_bounded_responses() {
             vec![(1, 2, 5), (1, 9_999, 1)],
         ),
         (
-            "nothing that is wanted",
+            "no matching events",
             vec![set(2, &["b"], 1), set(3, &["b"], 1)],
             vec![],
         ),
@@ -110,8 +110,8 @@ fn the_past_comes_in_whole_revisions_and_bounded_responses() {
     for (case, sets, want) in cases {
         let mut watches = watches(&[(1, "a", false, &[])]);
         let mut outgoing = Outgoing::default();
-        outgoing.say_events(STAMP, Batch::Past(1, sets.into_iter(), Revision(9_999)));
-        assert_eq!(said(&mut outgoing, &mut watches), want, "{case}");
+        outgoing.push_events(STAMP, Batch::History(1, sets.into_iter(), Revision(9_999)));
+        assert_eq!(drain(&mut outgoing, &mut watches), want, "{case}");
     }
 }
 
@@ -120,11 +120,11 @@ fn fragments_are_not_mixed_with_anything_else() {
     let mut watches = watches(&[(1, "a", true, &[]), (2, "a", false, &[])]);
     let mut outgoing = Outgoing::default();
     let large = set(4, &["a", "a", "a"], 1 << 20);
-    outgoing.say_events(STAMP, Batch::News(large, vec![1, 2].into_iter()));
+    outgoing.push_events(STAMP, Batch::Live(large, vec![1, 2].into_iter()));
     let first = outgoing.next(&mut watches).expect("a fragment");
     assert_eq!((first.watch_id, first.events.len(), first.fragment), (1, 1, true));
     assert_eq!(
-        said(&mut outgoing, &mut watches),
+        drain(&mut outgoing, &mut watches),
         [(1, 4, 1), (1, 4, 1), (2, 4, 3)]
     );
 }

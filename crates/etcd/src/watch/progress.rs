@@ -1,8 +1,8 @@
-//! How far a stream's watches are, told on request and now and then. Pure.
+//! Decides when a stream sends progress notifications, on request and periodically.
 //!
-//! Promises: what is told is true: every watch that it is about has had everything up to that revision on the same stream,
-//! before. A request is answered with a revision at least as high as the replica's when it was made; etcd says nothing while
-//! a watch is behind, here the answer waits until none is.
+//! A notification is sent only after each watch that it covers has received all events up to its revision. A
+//! progress request gets a revision no lower than the replica's at the time of the request. While a watch is
+//! unsynced, etcd ignores the request, whereas here the response waits until all watches are synced.
 
 use std::collections::BTreeSet;
 
@@ -10,28 +10,28 @@ use quorate_types::Revision;
 
 use super::watches::{WatchId, Watches};
 
-/// Stands for all watches of a stream.
+/// The watch id of a notification for all watches of a stream.
 pub(super) const ALL: WatchId = -1;
 
-/// What is to be told.
+/// The progress notifications that a stream has yet to send.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The client asks.
-    asked: bool,
-    /// Of these, because it is time.
+    /// Whether the client has requested progress.
+    is_requested: bool,
+    /// The watches whose periodic notification is due.
     due: BTreeSet<WatchId>,
-    /// Not before everything up to this revision is delivered.
+    /// The revision that must be delivered before the notifications are sent.
     target: Option<Revision>,
 }
 
 impl Progress {
-    /// The client asks, while the replica is at `revision`.
-    pub(super) fn ask(&mut self, revision: Revision) {
-        self.asked = true;
+    /// Records a progress request that arrived while the replica was at `revision`.
+    pub(super) fn request(&mut self, revision: Revision) {
+        self.is_requested = true;
         self.target = self.target.max(Some(revision));
     }
 
-    /// It is time for those watches that want it and of which nothing was heard since the last time.
+    /// Schedules a notification for each watch that asked for them and has had no events since the last tick.
     pub(super) fn tick(&mut self, watches: &mut Watches, revision: Revision) {
         for (id, watch) in watches.live_mut() {
             if watch.notify {
@@ -46,51 +46,52 @@ impl Progress {
         }
     }
 
-    /// What is waited for.
+    /// The revision that the pending notifications wait for.
     pub(super) fn target(&self) -> Option<Revision> {
         self.target
     }
 
-    /// Everything up to `revision` is delivered to the synced watches: whose progress is told now.
+    /// Returns the watch ids to notify, given that the synced watches have received everything up to
+    /// `revision`.
     pub(super) fn report(&mut self, watches: &Watches, revision: Revision) -> Vec<WatchId> {
         if self.target.is_none_or(|target| revision < target) {
             return Vec::new();
         }
         let due = std::mem::take(&mut self.due);
-        let is_there = |id: &WatchId| {
+        let is_ready = |id: &WatchId| {
             let watch = watches.get(*id);
             watch.is_some_and(|watch| watch.start <= revision) && watches.is_synced(*id)
         };
-        let mut told: Vec<WatchId> = due.into_iter().filter(is_there).collect();
-        if self.asked && !watches.are_behind() {
-            self.asked = false;
+        let mut ids: Vec<WatchId> = due.into_iter().filter(is_ready).collect();
+        if self.is_requested && !watches.has_unsynced() {
+            self.is_requested = false;
             let mut starts = watches.live().map(|(_, watch)| watch.start).peekable();
-            // One that begins in the future has no progress, and then there is none of all.
+            // A watch that starts in the future has no progress, so the stream as a whole has none.
             if starts.peek().is_some() && starts.all(|start| start <= revision) {
-                told.push(ALL);
+                ids.push(ALL);
             }
         }
-        if !self.asked {
+        if !self.is_requested {
             self.target = None;
         }
-        told
+        ids
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::watch::events::Wanted;
+    use crate::watch::events::EventFilter;
     use crate::watch::keys::Keys;
     use crate::watch::watches::Watch;
 
-    /// Each with its first revision, whether it is behind, whether it wants to be told.
+    /// Each tuple is the id, the start revision, whether the watch is unsynced, and `progress_notify`.
     fn watches(list: &[(WatchId, u64, bool, bool)]) -> Watches {
         let mut watches = Watches::default();
         for (id, start, is_behind, notify) in list {
             let watch = Watch {
                 keys: Keys::of(b"a", b"").expect("keys"),
-                wanted: Wanted::new(&[], false),
+                filter: EventFilter::new(&[], false),
                 fragment: false,
                 notify: *notify,
                 is_quiet: true,
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_answered_once_all_have_everything() {
+    fn a_progress_request_waits_until_all_watches_are_synced() {
         let cases: Vec<(&str, Watches, u64, Vec<WatchId>, bool)> = vec![
             (
                 "synced",
@@ -113,14 +114,14 @@ mod tests {
                 true,
             ),
             (
-                "not everything is handed out",
+                "the hub is behind the request",
                 watches(&[(1, 0, false, false)]),
                 8,
                 vec![],
                 false,
             ),
             (
-                "more than everything",
+                "the hub is ahead of the request",
                 watches(&[(1, 0, false, false)]),
                 12,
                 vec![ALL],
@@ -144,14 +145,14 @@ mod tests {
         ];
         for (case, watches, revision, want, is_done) in cases {
             let mut progress = Progress::default();
-            progress.ask(Revision(9));
+            progress.request(Revision(9));
             assert_eq!(progress.report(&watches, Revision(revision)), want, "{case}");
             assert_eq!(progress.target().is_none(), is_done, "{case}");
         }
     }
 
     #[test]
-    fn quiet_watches_that_want_it_are_told_when_it_is_time() {
+    fn a_tick_notifies_idle_watches_that_asked_for_progress() {
         let mut watches = watches(&[
             (1, 0, false, true),
             (2, 0, false, false),
@@ -166,7 +167,7 @@ mod tests {
         assert_eq!(progress.report(&watches, Revision(8)), [0; 0]);
         assert_eq!(progress.report(&watches, Revision(9)), [1]);
         assert_eq!(progress.target(), None);
-        watches.reach(Revision(9), true);
+        watches.advance_unsynced(Revision(9), true);
         progress.tick(&mut watches, Revision(9));
         watches.remove(1);
         assert_eq!(progress.report(&watches, Revision(60)), [3, 4, 5]);

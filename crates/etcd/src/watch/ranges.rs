@@ -1,18 +1,19 @@
-//! A map from ranges of keys that finds those which a key lies in.
+//! An interval tree: a map from key ranges that finds all ranges containing a key.
 //!
-//! Promises: inserting and removing cost O(log n), finding O(log n) and what is found, whatever the ranges; nobody who
-//! chooses the ranges can make it slower, because the shape hangs on a secret. A treap: a search tree by range that is a heap
-//! by chance, in which each node knows how far the ranges below it reach.
+//! It is a treap: a search tree by range and a heap by random priority, in which each node stores the
+//! furthest end in its subtree. Insertion and removal take O(log n), and a lookup visits only the paths to
+//! its matches. Priorities come from a secretly keyed hash, so a client cannot choose ranges that unbalance
+//! the tree.
 
 use std::cmp::Ordering;
 use std::hash::{BuildHasher, RandomState};
 
-use super::keys::{Range, Until};
+use super::keys::{Range, RangeEnd};
 
-/// See the module.
+/// A map from key ranges to values.
 pub(super) struct Ranges<V> {
     root: Tree<V>,
-    chance: RandomState,
+    hasher: RandomState,
 }
 
 type Tree<V> = Option<Box<Node<V>>>;
@@ -20,13 +21,13 @@ type Tree<V> = Option<Box<Node<V>>>;
 struct Node<V> {
     range: Range,
     value: V,
-    /// No node below has a higher one.
+    /// No descendant has a higher priority.
     priority: u64,
-    /// The furthest end of this range and of those below.
-    reach: Until,
+    /// The furthest end of any range in this subtree.
+    max_end: RangeEnd,
     /// Ranges before this one.
     left: Tree<V>,
-    /// Ranges behind this one.
+    /// Ranges after this one.
     right: Tree<V>,
 }
 
@@ -34,7 +35,7 @@ impl<V> Default for Ranges<V> {
     fn default() -> Self {
         Self {
             root: None,
-            chance: RandomState::new(),
+            hasher: RandomState::new(),
         }
     }
 }
@@ -55,8 +56,8 @@ impl<V> Ranges<V> {
     /// Inserts a range that is not there yet.
     pub(super) fn insert(&mut self, range: Range, value: V) {
         let node = Node {
-            priority: self.chance.hash_one(&range),
-            reach: range.until.clone(),
+            priority: self.hasher.hash_one(&range),
+            max_end: range.end.clone(),
             range,
             value,
             left: None,
@@ -70,35 +71,35 @@ impl<V> Ranges<V> {
     }
 
     /// Calls `visit` with the value of every range that `key` lies in.
-    pub(super) fn each<'a>(&'a self, key: &[u8], visit: &mut impl FnMut(&'a V)) {
-        each(self.root.as_deref(), key, visit);
+    pub(super) fn for_each_containing<'a>(&'a self, key: &[u8], visit: &mut impl FnMut(&'a V)) {
+        for_each_containing(self.root.as_deref(), key, visit);
     }
 }
 
 impl<V> Node<V> {
-    /// Brings `reach` up to date after a change below.
-    fn measure(&mut self) {
+    /// Recomputes `max_end` after a child has changed.
+    fn update_max_end(&mut self) {
         let below = [&self.left, &self.right].into_iter().flatten();
-        let furthest = below.map(|node| &node.reach).fold(&self.range.until, Ord::max);
-        if self.reach != *furthest {
-            self.reach = furthest.clone();
+        let furthest = below.map(|node| &node.max_end).fold(&self.range.end, Ord::max);
+        if self.max_end != *furthest {
+            self.max_end = furthest.clone();
         }
     }
 }
 
-fn each<'a, V>(tree: Option<&'a Node<V>>, key: &[u8], visit: &mut impl FnMut(&'a V)) {
+fn for_each_containing<'a, V>(tree: Option<&'a Node<V>>, key: &[u8], visit: &mut impl FnMut(&'a V)) {
     let Some(node) = tree else {
         return;
     };
-    if !node.reach.is_behind(key) {
+    if !node.max_end.is_after(key) {
         return;
     }
-    each(node.left.as_deref(), key, visit);
+    for_each_containing(node.left.as_deref(), key, visit);
     if *node.range.first <= *key {
-        if node.range.until.is_behind(key) {
+        if node.range.end.is_after(key) {
             visit(&node.value);
         }
-        each(node.right.as_deref(), key, visit);
+        for_each_containing(node.right.as_deref(), key, visit);
     }
 }
 
@@ -108,7 +109,7 @@ fn insert<V>(tree: Tree<V>, mut new: Box<Node<V>>) -> Box<Node<V>> {
     };
     if node.priority < new.priority {
         (new.left, new.right) = split(Some(node), &new.range);
-        new.measure();
+        new.update_max_end();
         return new;
     }
     let side = match new.range < node.range {
@@ -116,7 +117,7 @@ fn insert<V>(tree: Tree<V>, mut new: Box<Node<V>>) -> Box<Node<V>> {
         false => &mut node.right,
     };
     *side = Some(insert(side.take(), new));
-    node.measure();
+    node.update_max_end();
     node
 }
 
@@ -134,13 +135,13 @@ fn remove<V>(tree: &mut Tree<V>, range: &Range) -> Option<V> {
         }
     };
     if removed.is_some() {
-        node.measure();
+        node.update_max_end();
     }
     *tree = Some(node);
     removed
 }
 
-/// What lies before `at`, and the rest.
+/// Splits a tree into the ranges before `at` and the rest.
 fn split<V>(tree: Tree<V>, at: &Range) -> (Tree<V>, Tree<V>) {
     let Some(mut node) = tree else {
         return (None, None);
@@ -148,27 +149,27 @@ fn split<V>(tree: Tree<V>, at: &Range) -> (Tree<V>, Tree<V>) {
     if node.range < *at {
         let (before, rest) = split(node.right.take(), at);
         node.right = before;
-        node.measure();
+        node.update_max_end();
         (Some(node), rest)
     } else {
         let (before, rest) = split(node.left.take(), at);
         node.left = rest;
-        node.measure();
+        node.update_max_end();
         (before, Some(node))
     }
 }
 
-/// One tree of two, all of the first one before the second.
+/// Merges two trees. All ranges of the first must sort before those of the second.
 fn merge<V>(first: Tree<V>, second: Tree<V>) -> Tree<V> {
     match (first, second) {
         (None, tree) | (tree, None) => tree,
         (Some(mut first), Some(mut second)) => Some(if first.priority > second.priority {
             first.right = merge(first.right.take(), Some(second));
-            first.measure();
+            first.update_max_end();
             first
         } else {
             second.left = merge(Some(first), second.left.take());
-            second.measure();
+            second.update_max_end();
             second
         }),
     }
@@ -182,18 +183,18 @@ mod tests {
 
     use super::*;
 
-    fn range(first: u16, until: Option<u16>) -> Range {
+    fn range(first: u16, end: Option<u16>) -> Range {
         let bytes = |number: u16| Bytes::copy_from_slice(&number.to_be_bytes());
         Range {
             first: bytes(first),
-            until: until.map_or(Until::Never, |end| Until::Before(bytes(end))),
+            end: end.map_or(RangeEnd::Unbounded, |bound| RangeEnd::Before(bytes(bound))),
         }
     }
 
-    /// Numbers without a pattern, the same in each run.
-    struct Numbers(u64);
+    /// A deterministic pseudo-random generator.
+    struct Random(u64);
 
-    impl Numbers {
+    impl Random {
         fn below(&mut self, bound: u64) -> u16 {
             self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             u16::try_from((self.0 >> 33) % bound).unwrap()
@@ -211,27 +212,30 @@ mod tests {
         };
         let below = [&node.left, &node.right];
         for child in below.into_iter().flatten() {
-            assert!(child.priority <= node.priority && child.reach <= node.reach);
+            assert!(child.priority <= node.priority && child.max_end <= node.max_end);
         }
-        let reached = below.into_iter().flatten().any(|child| child.reach == node.reach);
-        assert!(reached || node.reach == node.range.until);
+        let reached = below
+            .into_iter()
+            .flatten()
+            .any(|child| child.max_end == node.max_end);
+        assert!(reached || node.max_end == node.range.end);
         check(&node.left);
         check(&node.right);
     }
 
     #[test]
-    fn it_finds_what_a_list_finds() {
-        let mut numbers = Numbers(7);
+    fn lookups_match_a_linear_scan() {
+        let mut random = Random(7);
         let mut ranges = Ranges::default();
         let mut list = BTreeMap::new();
         for step in 0..4_000_u32 {
-            let first = numbers.below(64);
-            let until = match numbers.below(8) {
+            let first = random.below(64);
+            let end = match random.below(8) {
                 0 => None,
-                _ => Some(first + 1 + numbers.below(32)),
+                _ => Some(first + 1 + random.below(32)),
             };
-            let range = range(first, until);
-            if numbers.below(3) == 0 {
+            let range = range(first, end);
+            if random.below(3) == 0 {
                 assert_eq!(ranges.remove(&range), list.remove(&range));
             } else if let Some(value) = ranges.get_mut(&range) {
                 assert_eq!(list.insert(range, step), Some(*value));
@@ -241,9 +245,9 @@ mod tests {
                 assert_eq!(list.insert(range, step), None);
             }
             check(&ranges.root);
-            let key = numbers.below(100).to_be_bytes();
+            let key = random.below(100).to_be_bytes();
             let mut found = Vec::new();
-            ranges.each(&key, &mut |value| found.push(*value));
+            ranges.for_each_containing(&key, &mut |value| found.push(*value));
             let within = list.iter().filter(|(range, _)| range.contains(&key));
             // Both in the order of the ranges.
             assert_eq!(found, within.map(|(_, value)| *value).collect::<Vec<_>>());
@@ -255,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn ranges_in_order_make_no_list_of_it() {
+    fn sorted_insertions_keep_the_tree_balanced() {
         let mut ranges = Ranges::default();
         for first in 0..10_000 {
             ranges.insert(range(first, Some(first + 1)), ());
         }
         assert!(depth(&ranges.root) < 100, "{}", depth(&ranges.root));
         let mut found = 0;
-        ranges.each(&5_000_u16.to_be_bytes(), &mut |()| found += 1);
+        ranges.for_each_containing(&5_000_u16.to_be_bytes(), &mut |()| found += 1);
         assert_eq!(found, 1);
     }
 }

@@ -1,15 +1,16 @@
-//! One stream: requests in, responses out.
+//! Serves one watch stream.
 //!
-//! Promises: everything happens while the client's side has room for a response, so a client that does not read makes only
-//! itself wait: its requests are not read either, and what its watches miss they read in the history later. A watch is created
-//! before its first event, and nothing comes of it once it is cancelled. Half a stream that the client has closed goes on
-//! delivering, as in etcd.
+//! The stream runs only while its client can take a response, so a client that does not read delays only
+//! itself. Its requests are not read either, and its watches catch up from the history later. A watch's
+//! creation is confirmed before its first event, and no event follows its cancellation. As in etcd, a stream
+//! that the client has half-closed keeps delivering events.
 
 use std::future::{pending, ready};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -23,43 +24,46 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::catch_up;
-use super::events::Wanted;
+use super::events::EventFilter;
 use super::hub::Feed;
-use super::inbox::News;
+use super::inbox::Update;
 use super::keys::Keys;
 use super::outgoing::{Batch, Outgoing};
 use super::progress::Progress;
 use super::watches::{Watch, WatchId, Watches};
 use crate::auth::{Credentials, Guard};
 use crate::convert::signed;
-use crate::deadline::PATIENCE_MAX;
-use crate::error::{self, NoWatch};
+use crate::deadline::REQUEST_TIMEOUT_MAX;
+use crate::error::{self, WatchRejection};
+use crate::gate::Gate;
 use crate::leader;
 use crate::limits::WATCHES_PER_STREAM_MAX;
 use crate::node::Node;
 
-/// The id of a watch that did not come to be.
-const NONE: WatchId = -1;
+/// The watch id in the response to a rejected create request.
+const INVALID_WATCH_ID: WatchId = -1;
+/// Revision 1 is the empty keyspace. It has no events that a compaction could take from a watch.
+const FIRST_WRITE: Revision = Revision(2);
 
-/// What a stream is made of besides its requests.
-pub(super) struct Surroundings<N> {
+/// The dependencies and settings of a stream.
+pub(super) struct StreamContext<N> {
     pub(super) node: N,
     pub(super) guard: Guard,
-    /// By whoever has opened the stream.
-    pub(super) shown: Credentials,
+    /// The credentials with which the client opened the stream.
+    pub(super) credentials: Credentials,
     pub(super) feed: Feed,
-    /// The server stops.
-    pub(super) ending: CancellationToken,
-    /// The client wants a member with a leader, and this says when there is none.
+    /// Cancelled when the server stops.
+    pub(super) shutdown: CancellationToken,
+    /// Set if the client sent `hasleader`. Becomes true when this replica has lost the leader.
     pub(super) leader_lost: Option<watch::Receiver<bool>>,
-    /// Watches that want it are told how far they are this often.
+    /// The interval of periodic progress notifications.
     pub(super) progress_every: Duration,
 }
 
-/// See the module.
+/// The state of one watch stream.
 pub(super) struct WatchStream<N, R> {
-    around: Surroundings<N>,
-    /// `None` once the client has no more.
+    context: StreamContext<N>,
+    /// `None` once the client has half-closed the stream.
     requests: Option<R>,
     watches: Watches,
     outgoing: Outgoing,
@@ -67,21 +71,25 @@ pub(super) struct WatchStream<N, R> {
     ticks: Interval,
     /// A watch was created while no leader could confirm that authentication is off.
     has_unconfirmed_watch: bool,
-    is_over: bool,
+    gate_rejection: BoxFuture<'static, Status>,
+    /// Ends the stream once the outgoing responses are sent.
+    last_error: Option<Status>,
+    is_finished: bool,
 }
 
-/// What a stream waits for.
-enum Happened {
-    Asked(Option<Result<WatchRequest, Status>>),
-    News(News),
-    /// Watches that are behind may read on.
-    Turn,
-    /// It is time to say how far the watches are.
+/// Why a stream woke up.
+enum Wakeup {
+    Request(Option<Result<WatchRequest, Status>>),
+    Update(Update),
+    /// The unsynced watches can read another page.
+    CatchUp,
+    /// Periodic progress notifications are due.
     Tick,
-    /// What a report of progress waits for is handed out.
+    /// The hub has distributed the revision that a progress notification waits for.
     Distributed,
-    LeaderGone,
-    Ending,
+    LeaderLost,
+    Rejected(Status),
+    Shutdown,
 }
 
 impl<N, R> WatchStream<N, R>
@@ -89,119 +97,158 @@ where
     N: Node,
     R: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
 {
-    pub(super) fn new(around: Surroundings<N>, requests: R) -> Self {
-        let every = around.progress_every;
-        // Up to a tenth more, so that the many watches of a client that starts again do not report all at once.
+    pub(super) fn new(context: StreamContext<N>, requests: R) -> Self {
+        let every = context.progress_every;
+        // Add up to a tenth as jitter, so that the streams of a restarted client do not all send progress at
+        // once.
         let tenth = u64::try_from(every.as_micros() / 10).unwrap_or(u64::MAX).max(1);
-        let chance = RandomState::new().hash_one(0);
-        let every = every + Duration::from_micros(chance % tenth);
+        let random = RandomState::new().hash_one(0);
+        let every = every + Duration::from_micros(random % tenth);
         let mut ticks = interval_at(Instant::now() + every, every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            around,
+            context,
             requests: Some(requests),
             watches: Watches::default(),
             outgoing: Outgoing::default(),
             progress: Progress::default(),
             ticks,
             has_unconfirmed_watch: false,
-            is_over: false,
+            gate_rejection: Gate::default().rejection(),
+            last_error: None,
+            is_finished: false,
         }
+    }
+
+    /// Ends the stream when `gate` sends its client away.
+    pub(super) fn with_gate(mut self, gate: &Gate) -> Self {
+        self.gate_rejection = gate.rejection();
+        self
     }
 
     /// The next response; `None` after the last.
     pub(super) async fn next(&mut self) -> Option<Result<WatchResponse, Status>> {
-        while !self.is_over {
+        while !self.is_finished {
             if let Some(response) = self.outgoing.next(&mut self.watches) {
                 if self.has_unconfirmed_watch && self.may_need_login() {
-                    self.is_over = true;
+                    self.is_finished = true;
                     return Some(Err(error::watches_unauthorized()));
                 }
                 return Some(Ok(response));
             }
+            if let Some(status) = self.last_error.take() {
+                self.is_finished = true;
+                return Some(Err(status));
+            }
             self.report_progress();
             if self.outgoing.is_empty()
-                && let Err(status) = self.go_on().await
+                && let Err(status) = self.step().await
             {
-                self.is_over = true;
+                self.is_finished = true;
                 return Some(Err(status));
             }
         }
         None
     }
 
-    /// Waits until something happens, and does what follows from it. An error is the end.
-    async fn go_on(&mut self) -> Result<(), Status> {
-        match self.happens().await {
-            Happened::Asked(None) => self.requests = None,
-            Happened::Asked(Some(Err(broken))) => return Err(error::unread(broken)),
-            Happened::Asked(Some(Ok(request))) => match request.request_union {
+    /// Waits for the next wakeup and handles it. An error ends the stream.
+    async fn step(&mut self) -> Result<(), Status> {
+        match self.next_wakeup().await {
+            Wakeup::Request(None) => self.requests = None,
+            Wakeup::Request(Some(Err(status))) => return Err(error::stream_read_error(status)),
+            Wakeup::Request(Some(Ok(request))) => match request.request_union {
                 Some(RequestUnion::CreateRequest(create)) => {
-                    let checked = self.caller().check(&create).await?;
+                    let checked = tokio::select! {
+                        biased;
+                        checked = self.caller().check(&create) => checked?,
+                        status = &mut self.gate_rejection => return self.send_away(status),
+                    };
                     self.has_unconfirmed_watch |= !checked.is_confirmed;
                     self.create(&create, checked.permitted)?;
                 }
                 Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id)?,
-                Some(RequestUnion::ProgressRequest(_)) => self.progress.ask(self.image()?.kv_revision()),
-                // Of a later release, perhaps.
+                Some(RequestUnion::ProgressRequest(_)) => self.progress.request(self.image()?.kv_revision()),
+                // Ignore an unknown request, which may come from a newer client.
                 None => {}
             },
-            Happened::News(News::Set(set)) => {
-                let ids = self.watches.take(&set);
-                let batch = Batch::News(set, ids.into_iter());
-                self.outgoing.say_events(self.around.node.stamp(), batch);
+            Wakeup::Update(Update::Set(set)) => {
+                let ids = self.watches.advance_synced(&set);
+                let batch = Batch::Live(set, ids.into_iter());
+                self.outgoing.push_events(self.context.node.stamp(), batch);
             }
-            Happened::News(News::Lost(from)) => self.watches.lose(from),
-            Happened::Turn => {
+            Wakeup::Update(Update::Gap(from)) => self.watches.mark_unsynced(from),
+            Wakeup::CatchUp => {
                 self.catch_up()?;
-                // A long way through what interests nobody.
+                // Yield, because a long stretch of the history may match no watch.
                 if self.outgoing.is_empty() {
                     yield_now().await;
                 }
             }
-            Happened::Tick => {
+            Wakeup::Tick => {
                 let revision = self.image()?.kv_revision();
                 self.progress.tick(&mut self.watches, revision);
             }
-            Happened::Distributed => {}
-            Happened::LeaderGone => return Err(error::no_leader()),
-            Happened::Ending => return Err(error::unavailable(&Unavailable::Stopped)),
+            Wakeup::Distributed => {}
+            Wakeup::LeaderLost => return Err(error::no_leader()),
+            Wakeup::Rejected(status) => self.send_away(status)?,
+            Wakeup::Shutdown => return Err(error::unavailable(&Unavailable::Stopped)),
         }
         Ok(())
     }
 
-    /// Chosen by chance among what has happened, so that nothing keeps the rest waiting for long.
-    async fn happens(&mut self) -> Happened {
-        let Surroundings {
+    /// Picks at random among the ready sources, so that none of them starves the others.
+    async fn next_wakeup(&mut self) -> Wakeup {
+        let StreamContext {
             feed,
-            ending,
+            shutdown,
             leader_lost,
             ..
-        } = &mut self.around;
+        } = &mut self.context;
         let awaited = self
             .progress
             .target()
             .filter(|target| feed.distributed() < *target);
         tokio::select! {
-            request = asked(&mut self.requests) => Happened::Asked(request),
-            news = feed.inbox().news() => Happened::News(news),
-            () = ready(()), if self.watches.are_behind() => Happened::Turn,
-            _ = self.ticks.tick() => Happened::Tick,
-            () = reached(feed, awaited) => Happened::Distributed,
-            () = leader::lost(leader_lost) => Happened::LeaderGone,
-            () = ending.cancelled() => Happened::Ending,
+            request = next_request(&mut self.requests) => Wakeup::Request(request),
+            update = feed.inbox().recv() => Wakeup::Update(update),
+            () = ready(()), if self.watches.has_unsynced() => Wakeup::CatchUp,
+            _ = self.ticks.tick() => Wakeup::Tick,
+            () = wait_distributed(feed, awaited) => Wakeup::Distributed,
+            () = leader::lost(leader_lost) => Wakeup::LeaderLost,
+            status = &mut self.gate_rejection => Wakeup::Rejected(status),
+            () = shutdown.cancelled() => Wakeup::Shutdown,
         }
+    }
+
+    /// Ends the stream so that its watches resume elsewhere. A client resumes after the last response of each
+    /// watch, and for an idle one that revision may be compacted. So such a watch first gets a progress
+    /// notification.
+    fn send_away(&mut self, status: Status) -> Result<(), Status> {
+        let compacted = self.image()?.kv_compacted();
+        // Read the revision before checking the inbox, as in `report_progress`.
+        let distributed = self.context.feed.distributed();
+        if compacted > Revision(0) && self.context.feed.inbox().is_empty() {
+            for (watch_id, watch) in self.watches.live() {
+                if watch.start <= compacted && watch.next <= distributed && self.watches.is_synced(watch_id) {
+                    let response = self.response(distributed);
+                    self.outgoing.push(WatchResponse { watch_id, ..response });
+                }
+            }
+        }
+        self.last_error = Some(status);
+        Ok(())
     }
 
     fn caller(&self) -> Caller<N> {
         Caller {
-            node: self.around.node.clone(),
-            guard: self.around.guard.clone(),
-            shown: self.around.shown.clone(),
+            node: self.context.node.clone(),
+            guard: self.context.guard.clone(),
+            credentials: self.context.credentials.clone(),
         }
     }
 
-    /// Reads the state itself, because [`Node::auth_is_on`] can trail the events of a batch that is being applied.
+    /// Reads the state itself, because [`Node::auth_is_on`] can trail the events of a batch that is being
+    /// applied.
     fn may_need_login(&self) -> bool {
         match self.image() {
             Ok(image) => image.kv_auth().is_on(),
@@ -209,71 +256,76 @@ where
         }
     }
 
-    fn create(&mut self, request: &WatchCreateRequest, permitted: Result<(), NoWatch>) -> Result<(), Status> {
-        let begun = self.begin(request, permitted);
-        // Behind the subscription, so that the hub hands out what is newer.
+    fn create(
+        &mut self,
+        request: &WatchCreateRequest,
+        permitted: Result<(), WatchRejection>,
+    ) -> Result<(), Status> {
+        let subscribed = self.subscribe(request, permitted);
+        // Take the image after subscribing, so that the hub delivers every newer change.
         let image = self.image()?;
         let response = WatchResponse {
             created: true,
             ..self.response(image.kv_revision())
         };
-        match begun {
+        match subscribed {
             Ok((watch_id, watch)) => {
-                self.outgoing.say(WatchResponse { watch_id, ..response });
-                self.place(watch_id, watch, &image);
+                self.outgoing.push(WatchResponse { watch_id, ..response });
+                self.add_watch(watch_id, watch, &image);
             }
-            Err(no_watch) => self.outgoing.say(WatchResponse {
-                watch_id: NONE,
+            Err(rejection) => self.outgoing.push(WatchResponse {
+                watch_id: INVALID_WATCH_ID,
                 canceled: true,
-                cancel_reason: error::cancel_reason(no_watch).to_owned(),
+                cancel_reason: error::cancel_reason(rejection).to_owned(),
                 ..response
             }),
         }
         Ok(())
     }
 
-    /// Checks, and subscribes.
-    fn begin(
+    /// Validates a create request, and subscribes to its keys.
+    fn subscribe(
         &mut self,
         request: &WatchCreateRequest,
-        permitted: Result<(), NoWatch>,
-    ) -> Result<(WatchId, Watch), NoWatch> {
-        let start = u64::try_from(request.start_revision).map_err(|_| NoWatch::Compacted)?;
+        permitted: Result<(), WatchRejection>,
+    ) -> Result<(WatchId, Watch), WatchRejection> {
+        let start = u64::try_from(request.start_revision).map_err(|_| WatchRejection::Compacted)?;
         permitted?;
-        let keys = Keys::of(&request.key, &request.range_end).ok_or(NoWatch::EmptyRange)?;
+        let keys = Keys::of(&request.key, &request.range_end).ok_or(WatchRejection::EmptyRange)?;
         if self.watches.len() >= WATCHES_PER_STREAM_MAX {
-            return Err(NoWatch::TooManyOnStream);
+            return Err(WatchRejection::TooManyOnStream);
         }
         if request.watch_id != 0 && self.watches.has(request.watch_id) {
-            return Err(NoWatch::DuplicateId);
+            return Err(WatchRejection::DuplicateId);
         }
-        let feed = &mut self.around.feed;
-        feed.subscribe(&keys).map_err(|_| NoWatch::TooManyHere)?;
+        let feed = &mut self.context.feed;
+        feed.subscribe(&keys)
+            .map_err(|_| WatchRejection::TooManyOnReplica)?;
         let id = self.watches.choose_id(request.watch_id);
         let watch = Watch {
             keys,
-            wanted: Wanted::new(&request.filters, request.prev_kv),
+            filter: EventFilter::new(&request.filters, request.prev_kv),
             fragment: request.fragment,
             notify: request.progress_notify,
             is_quiet: true,
             start: Revision(start),
-            next: Revision(start),
+            next: Revision(start).max(FIRST_WRITE),
         };
         Ok((id, watch))
     }
 
-    /// Gives a watch its place among the others.
-    fn place(&mut self, id: WatchId, mut watch: Watch, image: &Image) {
-        let (compacted, present) = (image.kv_compacted(), image.kv_revision());
+    /// Adds a watch as synced or unsynced, or cancels it if its start revision is compacted.
+    fn add_watch(&mut self, id: WatchId, mut watch: Watch, image: &Image) {
+        let (compacted, current) = (image.kv_compacted(), image.kv_revision());
         if watch.start == Revision(0) {
-            watch.next = present.next();
+            watch.next = current.next();
         } else if watch.start < compacted {
-            self.around.feed.unsubscribe(&watch.keys);
+            self.context.feed.unsubscribe(&watch.keys);
             self.watches.add_ended(id);
-            self.say_compacted(id, compacted);
+            self.push_compacted(id, compacted);
             return;
         }
-        let is_behind = watch.next <= present;
+        let is_behind = watch.next <= current;
         self.watches.add(id, watch, is_behind);
     }
 
@@ -282,14 +334,14 @@ where
             return Ok(());
         };
         if let Some(watch) = watch {
-            self.around.feed.unsubscribe(&watch.keys);
+            self.context.feed.unsubscribe(&watch.keys);
         }
         let response = WatchResponse {
             watch_id: id,
             canceled: true,
             ..self.response(self.image()?.kv_revision())
         };
-        self.outgoing.say(response);
+        self.outgoing.push(response);
         Ok(())
     }
 
@@ -297,21 +349,22 @@ where
         let image = self.image()?;
         let page = catch_up::read(&mut self.watches, &image);
         for (id, watch) in page.ended {
-            self.around.feed.unsubscribe(&watch.keys);
-            self.say_compacted(id, page.compacted);
+            self.context.feed.unsubscribe(&watch.keys);
+            self.push_compacted(id, page.compacted);
         }
-        let stamp = self.around.node.stamp();
+        let stamp = self.context.node.stamp();
         for (id, sets) in page.found {
-            let batch = Batch::Past(id, sets.into_iter(), page.position);
-            self.outgoing.say_events(stamp, batch);
+            let batch = Batch::History(id, sets.into_iter(), page.position);
+            self.outgoing.push_events(stamp, batch);
         }
         Ok(())
     }
 
     fn report_progress(&mut self) {
-        // In this order: what is handed out before the inbox is looked at has gone through it.
-        let distributed = self.around.feed.distributed();
-        if self.progress.target().is_none() || !self.around.feed.inbox().is_empty() {
+        // Read the revision first: if the inbox is empty afterwards, all changes up to that revision have
+        // been handled.
+        let distributed = self.context.feed.distributed();
+        if self.progress.target().is_none() || !self.context.feed.inbox().is_empty() {
             return;
         }
         for watch_id in self.progress.report(&self.watches, distributed) {
@@ -319,30 +372,30 @@ where
                 watch_id,
                 ..self.response(distributed)
             };
-            self.outgoing.say(response);
+            self.outgoing.push(response);
         }
     }
 
-    fn say_compacted(&mut self, id: WatchId, compacted: Revision) {
+    fn push_compacted(&mut self, id: WatchId, compacted: Revision) {
         let response = WatchResponse {
             watch_id: id,
             canceled: true,
             compact_revision: signed(compacted.0),
-            // As in etcd, there is no revision in the head of this one.
+            // As in etcd, this response's header has no revision.
             ..self.response(Revision(0))
         };
-        self.outgoing.say(response);
+        self.outgoing.push(response);
     }
 
     fn response(&self, revision: Revision) -> WatchResponse {
         WatchResponse {
-            header: Some(self.around.node.stamp().header(revision)),
+            header: Some(self.context.node.stamp().header(revision)),
             ..WatchResponse::default()
         }
     }
 
     fn image(&self) -> Result<Image, Status> {
-        let image = self.around.node.read_stale();
+        let image = self.context.node.read_stale();
         image.map_err(|unavailable| error::unavailable(&unavailable))
     }
 }
@@ -351,20 +404,25 @@ where
 struct Caller<N> {
     node: N,
     guard: Guard,
-    shown: Credentials,
+    credentials: Credentials,
 }
 
 /// The result of authorising a watch.
 struct Checked {
-    permitted: Result<(), NoWatch>,
+    permitted: Result<(), WatchRejection>,
     /// Whether a leader confirmed the state that decided it.
     is_confirmed: bool,
 }
 
 impl<N: Node> Caller<N> {
-    /// Checks that it may read the keys of a watch. An error ends the stream, so that the client retries.
+    /// Checks that the caller may read the keys of a watch. An error ends the stream, so that the client
+    /// retries.
     async fn check(self, request: &WatchCreateRequest) -> Result<Checked, Status> {
-        let Self { node, guard, shown } = self;
+        let Self {
+            node,
+            guard,
+            credentials,
+        } = self;
         let first = Bytes::from_static(&[0]);
         let need = KvNeed::Read {
             key: match request.key.is_empty() {
@@ -373,19 +431,21 @@ impl<N: Node> Caller<N> {
             },
             range_end: &request.range_end,
         };
-        let deadline = Instant::now() + PATIENCE_MAX;
+        let deadline = Instant::now() + REQUEST_TIMEOUT_MAX;
         let recent = guard.recent(&node, deadline).await;
         let recent = recent.map_err(|unavailable| error::unavailable(&unavailable))?;
-        let admitted = guard.admit(&node, recent.image, &shown, &need, deadline).await;
+        let admitted = guard
+            .admit(&node, recent.image, &credentials, &need, deadline)
+            .await;
         Ok(Checked {
-            permitted: admitted.map(drop).map_err(NoWatch::Denied),
+            permitted: admitted.map(drop).map_err(WatchRejection::Denied),
             is_confirmed: recent.is_confirmed,
         })
     }
 }
 
-/// The client's next request, for as long as it has some.
-async fn asked<R>(requests: &mut Option<R>) -> Option<Result<WatchRequest, Status>>
+/// Waits for the client's next request. Never returns after the client has half-closed the stream.
+async fn next_request<R>(requests: &mut Option<R>) -> Option<Result<WatchRequest, Status>>
 where
     R: Stream<Item = Result<WatchRequest, Status>> + Unpin,
 {
@@ -395,8 +455,8 @@ where
     }
 }
 
-/// Waits until `awaited` is handed out.
-async fn reached(feed: &Feed, awaited: Option<Revision>) {
+/// Waits until the hub has distributed `awaited`.
+async fn wait_distributed(feed: &Feed, awaited: Option<Revision>) {
     let Some(awaited) = awaited else {
         return pending().await;
     };
@@ -406,7 +466,7 @@ async fn reached(feed: &Feed, awaited: Option<Revision>) {
         .await
         .is_err()
     {
-        // The hub is gone with its server, which ends this stream.
+        // The hub is dropped only at shutdown, which ends this stream too.
         pending::<()>().await;
     }
 }

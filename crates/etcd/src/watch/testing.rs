@@ -1,4 +1,4 @@
-//! A service on a machine in memory, and a client of it, for the tests of streams.
+//! A `Watch` service on an in-memory node, and a client for its streams.
 
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest};
@@ -10,19 +10,19 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 
 use super::*;
-use crate::auth::testing::by;
-use crate::testing::{Memory, bytes};
+use crate::auth::testing::request_as;
+use crate::testing::{TestNode, bytes};
 
 pub(super) type Requests = Pin<Box<dyn Stream<Item = Result<WatchRequest, Status>> + Send>>;
 
-/// A service, and its task.
-pub(super) struct Served {
-    pub(super) node: Memory,
-    pub(super) watch: Arc<Watch<Memory>>,
+/// A `Watch` service and its background task.
+pub(super) struct Fixture {
+    pub(super) node: TestNode,
+    pub(super) watch: Arc<Watch<TestNode>>,
     pub(super) work: JoinHandle<()>,
 }
 
-impl Drop for Served {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.work.abort();
     }
@@ -31,52 +31,55 @@ impl Drop for Served {
 /// A client's end of a stream.
 pub(super) struct Client {
     pub(super) requests: Option<mpsc::UnboundedSender<Result<WatchRequest, Status>>>,
-    pub(super) stream: WatchStream<Memory, Requests>,
+    pub(super) stream: WatchStream<TestNode, Requests>,
 }
 
-pub(super) async fn serve(node: Memory) -> Served {
-    served(Watch::new(node, Guard::new(), CancellationToken::new())).await
+pub(super) async fn serve(node: TestNode) -> Fixture {
+    start(Watch::new(node, Guard::new(), CancellationToken::new())).await
 }
 
-/// The task has begun: what happens from now on is handed out.
-pub(super) async fn served(watch: Watch<Memory>) -> Served {
-    let work = tokio::spawn(watch.work());
-    let feed = watch.hub.open().expect("a place");
+/// Starts the background task, and waits until it distributes changes.
+pub(super) async fn start(watch: Watch<TestNode>) -> Fixture {
+    let work = tokio::spawn(watch.background_task());
+    let feed = watch.hub.open().expect("the stream limit is not reached");
     while feed.distributed() == Revision(0) {
         tokio::task::yield_now().await;
     }
-    Served {
+    Fixture {
         node: watch.node.clone(),
         work,
         watch: Arc::new(watch),
     }
 }
 
-impl Served {
+impl Fixture {
     pub(super) fn client(&self) -> Client {
-        self.client_that(false).expect("a stream")
+        self.try_client(false).expect("a stream")
     }
 
-    /// A client that shows a user's token, or none.
-    pub(super) fn client_by(&self, user: &str) -> Client {
-        let shown = Credentials::of(by(user, ()).metadata());
-        self.client_who(shown, false).expect("a stream")
+    /// A client with the user's token, or without a token if `user` is empty.
+    pub(super) fn client_as(&self, user: &str) -> Client {
+        let credentials = Credentials::of(request_as(user, ()).metadata());
+        self.open_client(credentials, false).expect("a stream")
     }
 
-    pub(super) fn client_that(&self, wants_leader: bool) -> Result<Client, Status> {
-        self.client_who(Credentials::default(), wants_leader)
+    pub(super) fn try_client(&self, requires_leader: bool) -> Result<Client, Status> {
+        self.open_client(Credentials::default(), requires_leader)
     }
 
-    pub(super) fn client_who(&self, shown: Credentials, wants_leader: bool) -> Result<Client, Status> {
-        let (requests, asked) = mpsc::unbounded_channel();
-        let asked = streams::unfold(
-            asked,
-            |mut asked| async move { Some((asked.recv().await?, asked)) },
-        );
-        let requests_stream: Requests = Box::pin(asked);
+    pub(super) fn open_client(
+        &self,
+        credentials: Credentials,
+        requires_leader: bool,
+    ) -> Result<Client, Status> {
+        let (requests, receiver) = mpsc::unbounded_channel();
+        let receiver = streams::unfold(receiver, |mut receiver| async move {
+            Some((receiver.recv().await?, receiver))
+        });
+        let requests_stream: Requests = Box::pin(receiver);
         Ok(Client {
             requests: Some(requests),
-            stream: self.watch.open(requests_stream, shown, wants_leader)?,
+            stream: self.watch.open(requests_stream, credentials, requires_leader)?,
         })
     }
 }
@@ -97,7 +100,7 @@ pub(super) fn since(key: &str, range_end: &str, start_revision: i64) -> WatchCre
 }
 
 impl Client {
-    pub(super) fn ask(&self, request: RequestUnion) {
+    pub(super) fn send_request(&self, request: RequestUnion) {
         let request = WatchRequest {
             request_union: Some(request),
         };
@@ -105,8 +108,11 @@ impl Client {
     }
 
     pub(super) fn send(&self, request: Result<WatchRequest, Status>) {
-        let requests = self.requests.as_ref().expect("half a stream");
-        requests.send(request).expect("a stream that reads");
+        let requests = self
+            .requests
+            .as_ref()
+            .expect("the client has not half-closed the stream");
+        requests.send(request).expect("the stream is open");
     }
 
     pub(super) async fn next(&mut self) -> WatchResponse {
@@ -117,16 +123,16 @@ impl Client {
             .expect("a response")
     }
 
-    /// Creates a watch, and gives its id.
+    /// Creates a watch, and returns its id.
     pub(super) async fn create(&mut self, request: WatchCreateRequest) -> i64 {
-        self.ask(RequestUnion::CreateRequest(request));
+        self.send_request(RequestUnion::CreateRequest(request));
         let created = self.next().await;
         assert!(created.created && !created.canceled, "{created:?}");
         created.watch_id
     }
 
-    pub(super) async fn refused(&mut self, request: WatchCreateRequest) -> String {
-        self.ask(RequestUnion::CreateRequest(request));
+    pub(super) async fn create_rejected(&mut self, request: WatchCreateRequest) -> String {
+        self.send_request(RequestUnion::CreateRequest(request));
         let created = self.next().await;
         assert!(
             created.created && created.canceled && created.watch_id == -1,
@@ -136,14 +142,14 @@ impl Client {
     }
 
     pub(super) async fn cancel(&mut self, watch_id: i64) {
-        self.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
+        self.send_request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
         let canceled = self.next().await;
         assert!(canceled.canceled && canceled.watch_id == watch_id, "{canceled:?}");
     }
 
-    /// Everything has come: the answer to a request for progress is next. Gives its revision.
-    pub(super) async fn is_quiet(&mut self) -> i64 {
-        self.ask(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    /// Requests progress, and checks that no event precedes the notification. Returns its revision.
+    pub(super) async fn expect_progress(&mut self) -> i64 {
+        self.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         let progress = self.next().await;
         assert_eq!(
             (progress.watch_id, progress.events.len()),
@@ -153,13 +159,13 @@ impl Client {
         revision(&progress)
     }
 
-    /// How the stream ends.
-    pub(super) async fn end(&mut self) -> (Code, String) {
+    /// Waits for the error that ends the stream.
+    pub(super) async fn expect_error(&mut self) -> (Code, String) {
         let status = self
             .stream
             .next()
             .await
-            .expect("a last word")
+            .expect("the stream has a final item")
             .expect_err("the end");
         assert!(self.stream.next().await.is_none());
         (status.code(), status.message().to_owned())
@@ -167,10 +173,10 @@ impl Client {
 }
 
 pub(super) fn revision(response: &WatchResponse) -> i64 {
-    response.header.expect("a head").revision
+    response.header.expect("the response has a header").revision
 }
 
-pub(super) fn shown(event: &Event) -> String {
+pub(super) fn format_event(event: &Event) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let kv = event.kv.as_ref().expect("a key");
     let kind = match event.r#type() {
@@ -190,13 +196,13 @@ pub(super) fn shown(event: &Event) -> String {
     )
 }
 
-/// The watch, the revision in the head, the events.
-pub(super) fn told(response: &WatchResponse) -> (i64, i64, Vec<String>) {
+/// The watch id, the header revision and the formatted events.
+pub(super) fn summarize(response: &WatchResponse) -> (i64, i64, Vec<String>) {
     assert!(
         !response.created && !response.canceled && !response.fragment,
         "{response:?}"
     );
-    let events = response.events.iter().map(shown).collect();
+    let events = response.events.iter().map(format_event).collect();
     (response.watch_id, revision(response), events)
 }
 

@@ -1,47 +1,47 @@
-//! The watches of one stream. Pure.
+//! The watches of one stream.
 //!
-//! Promises: a watch gets what is at or behind its next revision, and no revision twice. It is *synced*: it gets what the
-//! hub hands out; or *behind*: it reads the history ([`super::catch_up`]); or *ended*, because what it wants is forgotten:
-//! then only its id is left, until the client cancels it.
+//! A watch receives the revisions from its next one on, and none twice. A *synced* watch receives live
+//! changes from the hub. An *unsynced* watch is behind, and reads the history ([`super::catch_up`]). An
+//! *ended* watch needed a compacted revision; only its id remains, until the client cancels it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_replica::machine::ChangeSet;
 use quorate_types::Revision;
 
-use super::events::Wanted;
+use super::events::EventFilter;
 use super::index::Index;
 use super::keys::Keys;
 
-/// A watch's number in its stream.
+/// A watch's id within its stream.
 pub(super) type WatchId = i64;
 
-/// One that has not ended.
+/// A watch that has not ended.
 #[derive(Debug)]
 pub(super) struct Watch {
     pub(super) keys: Keys,
-    pub(super) wanted: Wanted,
+    pub(super) filter: EventFilter,
     /// Large responses may be split.
     pub(super) fragment: bool,
-    /// It is told now and then how far it is.
+    /// Whether the client asked for periodic progress notifications.
     pub(super) notify: bool,
-    /// Nothing has happened since it was asked for last.
+    /// Whether the watch has had no events since the last progress tick.
     pub(super) is_quiet: bool,
-    /// The first revision that it is interested in.
+    /// The requested start revision, or 0 to start after the current one.
     pub(super) start: Revision,
-    /// It has had everything before, as far as it is synced with that.
+    /// The lowest revision that the watch may still receive.
     pub(super) next: Revision,
 }
 
-/// See the module.
+/// The watches of one stream, indexed by id and by key.
 #[derive(Default)]
 pub(super) struct Watches {
-    /// `None` has ended.
+    /// `None` marks an ended watch.
     all: BTreeMap<WatchId, Option<Watch>>,
     index: Index<WatchId>,
-    behind: BTreeSet<WatchId>,
-    /// The next id that is given out, if it is free.
-    free: WatchId,
+    unsynced: BTreeSet<WatchId>,
+    /// The next id to assign, unless it is in use.
+    next_id: WatchId,
 }
 
 impl Watches {
@@ -49,21 +49,21 @@ impl Watches {
         self.all.len()
     }
 
-    /// Whether a watch has this id, or had it and its client does not know of its end.
+    /// Whether the id is in use, which includes an ended watch that the client has not cancelled.
     pub(super) fn has(&self, id: WatchId) -> bool {
         self.all.contains_key(&id)
     }
 
-    /// The id of a new watch: the one that is asked for, or for 0 a free one.
-    pub(super) fn choose_id(&mut self, asked: WatchId) -> WatchId {
-        if asked != 0 {
-            return asked;
+    /// The id for a new watch: the requested one, or an unused one if that is 0.
+    pub(super) fn choose_id(&mut self, requested: WatchId) -> WatchId {
+        if requested != 0 {
+            return requested;
         }
-        while self.has(self.free) {
-            self.free += 1;
+        while self.has(self.next_id) {
+            self.next_id += 1;
         }
-        self.free += 1;
-        self.free - 1
+        self.next_id += 1;
+        self.next_id - 1
     }
 
     /// Adds a watch under a free id.
@@ -71,24 +71,24 @@ impl Watches {
         self.index.insert(&watch.keys, id);
         self.all.insert(id, Some(watch));
         if is_behind {
-            self.behind.insert(id);
+            self.unsynced.insert(id);
         }
     }
 
-    /// Adds one that ends as soon as it has begun.
+    /// Reserves the id of a watch whose start revision is already compacted.
     pub(super) fn add_ended(&mut self, id: WatchId) {
         self.all.insert(id, None);
     }
 
-    /// Ends a watch, and gives it; its id stays taken.
+    /// Ends a watch and returns it. Its id stays in use.
     pub(super) fn end(&mut self, id: WatchId) -> Option<Watch> {
         let watch = self.all.get_mut(&id)?.take()?;
         self.index.remove(&watch.keys, &id);
-        self.behind.remove(&id);
+        self.unsynced.remove(&id);
         Some(watch)
     }
 
-    /// Removes a watch; `None` when there is none of this id, and nothing in it when it had ended.
+    /// Removes a watch. Returns `None` if the id is unknown, and `Some(None)` if the watch had ended.
     pub(super) fn remove(&mut self, id: WatchId) -> Option<Option<Watch>> {
         let watch = self.end(id);
         self.all.remove(&id).map(|_| watch)
@@ -102,7 +102,7 @@ impl Watches {
         self.all.get_mut(&id)?.as_mut()
     }
 
-    /// Those that have not ended.
+    /// The watches that have not ended.
     pub(super) fn live(&self) -> impl Iterator<Item = (WatchId, &Watch)> {
         self.all
             .iter()
@@ -115,82 +115,82 @@ impl Watches {
             .filter_map(|(id, watch)| Some((*id, watch.as_mut()?)))
     }
 
-    /// Some read the history.
-    pub(super) fn are_behind(&self) -> bool {
-        !self.behind.is_empty()
+    pub(super) fn has_unsynced(&self) -> bool {
+        !self.unsynced.is_empty()
     }
 
     pub(super) fn is_synced(&self, id: WatchId) -> bool {
-        !self.behind.contains(&id)
+        !self.unsynced.contains(&id)
     }
 
-    /// The one that is behind the most, and the revision that it reads next.
-    pub(super) fn last(&self) -> Option<(WatchId, Revision)> {
+    /// The unsynced watch that is furthest behind, and its next revision.
+    pub(super) fn oldest_unsynced(&self) -> Option<(WatchId, Revision)> {
         let next = |id: &WatchId| Some((*id, self.all.get(id)?.as_ref()?.next));
-        let nexts = self.behind.iter().filter_map(next);
+        let nexts = self.unsynced.iter().filter_map(next);
         nexts.min_by_key(|(_, next)| *next)
     }
 
-    /// Ends the watches that are behind `floor`, and gives them.
-    pub(super) fn end_below(&mut self, floor: Revision) -> Vec<(WatchId, Watch)> {
+    /// Ends and returns the unsynced watches whose next revision is below `floor`.
+    pub(super) fn end_compacted(&mut self, floor: Revision) -> Vec<(WatchId, Watch)> {
         let is_below = |id: &WatchId| {
             let watch = self.all.get(id).and_then(Option::as_ref);
             watch.is_some_and(|watch| watch.next < floor)
         };
-        let below: Vec<WatchId> = self.behind.iter().copied().filter(is_below).collect();
+        let below: Vec<WatchId> = self.unsynced.iter().copied().filter(is_below).collect();
         let ended = below.into_iter().map(|id| Some((id, self.end(id)?)));
         ended.flatten().collect()
     }
 
-    /// A set comes from the hub: the synced watches that it is news to, which have it now.
-    pub(super) fn take(&mut self, set: &ChangeSet) -> Vec<WatchId> {
-        let mut news = Vec::new();
+    /// Advances the synced watches that match a live change set and have not received it yet. Returns their
+    /// ids.
+    pub(super) fn advance_synced(&mut self, set: &ChangeSet) -> Vec<WatchId> {
+        let mut ids = Vec::new();
         for id in self.index.interested(&set.changes).into_iter().flatten() {
-            if self.behind.contains(id) {
+            if self.unsynced.contains(id) {
                 continue;
             }
             if let Some(Some(watch)) = self.all.get_mut(id)
                 && watch.next <= set.revision
             {
                 watch.next = set.revision.next();
-                news.push(*id);
+                ids.push(*id);
             }
         }
-        news
+        ids
     }
 
-    /// The watches that are behind and that a set is news to. They do not have it yet.
-    pub(super) fn missed(&self, set: &ChangeSet) -> impl Iterator<Item = WatchId> + use<'_> {
+    /// The unsynced watches that match a change set and have not received it yet. Does not advance them.
+    pub(super) fn unsynced_matches(&self, set: &ChangeSet) -> impl Iterator<Item = WatchId> + use<'_> {
         let groups = self.index.interested(&set.changes).into_iter();
         let revision = set.revision;
         groups
-            .flat_map(|group| group.intersection(&self.behind).copied())
+            .flat_map(|group| group.intersection(&self.unsynced).copied())
             .filter(move |id| {
                 let watch = self.all.get(id).and_then(Option::as_ref);
                 watch.is_some_and(|watch| watch.next <= revision)
             })
     }
 
-    /// What the hub had from `from` on did not come: the synced watches are behind.
-    pub(super) fn lose(&mut self, from: Revision) {
+    /// Marks all synced watches as unsynced, because the stream missed the changes from `from` on.
+    pub(super) fn mark_unsynced(&mut self, from: Revision) {
         for (id, watch) in &mut self.all {
             if let Some(watch) = watch
-                && self.behind.insert(*id)
+                && self.unsynced.insert(*id)
             {
                 watch.next = watch.next.max(from);
             }
         }
     }
 
-    /// The watches that are behind have everything up to `position`; if that is all there is, they are synced.
-    pub(super) fn reach(&mut self, position: Revision, is_all: bool) {
-        for id in &self.behind {
+    /// Advances the unsynced watches past `position`. If `is_caught_up`, they become synced.
+    pub(super) fn advance_unsynced(&mut self, position: Revision, is_caught_up: bool) {
+        for id in &self.unsynced {
             if let Some(Some(watch)) = self.all.get_mut(id) {
                 watch.next = watch.next.max(position.next());
             }
         }
-        if is_all {
-            self.behind.clear();
+        if is_caught_up {
+            self.unsynced.clear();
         }
     }
 }

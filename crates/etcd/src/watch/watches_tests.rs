@@ -1,4 +1,4 @@
-//! Which watches a set is news to.
+//! Tests of which watches receive a change set.
 
 use bytes::Bytes;
 use quorate_replica::machine::Change;
@@ -8,7 +8,7 @@ use super::*;
 fn watch(key: &str, range_end: &str, next: u64) -> Watch {
     Watch {
         keys: Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys"),
-        wanted: Wanted::new(&[], false),
+        filter: EventFilter::new(&[], false),
         fragment: false,
         notify: false,
         is_quiet: true,
@@ -29,14 +29,14 @@ fn set(revision: u64, keys: &[&'static str]) -> ChangeSet {
     }
 }
 
-fn taken(watches: &mut Watches, revision: u64, keys: &[&'static str]) -> Vec<WatchId> {
-    let mut ids = watches.take(&set(revision, keys));
+fn synced_ids(watches: &mut Watches, revision: u64, keys: &[&'static str]) -> Vec<WatchId> {
+    let mut ids = watches.advance_synced(&set(revision, keys));
     ids.sort_unstable();
     ids
 }
 
-fn missed(watches: &Watches, revision: u64, keys: &[&'static str]) -> Vec<WatchId> {
-    let mut ids: Vec<_> = watches.missed(&set(revision, keys)).collect();
+fn unsynced_ids(watches: &Watches, revision: u64, keys: &[&'static str]) -> Vec<WatchId> {
+    let mut ids: Vec<_> = watches.unsynced_matches(&set(revision, keys)).collect();
     ids.sort_unstable();
     ids
 }
@@ -56,18 +56,18 @@ fn ids_are_chosen_as_etcd_chooses_them() {
         (0, Some(4)),
         (3, None),
     ];
-    for (asked, want) in cases {
-        let is_free = asked == 0 || !watches.has(asked);
-        let id = is_free.then(|| watches.choose_id(asked));
-        assert_eq!(id, want, "{asked}");
+    for (requested, want) in cases {
+        let is_free = requested == 0 || !watches.has(requested);
+        let id = is_free.then(|| watches.choose_id(requested));
+        assert_eq!(id, want, "{requested}");
         if let Some(id) = id {
             watches.add(id, watch("a", "", 2), false);
         }
     }
-    // An id that is free again may be chosen, but is not given out.
+    // A client may reuse a released id, but the server does not assign it.
     assert!(watches.remove(2).is_some());
     assert_eq!((watches.has(2), watches.choose_id(0)), (false, 5));
-    // One that has ended is taken until it is cancelled.
+    // An ended watch keeps its id until it is cancelled.
     assert!(watches.end(7).is_some());
     assert!(watches.has(7) && watches.get(7).is_none());
     assert!(matches!(watches.remove(7), Some(None)));
@@ -80,7 +80,7 @@ fn a_watch_gets_no_revision_twice_and_none_before_its_own() {
     watches.add(1, watch("a", "", 5), false);
     watches.add(2, watch("a", "c", 7), false);
     watches.add(3, watch("b", "", 2), true);
-    let news: [(u64, &[&str], &[WatchId]); 7] = [
+    let cases: [(u64, &[&str], &[WatchId]); 7] = [
         (4, &["a"], &[]),
         (5, &["a", "b", "x"], &[1]),
         (5, &["a"], &[]),
@@ -89,54 +89,57 @@ fn a_watch_gets_no_revision_twice_and_none_before_its_own() {
         (8, &["b"], &[2]),
         (9, &["x"], &[]),
     ];
-    for (revision, keys, want) in news {
-        assert_eq!(taken(&mut watches, revision, keys), want, "{revision}");
+    for (revision, keys, want) in cases {
+        assert_eq!(synced_ids(&mut watches, revision, keys), want, "{revision}");
     }
-    assert_eq!(missed(&watches, 1, &["b"]), [0; 0]);
-    assert_eq!(missed(&watches, 2, &["a", "b"]), [3]);
-    assert_eq!(watches.last(), Some((3, Revision(2))));
+    assert_eq!(unsynced_ids(&watches, 1, &["b"]), [0; 0]);
+    assert_eq!(unsynced_ids(&watches, 2, &["a", "b"]), [3]);
+    assert_eq!(watches.oldest_unsynced(), Some((3, Revision(2))));
 }
 
 #[test]
-fn who_was_behind_joins_without_a_gap_or_a_double() {
+fn an_unsynced_watch_catches_up_without_a_gap_or_a_duplicate() {
     let mut watches = Watches::default();
     watches.add(1, watch("a", "", 2), true);
     watches.add(2, watch("a", "", 4), true);
     watches.add(3, watch("a", "", 9), false);
     // A page up to 5.
-    assert_eq!(missed(&watches, 3, &["a"]), [1]);
-    assert_eq!(missed(&watches, 5, &["a"]), [1, 2]);
-    watches.reach(Revision(5), false);
-    assert_eq!(taken(&mut watches, 6, &["a"]), [0; 0], "still behind");
-    assert_eq!(missed(&watches, 5, &["a"]), [0; 0], "they had it");
+    assert_eq!(unsynced_ids(&watches, 3, &["a"]), [1]);
+    assert_eq!(unsynced_ids(&watches, 5, &["a"]), [1, 2]);
+    watches.advance_unsynced(Revision(5), false);
+    assert_eq!(synced_ids(&mut watches, 6, &["a"]), [0; 0], "still behind");
+    assert_eq!(unsynced_ids(&watches, 5, &["a"]), [0; 0], "already delivered");
     // The last one, up to 8.
-    watches.reach(Revision(8), true);
-    assert!(!watches.are_behind());
-    assert_eq!(taken(&mut watches, 8, &["a"]), [0; 0], "they had it");
-    assert_eq!(taken(&mut watches, 9, &["a"]), [1, 2, 3]);
+    watches.advance_unsynced(Revision(8), true);
+    assert!(!watches.has_unsynced());
+    assert_eq!(synced_ids(&mut watches, 8, &["a"]), [0; 0], "already delivered");
+    assert_eq!(synced_ids(&mut watches, 9, &["a"]), [1, 2, 3]);
 }
 
 #[test]
-fn who_lost_something_reads_from_there_on() {
+fn after_a_gap_synced_watches_resume_from_the_first_missed_revision() {
     let mut watches = Watches::default();
     watches.add(1, watch("a", "", 2), false);
     watches.add(2, watch("b", "", 20), false);
     watches.add(3, watch("a", "", 3), true);
-    assert_eq!(taken(&mut watches, 7, &["a"]), [1]);
-    watches.lose(Revision(10));
+    assert_eq!(synced_ids(&mut watches, 7, &["a"]), [1]);
+    watches.mark_unsynced(Revision(10));
     let next = |watches: &Watches, id| watches.get(id).map(|watch| watch.next.0);
     assert_eq!(
         [1, 2, 3].map(|id| next(&watches, id)),
         [Some(10), Some(20), Some(3)],
-        "who was behind is where it was"
+        "an unsynced watch keeps its position"
     );
-    assert_eq!(watches.last(), Some((3, Revision(3))));
+    assert_eq!(watches.oldest_unsynced(), Some((3, Revision(3))));
     let ended: Vec<_> = watches
-        .end_below(Revision(5))
+        .end_compacted(Revision(5))
         .into_iter()
         .map(|(id, _)| id)
         .collect();
-    assert_eq!((ended, watches.last()), (vec![3], Some((1, Revision(10)))));
-    watches.reach(Revision(12), true);
+    assert_eq!(
+        (ended, watches.oldest_unsynced()),
+        (vec![3], Some((1, Revision(10))))
+    );
+    watches.advance_unsynced(Revision(12), true);
     assert_eq!([1, 2].map(|id| next(&watches, id)), [Some(13), Some(20)]);
 }

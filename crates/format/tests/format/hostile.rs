@@ -1,5 +1,5 @@
-//! Bytes that are no stored value: random, truncated, flipped. Every decoder answers with an error or with a value, and
-//! never panics.
+//! Decoding of random, truncated and bit-flipped bytes. Every decoder returns an error or a value, and never
+//! panics.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use quorate_format::raft::{Membership, SMALL_BYTES_MAX, Small, Vote};
 use quorate_format::v1;
 use quorate_types::{Member, NodeId, Position};
 
-/// Gives the bytes to every decoder there is.
+/// Passes the bytes to each decoder.
 fn open_all(bytes: &[u8]) {
     let _ = envelope::open::<v1::Entry>(bytes);
     let _ = envelope::open::<v1::Answer>(bytes);
@@ -104,7 +104,7 @@ proptest! {
 }
 
 #[test]
-fn small_values_are_refused_when_cut_anywhere_or_too_long() {
+fn truncated_or_overlong_raft_metadata_is_rejected() {
     let whole = membership().seal();
     for end in 0..whole.len() {
         assert!(Membership::open(&whole[..end]).is_err(), "cut at {end}");
@@ -118,8 +118,8 @@ fn small_values_are_refused_when_cut_anywhere_or_too_long() {
 }
 
 #[test]
-fn a_length_that_promises_too_much_costs_nothing() {
-    // Eight bytes of length in front of nothing: a naive decoder would reserve exabytes.
+fn an_oversized_length_prefix_is_rejected_without_allocating() {
+    // A length prefix without data, for which a naive decoder would reserve exabytes.
     let mut bytes = vec![envelope::VERSION];
     bytes.extend_from_slice(&u64::MAX.to_le_bytes());
     assert!(matches!(Membership::open(&bytes), Err(OpenError::Value(_))));
@@ -130,10 +130,11 @@ fn a_length_that_promises_too_much_costs_nothing() {
 }
 
 #[test]
-fn a_member_with_a_name_that_is_none_is_refused() {
+fn a_member_with_an_invalid_name_is_rejected() {
     let whole = membership();
     let mut bytes = whole.seal().to_vec();
-    // The first member's name is empty: its length stands behind one set of three ids and the members' count and node.
+    // The first member's name is empty. Its length follows one set of three ids, the member count and the
+    // node id.
     let length_at = 1 + 8 + (8 + 3 * 8) + 8 + 8;
     assert_eq!(bytes[length_at..length_at + 8], [0; 8]);
     bytes[length_at] = 1;

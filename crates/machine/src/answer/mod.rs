@@ -15,7 +15,7 @@ use crate::reply::{Outcome, Reply};
 use crate::stored::Stored;
 use refusal::{refusal_from_wire, refusal_to_wire};
 
-/// The bytes of an answer; never empty.
+/// Encodes an outcome. The result is never empty.
 #[must_use]
 pub fn encode(outcome: &Outcome) -> Bytes {
     let wire = match outcome {
@@ -25,7 +25,7 @@ pub fn encode(outcome: &Outcome) -> Bytes {
     Bytes::from(v1::Answer { outcome: Some(wire) }.encode_to_vec())
 }
 
-/// `None` when the bytes are no answer, or one of a later release.
+/// Decodes an outcome. Returns `None` if the bytes are invalid, or a newer release wrote them.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Option<Outcome> {
     Some(match v1::Answer::decode(bytes).ok()?.outcome? {

@@ -6,9 +6,9 @@ use crate::domain::data::SegmentState;
 use crate::refusal::{NameKind, NameRule, ParameterRule, Refusal, ShapeRule};
 use crate::stored::{Stored, stored_with};
 
-/// A name rule and its kind share a number: the kind is in the hundreds.
+/// The kind of a name and the rule that it breaks share one number, with the kind in the hundreds.
 const KIND_FACTOR: u32 = 100;
-/// Parameter rules with numbers; shape rules come after them.
+/// The codes of the parameter rules that have bounds. Shape rules start at `SHAPES`.
 const RANGE: u32 = 1;
 const TOO_LONG: u32 = 2;
 const TOO_MANY: u32 = 3;

@@ -1,4 +1,4 @@
-//! What is written reads back; what nobody wrote is no answer.
+//! Every outcome survives encoding and decoding, and invalid bytes do not decode.
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ fn replies() -> Vec<Reply> {
     ]
 }
 
-/// With a result of each kind, nested.
+/// A reply with each kind of result, and a nested transaction.
 fn kv_reply() -> KvReply {
     let row = |key: &'static str| KeyRow {
         key: Bytes::from(key),
@@ -323,7 +323,7 @@ fn refusals() -> Vec<Refusal> {
 }
 
 #[test]
-fn every_answer_is_given_back_as_it_was() {
+fn every_outcome_round_trips() {
     let outcomes = replies()
         .into_iter()
         .map(Ok)
@@ -334,7 +334,7 @@ fn every_answer_is_given_back_as_it_was() {
 }
 
 #[test]
-fn what_is_no_answer_is_none() {
+fn invalid_bytes_do_not_decode() {
     let refusal = |code: i32, rule| {
         let refusal = v1::Refusal {
             code,

@@ -25,7 +25,7 @@ codes! {
 /// An alarm of the etcd API. It affects the whole cluster, whichever member it names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KvAlarm {
-    /// What it blocks.
+    /// The kind, which decides what the alarm blocks.
     pub kind: KvAlarmKind,
     /// The member id that the client gave. As in etcd, it need not exist.
     pub member: u64,
@@ -47,7 +47,7 @@ impl Value<()> for Vec<KvAlarm> {
     }
 }
 
-/// The active alarms, ascending.
+/// The active alarms, in ascending order.
 pub(crate) fn active(rows: &impl Rows) -> Vec<KvAlarm> {
     ALARMS.get(rows, ()).unwrap_or_default()
 }

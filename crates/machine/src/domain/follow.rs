@@ -1,30 +1,30 @@
-//! What other domains make of a change of segments, in the same transaction: what is served and what is indexed follows what was
-//! written down.
+//! Passes segment changes to the query and index domains, so that loading and indexing are updated in the
+//! same transaction.
 
 use crate::domain::data::Segment;
 use crate::domain::{index, query};
 use crate::txn::Txn;
 
-/// What happened to segments of one collection.
+/// A change to the segments of one collection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum SegmentNews<'a> {
-    /// Its rows are in files for good.
+pub(crate) enum SegmentEvent<'a> {
+    /// All rows of the segment are now in files.
     Flushed(&'a Segment),
-    /// It is no more.
+    /// The segment was dropped.
     Dropped(&'a Segment),
-    /// Some were replaced by others that hold the same rows.
+    /// A compaction replaced some segments with others.
     Compacted {
-        /// What was there, as it was; dropped now.
+        /// The inputs, as they were before they were dropped.
         inputs: &'a [Segment],
-        /// What is there instead; flushed.
+        /// The outputs, which are flushed.
         outputs: &'a [Segment],
     },
-    /// It was dropped long ago, and its row goes.
-    Forgotten(&'a Segment),
+    /// The row of a dropped segment is being purged.
+    Purged(&'a Segment),
 }
 
-/// Tells the domains that follow segments: `query` and `index`, in this order.
-pub(crate) fn announce(txn: &mut Txn<'_>, news: SegmentNews<'_>) {
-    query::follow(txn, news);
-    index::follow(txn, news);
+/// Notifies the query domain, and then the index domain.
+pub(crate) fn dispatch(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
+    query::on_segment_event(txn, event);
+    index::on_segment_event(txn, event);
 }

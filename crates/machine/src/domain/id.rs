@@ -1,7 +1,7 @@
-//! Ids for whoever asks: segments, tasks, whatever the caller counts.
+//! Allocates ids for clients to use for segments, tasks or anything else.
 //!
-//! They come from the same counter as the ids of databases, collections, partitions and leases, so that no number is ever
-//! given twice to anything. Allocating moves no revision and wakes no watcher: nothing that one could watch has changed.
+//! They come from the same counter as the ids of databases, collections, partitions and leases, so no id is
+//! ever allocated twice. An allocation changes no revision and notifies no watcher.
 
 use quorate_types::limits::IDS_PER_REQUEST_MAX;
 
@@ -33,7 +33,7 @@ mod tests {
     use crate::state::State;
 
     #[test]
-    fn ids_are_consecutive_and_never_given_twice() {
+    fn ids_are_consecutive_and_never_reused() {
         let mut state = State::empty();
         state.head.last_id = 10;
         let mut txn = Txn::begin(&mut state);

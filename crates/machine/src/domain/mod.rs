@@ -1,7 +1,7 @@
-//! The domains: each decides its own commands, and keeps its tables to itself.
+//! The domains. Each handles its own commands, and keeps its tables private.
 //!
-//! A decide function checks everything first and writes last; it returns a reply or a refusal. A domain that needs
-//! another's rows calls its functions, never its tables.
+//! A handler checks everything before it writes, and returns a reply or a rejection. A domain that needs
+//! another's rows calls its functions, and never uses its tables.
 
 pub(crate) mod alarm;
 pub(crate) mod data;

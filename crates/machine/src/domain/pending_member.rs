@@ -1,7 +1,8 @@
 //! Members that were added before they started.
 //!
-//! A pending member reserves a node id and lets one replica join under it. It is not part of the Raft membership, so it does
-//! not count towards a quorum. The leader removes the row when the replica has joined, and has been promoted if that was requested.
+//! A pending member reserves a node id and lets one replica join under it. It is not part of the Raft
+//! membership, so it does not count towards a quorum. The leader removes the row when the replica has joined,
+//! and has been promoted if that was requested.
 
 use quorate_format::v1;
 use quorate_types::limits::PENDING_MEMBERS_MAX;
@@ -15,17 +16,18 @@ use crate::txn::Txn;
 
 const PENDING: Table<u64, PendingMember> = Table::new(TableTag::PendingMember);
 
-/// The founders of a cluster have the node ids up to this one, and did not take them from the counter.
+/// The founding members have node ids up to this one, which do not come from the id counter.
 const FOUNDER_ID_MAX: u64 = 5;
 
-/// Which replica may join. The caller validates the name and the address, and gives at least one of them.
+/// Describes a replica that may join. The caller validates the name and the address, and gives at least one
+/// of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewMember {
     /// The name that it must have; empty for any.
     pub name: String,
     /// The peer address that it must have; empty for any.
     pub peer_address: String,
-    /// It becomes a voter once it has caught up.
+    /// Whether it is promoted to a voter once it has caught up.
     pub promote: bool,
 }
 
@@ -34,7 +36,7 @@ pub struct NewMember {
 pub struct PendingMember {
     /// The reserved node id.
     pub node: NodeId,
-    /// Which replica it is for.
+    /// The replica that it is reserved for.
     pub new: NewMember,
 }
 
@@ -52,7 +54,8 @@ stored_struct! {
 }
 
 impl PendingMember {
-    /// Whether `member` is this one, started. Without authentication, it may have joined just before it was added, under another id.
+    /// Whether `member` is this pending member after it has started. Without authentication, it may have
+    /// joined under another id just before it was added.
     #[must_use]
     pub fn started_as(&self, member: &Member) -> bool {
         member.node == self.node || self.new.matches(member)
@@ -74,7 +77,7 @@ impl Value<u64> for PendingMember {
     }
 }
 
-/// All pending members, ascending by node id.
+/// All pending members, in order of node id.
 pub(crate) fn all(rows: &impl Rows) -> Vec<PendingMember> {
     let rows = PENDING.scan(rows, PENDING.start(), None);
     rows.map(|(_, pending)| pending).collect()

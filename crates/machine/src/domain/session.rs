@@ -1,9 +1,9 @@
-//! Worker sessions: a lease, and the epoch that fences its predecessors.
+//! Worker sessions. Each has a lease, and an epoch that fences its predecessors.
 //!
-//! Promises: at most one session of a kind and name lives, and a later session of any worker has a larger epoch, so that
-//! whoever remembers the largest epoch it has seen can refuse the orders of every predecessor. Opening a session replaces
-//! the worker's live one. Left out on purpose: renewals, which never enter the log (the leader keeps the leases), and the
-//! work that a session is given.
+//! At most one session of each kind and name is live, and opening a session replaces the worker's live one.
+//! Every new session has a larger epoch, so a receiver that remembers the largest epoch it has seen can
+//! reject requests from any predecessor. Renewals never enter the log, because the leader keeps the lease
+//! timers. [`crate::work`] tracks assignments.
 
 use std::collections::BTreeMap;
 
@@ -21,15 +21,15 @@ use crate::page::{Page, PageRequest};
 use crate::refusal::{ParameterRule, Refusal, ShapeRule};
 use crate::reply::Reply;
 use crate::stored::{stored_row, stored_struct};
-use crate::table::{FixedKey, Rows, Table, TableTag, Under, Value};
+use crate::table::{FixedKey, Rows, ScopedName, Table, TableTag, Value};
 use crate::txn::Txn;
 use crate::{feature, lease, work};
 
 const SESSIONS: Table<LeaseId, Session> = Table::new(TableTag::Session);
-const BY_WORKER: Table<Under<WorkerKind>, LeaseId> = Table::new(TableTag::SessionWorker);
+const BY_WORKER: Table<ScopedName<WorkerKind>, LeaseId> = Table::new(TableTag::SessionWorker);
 
 codes! {
-    /// What a worker does.
+    /// The kind of a worker.
     WorkerKind {
         Proxy = 1 => "proxy",
         QueryNode = 2 => "query node",
@@ -49,42 +49,42 @@ impl FixedKey for WorkerKind {
     }
 }
 
-/// What a worker says of itself.
+/// A worker's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Worker {
-    /// What it does.
+    /// The kind of worker.
     pub kind: WorkerKind,
-    /// Unique among the live sessions of its kind.
+    /// The name, which is unique among the live sessions of its kind.
     pub name: String,
-    /// `host:port` of its own service.
+    /// The `host:port` of the worker's service.
     pub address: String,
     /// The failure domain it runs in; may be empty.
     pub zone: String,
-    /// The group of workers it belongs to; may be empty.
+    /// The resource group that it declares; may be empty.
     pub resource_group: String,
-    /// Units of work that it takes, in its own measures.
+    /// How much work it accepts, in units that it names itself.
     pub capacity: BTreeMap<String, u64>,
 }
 
 /// A live session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// Its id, which is its lease's.
+    /// The session id, which is also its lease id.
     pub id: LeaseId,
-    /// Its fencing number.
+    /// The fencing token.
     pub epoch: Epoch,
-    /// Whose it is.
+    /// The worker.
     pub worker: Worker,
-    /// Its lease's time to live, milliseconds.
+    /// The TTL of its lease, in milliseconds.
     pub ttl_ms: u64,
-    /// Log time of its opening.
+    /// The log time at which it was opened.
     pub opened_at: LogTime,
-    /// The worker that takes work in it; `None` when it takes none.
+    /// The worker id under which it accepts assignments; `None` if it accepts none.
     pub work_as: Option<WorkerId>,
 }
 
 impl Session {
-    /// The worker that takes work in it, or will when there is work for it.
+    /// The worker id under which it accepts assignments, or will once the feature level allows them.
     #[must_use]
     pub fn worker_id(&self) -> WorkerId {
         self.work_as.unwrap_or(WorkerId(self.id.0))
@@ -100,12 +100,12 @@ stored_struct! {
     Worker <=> v1::Worker { kind, name, address, zone, resource_group, capacity }
 }
 
-impl Value<Under<WorkerKind>> for LeaseId {
+impl Value<ScopedName<WorkerKind>> for LeaseId {
     fn encode(&self) -> Vec<u8> {
         prost::Message::encode_to_vec(&v1::IdRow { id: self.0 })
     }
 
-    fn decode(_: Under<WorkerKind>, bytes: &[u8]) -> Option<Self> {
+    fn decode(_: ScopedName<WorkerKind>, bytes: &[u8]) -> Option<Self> {
         let row: v1::IdRow = prost::Message::decode(bytes).ok()?;
         Some(Self(row.id))
     }
@@ -150,7 +150,7 @@ fn check_text(parameter: &str, text: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Opens a session, and thereby fences the worker's live one.
+/// Opens a session, which fences the worker's previous one.
 pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Refusal> {
     let OpenSession { worker, ttl_ms } = command;
     worker.check()?;
@@ -201,12 +201,12 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
     })
 }
 
-/// Closes a session at its worker's wish. One that is over already is refused as fenced, so that a worker which was
-/// replaced learns it.
+/// Closes a session at its worker's request. A session that has already ended is rejected as fenced, so that
+/// a replaced worker finds out.
 pub(crate) fn close(txn: &mut Txn<'_>, command: &CloseSession) -> Result<Reply, Refusal> {
     let &CloseSession { session, epoch } = command;
     if !is_live(txn, session, epoch) {
-        // Both numbers were given out, so there may have been such a session.
+        // Both numbers have been allocated, so such a session may have existed.
         let existed = session.0 <= txn.head.last_id && epoch.0 <= txn.head.last_epoch && epoch.0 > 0;
         return Err(if existed && !SESSIONS.has(txn, session) {
             Refusal::SessionFenced { session, epoch }
@@ -219,7 +219,8 @@ pub(crate) fn close(txn: &mut Txn<'_>, command: &CloseSession) -> Result<Reply, 
     Ok(Reply::SessionClosed)
 }
 
-/// Removes a session, if the lease carries one; the lease is its caller's. What its worker was given is to be placed anew.
+/// Removes the session of a lease, if there is one. The caller deletes the lease. The worker's assignments
+/// are reclaimed later.
 pub(crate) fn end(txn: &mut Txn<'_>, id: LeaseId) {
     if let Some(worker) = remove(txn, id).and_then(|session| session.work_as) {
         work::worker::leave(txn, worker);
@@ -234,7 +235,8 @@ fn remove(txn: &mut Txn<'_>, id: LeaseId) -> Option<Session> {
     Some(session)
 }
 
-/// Lets the first session after `after` take work, if it is of a worker that does; its id, or `None` when there are no more.
+/// Lets the first session after `after` accept assignments, unless it is a proxy's. Returns its id, or `None`
+/// at the end.
 pub(crate) fn adopt_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let after = SESSIONS.key(LeaseId(after));
     let (_, mut session) = SESSIONS.scan(txn, SESSIONS.start(), Some(&after)).next()?;
@@ -247,13 +249,13 @@ pub(crate) fn adopt_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     Some(session.id.0)
 }
 
-/// Whether orders under this session and epoch still count.
+/// Whether this session and epoch are current, and so not fenced.
 pub(crate) fn is_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> bool {
     get(rows, id).is_some_and(|session| session.epoch == epoch)
 }
 
-/// The live session in whose name somebody speaks; refused when it is over, or was never of this epoch.
-pub(crate) fn speaking(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> Result<Session, Refusal> {
+/// Returns the session that a request names. Rejects it if it has ended or has another epoch.
+pub(crate) fn require_live(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> Result<Session, Refusal> {
     let session = get(rows, id);
     quorate_types::sabotage!(EpochNotChecked => if let Some(session) = session {
         return Ok(session);
@@ -262,7 +264,6 @@ pub(crate) fn speaking(rows: &impl Rows, id: LeaseId, epoch: Epoch) -> Result<Se
     session.ok_or(Refusal::SessionFenced { session: id, epoch })
 }
 
-/// A session by its id.
 pub(crate) fn get(rows: &impl Rows, id: LeaseId) -> Option<Session> {
     SESSIONS.get(rows, id)
 }
@@ -272,14 +273,14 @@ pub(crate) fn of_worker(rows: &impl Rows, kind: WorkerKind, name: &str) -> Optio
     get(rows, BY_WORKER.get(rows, (kind, name))?)
 }
 
-/// The live sessions of a kind, by name.
+/// The live sessions of a kind, in name order.
 pub(crate) fn of_kind<R: Rows>(rows: &R, kind: WorkerKind) -> impl Iterator<Item = Session> + use<'_, R> {
     BY_WORKER
         .scan(rows, BY_WORKER.prefix(kind), None)
         .filter_map(|(_, id)| get(rows, id))
 }
 
-/// Sessions of a kind, or of all, by kind and name.
+/// Lists the sessions of one kind or of all, ordered by kind and name.
 pub(crate) fn list(
     rows: &impl Rows,
     kind: Option<WorkerKind>,
@@ -292,21 +293,21 @@ pub(crate) fn list(
     page.read(BY_WORKER, rows, prefix, |id| {
         SESSIONS
             .get(rows, id)
-            .expect("a session stands behind its worker's row")
+            .expect("the index refers to an existing session")
     })
 }
 
-/// A row as the session that it is.
+/// Decodes a row of the sessions table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Session> {
     SESSIONS.decode(key, value)
 }
 
-/// A row of the index, as the id in it.
+/// Decodes the session id in a row of the worker index.
 pub(crate) fn read_worker(key: &[u8], value: &[u8]) -> Option<LeaseId> {
     BY_WORKER.decode(key, value)
 }
 
-/// The key that the index has for a session.
+/// The session's key in the worker index.
 pub(crate) fn worker_key(session: &Session) -> Vec<u8> {
     BY_WORKER.key((session.worker.kind, &session.worker.name))
 }
@@ -343,7 +344,7 @@ mod tests {
     fn sessions_open_close_expire_and_fence() {
         let one = || vec![open_session("q1")];
         let two = || vec![open_session("q1"), open_session("q1")];
-        let over =
+        let fenced =
             "session 2 with epoch 1 has ended: it expired, was closed, or was replaced; open a new one";
         check(vec![
             (
@@ -371,19 +372,19 @@ mod tests {
                 "SessionOpened { session: LeaseId(3), epoch: Epoch(2), replaced: Some(LeaseId(2)) }",
             ),
             ("closed", one(), close(2, 1), "SessionClosed"),
-            ("the older one is fenced", two(), close(2, 1), over),
+            ("the older one is fenced", two(), close(2, 1), fenced),
             ("the later one closes", two(), close(3, 2), "SessionClosed"),
             (
                 "closed twice",
                 vec![open_session("q1"), close(2, 1)],
                 close(2, 1),
-                over,
+                fenced,
             ),
             (
                 "expired",
                 vec![open_session("q1"), expire(&[2])],
                 close(2, 1),
-                over,
+                fenced,
             ),
             (
                 "of the future",
@@ -398,7 +399,7 @@ mod tests {
                 "there is no session 3 with epoch 1",
             ),
             (
-                "epoch nought",
+                "epoch 0",
                 vec![open_session("q1"), close(2, 1)],
                 close(2, 0),
                 "there is no session 2 with epoch 0",
@@ -413,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_worker_says_of_itself_is_checked() {
+    fn worker_description_is_validated() {
         let long = "x".repeat(256);
         check(vec![
             (
@@ -455,7 +456,7 @@ mod tests {
                 "the parameter worker.capacity has more than 64 entries",
             ),
             (
-                "a capacity of nothing",
+                "a capacity without a unit",
                 vec![],
                 open_with(|o| o.worker.capacity = [(String::new(), 1)].into()),
                 "the parameter worker.capacity is empty",

@@ -1,8 +1,8 @@
-//! How far timestamps may be given out.
+//! The upper bound for allocating timestamps.
 //!
-//! Promises: each reservation is a span of time that nobody else was given or will be given, whoever leads and however late a
-//! proposal is decided; so no timestamp is given twice. Left out on purpose: timestamps themselves, of which there are millions a
-//! second: whoever has reserved a span gives out what lies in it, without a word to the log.
+//! Each reservation is a time range that no other reservation overlaps, whichever replica leads and however
+//! late a proposal commits. So no timestamp is allocated twice. The leader allocates timestamps within its
+//! range from memory, because there can be millions a second.
 
 use quorate_format::v1;
 use quorate_types::Timestamp;
@@ -14,7 +14,7 @@ use crate::txn::Txn;
 
 const BOUND: Table<(), Bound> = Table::new(TableTag::TimestampBound);
 
-/// All that were given out lie before this millisecond.
+/// All allocated timestamps are before this millisecond.
 struct Bound(u64);
 
 impl Value<()> for Bound {
@@ -28,12 +28,12 @@ impl Value<()> for Bound {
     }
 }
 
-/// The first millisecond of which none was given out; 0 when there never was one.
+/// The first millisecond that is not reserved; 0 before the first reservation.
 pub(crate) fn bound_ms(rows: &impl Rows) -> u64 {
     BOUND.get(rows, ()).map_or(0, |bound| bound.0)
 }
 
-/// Whether a row is the bound.
+/// Whether a row of this table is valid.
 pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
     BOUND.decode(key, value).is_some()
 }
@@ -62,14 +62,14 @@ pub(crate) fn reserve(txn: &mut Txn<'_>, until_ms: u64) -> Result<Reply, Refusal
 mod tests {
     use crate::Command;
     use crate::feature::WORK;
-    use crate::fixture::{Log, words};
+    use crate::fixture::{Log, format_outcome};
 
     #[test]
-    fn spans_follow_one_another_and_never_overlap() {
+    fn reservations_are_consecutive_and_never_overlap() {
         let mut log = Log::new();
         let reserve = |until_ms| Command::ReserveTimestamps { until_ms };
         assert_eq!(
-            words(log.apply(&reserve(5))),
+            format_outcome(log.apply(&reserve(5))),
             "this request needs feature level 5, but the cluster is at 1"
         );
         assert!(log.apply(&Command::RaiseFeatureLevel { level: WORK }).is_ok());
@@ -92,7 +92,7 @@ mod tests {
             ),
         ];
         for (until_ms, want, bound_ms) in cases {
-            assert_eq!(words(log.apply(&reserve(until_ms))), want);
+            assert_eq!(format_outcome(log.apply(&reserve(until_ms))), want);
             assert_eq!(log.machine.image().timestamp_bound_ms(), bound_ms);
         }
     }

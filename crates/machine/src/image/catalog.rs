@@ -1,4 +1,4 @@
-//! The catalog, as readers see it. An empty database name stands for the default database.
+//! Reads of the catalog. An empty database name means the default database.
 
 use super::Image;
 use crate::domain::root::{Alias, Collection, Database, Partition, alias, collection, database, partition};
@@ -10,21 +10,21 @@ impl Image {
     /// A database by its name.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn describe_database(&self, name: &str) -> Result<Database, Refusal> {
         database::describe(&self.state.meta, name)
     }
 
-    /// Whether there is a database of the name.
+    /// Whether a database has this name.
     #[must_use]
     pub fn has_database(&self, name: &str) -> bool {
         database::has(&self.state.meta, name)
     }
 
-    /// Databases by id.
+    /// Lists databases in id order.
     ///
     /// # Errors
-    /// A refusal of the page.
+    /// A rejection if the page request is invalid.
     pub fn list_databases(&self, page: &PageRequest) -> Result<Page<Database>, Refusal> {
         database::list(&self.state.meta, page)
     }
@@ -32,29 +32,29 @@ impl Image {
     /// A collection by its name or an alias.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn describe_collection(&self, database: &str, name: &str) -> Result<Collection, Refusal> {
         collection::describe(&self.state.meta, database, name)
     }
 
-    /// A collection by its id, in whatever database.
+    /// A collection by its id, in any database.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn describe_collection_by_id(&self, id: CollectionId) -> Result<Collection, Refusal> {
         collection::by_id(&self.state.meta, id).ok_or(Refusal::CollectionIdNotFound { id })
     }
 
-    /// Whether there is a collection or an alias of the name; no when there is no such database either.
+    /// Whether a collection or an alias has this name. False if the database does not exist.
     #[must_use]
     pub fn has_collection(&self, database: &str, name: &str) -> bool {
         collection::has(&self.state.meta, database, name)
     }
 
-    /// Collections of a database by name.
+    /// Lists the collections of a database in name order.
     ///
     /// # Errors
-    /// A refusal of the page, or when there is no such database.
+    /// A rejection if the page request is invalid, or there is no such database.
     pub fn list_collections(&self, database: &str, page: &PageRequest) -> Result<Page<Collection>, Refusal> {
         collection::list(&self.state.meta, database, page)
     }
@@ -62,7 +62,7 @@ impl Image {
     /// A partition of a collection by its name.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn describe_partition(
         &self,
         database: &str,
@@ -72,18 +72,18 @@ impl Image {
         partition::describe(&self.state.meta, database, collection, name)
     }
 
-    /// Whether a collection has a partition of the name.
+    /// Whether a collection has a partition with this name.
     ///
     /// # Errors
-    /// A refusal when there is no such collection.
+    /// A rejection if there is no such collection.
     pub fn has_partition(&self, database: &str, collection: &str, name: &str) -> Result<bool, Refusal> {
         partition::has(&self.state.meta, database, collection, name)
     }
 
-    /// Partitions of a collection by id.
+    /// Lists the partitions of a collection in id order.
     ///
     /// # Errors
-    /// A refusal of the page, or when there is no such collection.
+    /// A rejection if the page request is invalid, or there is no such collection.
     pub fn list_partitions(
         &self,
         database: &str,
@@ -96,7 +96,7 @@ impl Image {
     /// A partition's id by its name.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn find_partition(&self, collection: &Collection, name: &str) -> Result<PartitionId, Refusal> {
         partition::find(&self.state.meta, collection, name)
     }
@@ -104,21 +104,22 @@ impl Image {
     /// An alias by its name.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn describe_alias(&self, database: &str, name: &str) -> Result<Alias, Refusal> {
         alias::describe(&self.state.meta, database, name)
     }
 
-    /// Whether there is an alias of the name; no when there is no such database either.
+    /// Whether an alias has this name. False if the database does not exist.
     #[must_use]
     pub fn has_alias(&self, database: &str, name: &str) -> bool {
         alias::has(&self.state.meta, database, name)
     }
 
-    /// Aliases by name: of one collection, or, when its name is empty, of all in the database.
+    /// Lists the aliases of a collection in name order, or those of the whole database if `collection` is
+    /// empty.
     ///
     /// # Errors
-    /// A refusal of the page, or when there is no such database or collection.
+    /// A rejection if the page request is invalid, or there is no such database or collection.
     pub fn list_aliases(
         &self,
         database: &str,

@@ -1,4 +1,4 @@
-//! Segments and the channels that their rows come through, as readers see them.
+//! Reads of segments and channels.
 
 use quorate_types::LogTime;
 
@@ -9,16 +9,17 @@ use crate::page::{Page, PageRequest};
 use crate::refusal::Refusal;
 
 impl Image {
-    /// A segment by its id; `None` when there is none, or none any more.
+    /// A segment by its id; `None` if it never existed or has been purged.
     #[must_use]
     pub fn segment(&self, collection: CollectionId, id: SegmentId) -> Option<Segment> {
         data::segment::get(&self.state.meta, collection, id)
     }
 
-    /// Segments of a collection by id. A page may be shorter than asked for, also empty, and still not be the last one.
+    /// Lists the segments of a collection in id order. A page may be short or empty and still not be the
+    /// last.
     ///
     /// # Errors
-    /// A refusal of the page, or when there is no such collection.
+    /// A rejection if the page request is invalid, or there is no such collection.
     pub fn list_segments(
         &self,
         collection: CollectionId,
@@ -28,11 +29,11 @@ impl Image {
         data::read::list(&self.state.meta, collection, filter, page)
     }
 
-    /// Whether everything that was flushed is in files: the named segments, or, when none is named, all up to `until`, of one
-    /// collection or of all.
+    /// Whether a flush is complete. Checks `segments`, or if that is empty, all segments with ids up to
+    /// `until`, in one collection or in all.
     ///
     /// # Errors
-    /// A refusal when there is no such collection or segment.
+    /// A rejection if there is no such collection or segment.
     pub fn is_flushed(
         &self,
         collection: Option<CollectionId>,
@@ -42,10 +43,10 @@ impl Image {
         data::read::is_flushed(&self.state.meta, collection, segments, until)
     }
 
-    /// What is in a collection, or in one of its partitions.
+    /// The size of the data in a collection, or in one of its partitions.
     ///
     /// # Errors
-    /// A refusal when there is no such collection or partition.
+    /// A rejection if there is no such collection or partition.
     pub fn data_size(
         &self,
         collection: CollectionId,
@@ -54,15 +55,16 @@ impl Image {
         data::read::size(&self.state.meta, collection, partition)
     }
 
-    /// A channel: who consumes it, and up to where it was consumed.
+    /// A channel, with its data node and its checkpoint.
     ///
     /// # Errors
-    /// A refusal when there is no such collection or shard.
+    /// A rejection if there is no such collection or shard.
     pub fn channel(&self, collection: CollectionId, shard: u32) -> Result<Channel, Refusal> {
         data::read::channel(&self.state.meta, collection, shard)
     }
 
-    /// The segments of a channel that are not flushed, by id: what a data node that takes it over goes on with.
+    /// The unflushed segments of a channel, in id order. A data node that takes over the channel continues
+    /// with these.
     pub fn open_segments(
         &self,
         collection: CollectionId,
@@ -71,10 +73,10 @@ impl Image {
         data::read::open_segments(&self.state.meta, collection, shard)
     }
 
-    /// The channels of a collection, or of all, by collection and shard.
+    /// Lists the channels of one collection or of all, ordered by collection and shard.
     ///
     /// # Errors
-    /// A refusal of the page, or when there is no such collection.
+    /// A rejection if the page request is invalid, or there is no such collection.
     pub fn list_channels(
         &self,
         collection: Option<CollectionId>,
@@ -83,8 +85,8 @@ impl Image {
         data::read::channels(&self.state.meta, collection, page)
     }
 
-    /// The segments that should take no more rows at `now`, for [`DataCommand::SealSegments`](crate::DataCommand). It goes through
-    /// all that take rows now, so not for every entry.
+    /// The segments that should be sealed at `now`, for [`DataCommand::SealSegments`](crate::DataCommand).
+    /// Scans all growing segments, so do not call it for every entry.
     pub fn segments_to_seal(
         &self,
         now: LogTime,
@@ -92,9 +94,9 @@ impl Image {
         data::read::to_seal(&self.state.meta, now)
     }
 
-    /// Whether there is something to do at `now` for [`DataCommand::ForgetSegments`](crate::DataCommand).
+    /// Whether [`DataCommand::ForgetSegments`](crate::DataCommand) has dropped segments to purge at `now`.
     #[must_use]
     pub fn has_segments_to_forget(&self, now: LogTime) -> bool {
-        data::read::any_to_forget(&self.state.meta, now)
+        data::read::any_to_purge(&self.state.meta, now)
     }
 }

@@ -1,4 +1,5 @@
-//! States for a new cluster that no log has produced: one imported from etcd, and one with bumped revisions.
+//! Builds the initial state of a new cluster without a log: from an etcd database, or by bumping the
+//! revisions of another state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,16 +11,21 @@ use quorate_types::{Index, Revision};
 use super::Image;
 use crate::command::Command;
 use crate::feature;
-use crate::keyspace::{Change, ChangeSet, History, Keyspace, KeyspaceTag, Packed, Row, Shelf, Whole};
+use crate::keyspace::{
+    Change, ChangeSet, History, Keyspace, KeyspaceTag, Packed, Row, RowStorage, SharedRows,
+};
 use crate::machine::Machine;
-use crate::user::{AuthHead, AuthWrite, KvPermission, KvUser, User};
+use crate::user::{AuthHead, AuthWrite, KvPermission, KvStore, KvUser};
 
 /// Collects the contents of an etcd database, and builds a state from them.
 pub struct KvImport {
     revision: Revision,
     compacted: Revision,
-    rows: Whole,
+    rows: SharedRows,
     history: Vec<ChangeSet>,
+    /// The changes of the compacted revision that the database still has.
+    compacted_changes: Vec<Change>,
+    has_all_compacted_changes: bool,
     /// TTLs in seconds, by lease id.
     leases: BTreeMap<i64, u64>,
     auth: Vec<AuthWrite>,
@@ -32,8 +38,10 @@ impl KvImport {
         Self {
             revision: compacted.max(Revision(1)),
             compacted,
-            rows: Whole::new(),
+            rows: SharedRows::new(),
             history: Vec::new(),
+            compacted_changes: Vec::new(),
+            has_all_compacted_changes: false,
             leases: BTreeMap::new(),
             auth: Vec::new(),
         }
@@ -49,18 +57,22 @@ impl KvImport {
         self.advance(revision);
         let (key, before, after) = match row {
             Some(row) => {
-                let put = Shelf::put(&mut self.rows, key, |_| row);
+                let put = RowStorage::put(&mut self.rows, key, |_| row);
                 (put.key, put.before, Some(put.after))
             }
             None => {
-                let before = Shelf::take(&mut self.rows, &key);
+                let before = RowStorage::take(&mut self.rows, &key);
                 (key, before, None)
             }
         };
-        if revision <= self.compacted || (before.is_none() && after.is_none()) {
+        let change = Change { key, before, after };
+        if revision == self.compacted {
+            self.compacted_changes.push(change);
             return;
         }
-        let change = Change { key, before, after };
+        if revision < self.compacted || (change.before.is_none() && change.after.is_none()) {
+            return;
+        }
         match self.history.last_mut() {
             Some(last) if last.revision == revision => last.changes.push(change),
             _ => self.history.push(ChangeSet {
@@ -68,6 +80,12 @@ impl KvImport {
                 changes: vec![change],
             }),
         }
+    }
+
+    /// Declares that the database has lost no change of the compacted revision, so that a watch may start
+    /// there.
+    pub fn has_all_compacted_changes(&mut self) {
+        self.has_all_compacted_changes = true;
     }
 
     /// The number of keys after the changes so far.
@@ -81,7 +99,8 @@ impl KvImport {
         self.leases.insert(lease, ttl_s);
     }
 
-    /// Adds, with the longest TTL, each lease that a key refers to and that does not exist. Returns their ids.
+    /// Adds, with the longest TTL, each lease that a key refers to and that does not exist. Returns their
+    /// ids.
     pub fn add_missing_leases(&mut self) -> Vec<i64> {
         let used = self.rows.values().map(|row| row.lease);
         let missing: BTreeSet<i64> = used
@@ -104,8 +123,8 @@ impl KvImport {
 
     /// Sets whether authentication is on, and the auth revision.
     ///
-    /// There is no secret to sign tokens with until the first login sets a random one. A secret derived from the file
-    /// would let everyone who has the file forge a token.
+    /// There is no secret to sign tokens with until the first login sets a random one. A secret derived from
+    /// the file would let everyone who has the file forge a token.
     pub fn auth(&mut self, is_on: bool, revision: u64) {
         self.auth.push(AuthWrite::Head(AuthHead {
             is_on,
@@ -115,7 +134,8 @@ impl KvImport {
         }));
     }
 
-    /// Builds the state. Its feature level is fixed, so that later releases build the same state from the same file.
+    /// Builds the state. Its feature level is fixed, so that later releases build the same state from the
+    /// same file.
     #[must_use]
     pub fn finish(mut self) -> Image {
         let level = feature::ETCD_OPERATIONS;
@@ -126,25 +146,29 @@ impl KvImport {
 
         // A watcher catches up by reading the history to its end, so that must be the current revision.
         let end = self.history.last().map_or(Revision(1), |set| set.revision);
-        if end < self.revision {
+        if end < self.revision && self.compacted < self.revision {
             self.compacted = self.revision;
+            self.has_all_compacted_changes = false;
             self.history.clear();
         }
         let history = History::restored(self.compacted.next(), self.history);
-        let mut user = with_keys(&User::new(), self.revision, self.rows, history);
-        for (lease, ttl_s) in self.leases {
-            user.grant(lease, ttl_s);
+        let mut store = with_keys(&KvStore::new(), self.revision, self.rows, history);
+        if self.has_all_compacted_changes && self.compacted > Revision(0) {
+            store.restore_compacted_set(self.compacted_changes);
         }
-        user.write_auth(self.auth);
+        for (lease, ttl_s) in self.leases {
+            store.grant(lease, ttl_s);
+        }
+        store.write_auth(self.auth);
         let mut image = machine.image();
-        Arc::make_mut(&mut image.state).user = user;
+        Arc::make_mut(&mut image.state).kv = store;
         image
     }
 }
 
 impl Image {
-    /// Adds `amount` to the revisions of the etcd keys and of the coordinator metadata, and compacts both there. A watcher
-    /// that resumes from an earlier revision then gets an error and reads the state again.
+    /// Adds `amount` to the revisions of the etcd keys and of the coordinator metadata, and compacts both
+    /// there. A watcher that resumes from an earlier revision then gets an error and reads the state again.
     ///
     /// Returns `None` if a revision would become too large.
     #[must_use]
@@ -157,21 +181,25 @@ impl Image {
         let (keys, meta) = (bumped(self.kv_revision())?, bumped(self.revision())?);
         let state = Arc::make_mut(&mut self.state);
 
-        let rows = state.user.rows().rows().clone();
-        state.user = with_keys(&state.user, keys, rows, no_history(keys));
+        let rows = state.kv.rows().rows().clone();
+        state.kv = with_keys(&state.kv, keys, rows, no_history(keys));
+        if amount > 0 {
+            // No write made this revision.
+            state.kv.restore_compacted_set(Vec::new());
+        }
 
         let mut rows = Packed::default();
         for (key, row) in state.meta.drain() {
-            Shelf::put(&mut rows, key, |_| Arc::unwrap_or_clone(row));
+            RowStorage::put(&mut rows, key, |_| Arc::unwrap_or_clone(row));
         }
         state.meta = Keyspace::from_parts(KeyspaceTag::Meta, meta, rows, no_history(meta));
         Some(self)
     }
 }
 
-/// The leases, users and roles of `user`, with other keys.
-fn with_keys(user: &User, revision: Revision, rows: Whole, history: History) -> User {
-    let parts = |keyspace: &Keyspace<Whole>| (keyspace.revision(), keyspace.rows().clone());
-    let (leases, auth) = (parts(user.leases()), parts(user.auth_rows()));
-    User::from_parts(revision, rows, history, leases, auth).expect("the users of a state can be read")
+/// Returns a store with the given keys, and with the leases, users and roles of `store`.
+fn with_keys(store: &KvStore, revision: Revision, rows: SharedRows, history: History) -> KvStore {
+    let parts = |keyspace: &Keyspace<SharedRows>| (keyspace.revision(), keyspace.rows().clone());
+    let (leases, auth) = (parts(store.leases()), parts(store.auth_rows()));
+    KvStore::from_parts(revision, rows, history, leases, auth).expect("the users of a state can be read")
 }

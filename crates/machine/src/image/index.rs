@@ -1,4 +1,4 @@
-//! Indexes of collections, as readers see them. A collection may be named by an alias.
+//! Reads of collections' indexes. An alias can be used in place of a collection name.
 
 use super::Image;
 use crate::domain::index::{self, FieldIndex, IndexProgress, IndexResult, SegmentIndex};
@@ -16,7 +16,7 @@ impl Image {
     /// An index by its name.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn describe_index(
         &self,
         database: &str,
@@ -26,10 +26,10 @@ impl Image {
         index::describe(&self.state.meta, database, collection, name)
     }
 
-    /// Indexes of a collection by id.
+    /// Lists the indexes of a collection in id order.
     ///
     /// # Errors
-    /// A refusal of the page, or when there is no such collection.
+    /// A rejection if the page request is invalid, or there is no such collection.
     pub fn list_indexes(
         &self,
         database: &str,
@@ -39,10 +39,11 @@ impl Image {
         index::list(&self.state.meta, database, collection, page)
     }
 
-    /// How far the indexes of a collection are: all of them, or the one of this name. O(segments of the collection).
+    /// The build progress of the named index, or of all indexes of the collection if `name` is empty.
+    /// O(segments of the collection).
     ///
     /// # Errors
-    /// A refusal when there is no such collection or index.
+    /// A rejection if there is no such collection or index.
     pub fn index_progress(
         &self,
         database: &str,
@@ -52,10 +53,11 @@ impl Image {
         index::statistics(&self.state.meta, database, collection, name)
     }
 
-    /// An index as it stands for the flushed segments of its collection, by id; only `wanted` ones when any are named.
+    /// Lists the state of an index for each flushed segment, in id order. If `wanted` is not empty, lists
+    /// only those segments.
     ///
     /// # Errors
-    /// A refusal of the page, or when there is no such index.
+    /// A rejection if the page request is invalid, or there is no such index.
     pub fn list_segment_indexes(
         &self,
         (database, collection, name): (&str, &str, &str),
@@ -65,7 +67,7 @@ impl Image {
         index::segments(&self.state.meta, (database, collection, name), wanted, page)
     }
 
-    /// What came of the index builds for a segment, by index: what whoever serves it loads.
+    /// The results of a segment's index builds, in index order. A query node loads these with the segment.
     #[must_use]
     pub fn index_results(&self, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
         index::results(&self.state.meta, collection, segment)

@@ -1,8 +1,8 @@
-//! The immutable state for readers.
+//! Images: immutable copies of the state for readers.
 //!
-//! Promises: an image never changes; any number of threads read it without locks; a describe or a has costs O(log n), a
-//! page its rows. Left out on purpose: freshness. Whether an image is new enough to answer a reader is the business of
-//! whoever handed it out.
+//! Any number of threads can read an image without locks. A lookup costs O(log n), and a page costs in
+//! proportion to its rows. The code that hands out an image must ensure that it is recent enough for the
+//! read.
 
 mod catalog;
 mod data;
@@ -30,10 +30,11 @@ use crate::{digest, snapshot};
 
 pub use import::KvImport;
 
-/// See the module. A clone costs the same whatever the size.
+/// An immutable copy of the state. Cloning is O(1).
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// Behind a pointer: every read clones an image, and every future that may hold one has room for it.
+    /// Behind a pointer, because every read clones an image, and a large one would enlarge every future that
+    /// holds it.
     state: Arc<State>,
 }
 
@@ -65,7 +66,7 @@ pub struct Counts {
     pub history_bytes: u64,
 }
 
-/// Where the image stands.
+/// Position, counters and digests.
 impl Image {
     pub(crate) fn new(state: State) -> Self {
         Self {
@@ -85,13 +86,13 @@ impl Image {
         self.state.meta.revision()
     }
 
-    /// The running maximum of the proposers' stamps.
+    /// The highest proposer timestamp in the log so far.
     #[must_use]
     pub fn log_time(&self) -> LogTime {
         self.state.log_time
     }
 
-    /// The first millisecond, Unix time, of which no timestamp was given out.
+    /// The Unix time, in milliseconds, from which no timestamp has been allocated.
     #[must_use]
     pub fn timestamp_bound_ms(&self) -> u64 {
         timestamp::bound_ms(&self.state.meta)
@@ -103,7 +104,7 @@ impl Image {
         self.state.head.feature_level
     }
 
-    /// The last id that was given out, to whatever kind of object: whatever is made later has a larger one.
+    /// The last id that was allocated, for any kind of object. Objects created later have larger ids.
     #[must_use]
     pub fn last_id(&self) -> u64 {
         self.state.head.last_id
@@ -115,28 +116,28 @@ impl Image {
         digest::state(&self.state)
     }
 
-    /// The same without the place in the log and log time: a cluster that was restored from a backup has the backup's,
-    /// until something changes. O(1).
+    /// The digest without the log position and log time. A cluster restored from a backup has the backup's
+    /// content digest until its state changes. O(1).
     #[must_use]
     pub fn content_digest(&self) -> u128 {
         digest::content(&self.state)
     }
 
-    /// Checks the state against itself, from scratch: every row decodes, indexes and objects fit, counts and digest are
-    /// right. O(n log n): for tests, and for an operator who doubts a replica.
+    /// Checks that every row decodes, that indexes match their objects, and that counts and digests are
+    /// correct. O(n log n), so it is meant for tests and for diagnosing a replica.
     ///
     /// # Errors
-    /// [`Damage`] names the first thing that does not fit.
+    /// [`Damage`] names the first inconsistency.
     pub fn audit(&self) -> Result<(), Damage> {
         audit::state(&self.state)
     }
 
-    /// How many of each there are. O(1).
+    /// The number of objects of each kind. O(1).
     #[must_use]
     pub fn counts(&self) -> Counts {
         let State {
             meta,
-            user,
+            kv,
             head,
             clients,
             ..
@@ -149,17 +150,18 @@ impl Image {
             sessions: head.tally.sessions,
             clients: clients.len() as u64,
             answers: clients.answers() as u64,
-            rows: (meta.len() + user.rows().len()) as u64,
-            row_bytes: meta.bytes() + user.rows().bytes(),
-            history_changes: (meta.history().changes() + user.rows().history().changes()) as u64,
-            history_bytes: (meta.history().bytes() + user.rows().history().bytes()) as u64,
+            rows: (meta.len() + kv.rows().len()) as u64,
+            row_bytes: meta.bytes() + kv.rows().bytes(),
+            history_changes: (meta.history().changes() + kv.rows().history().changes()) as u64,
+            history_bytes: (meta.history().bytes() + kv.rows().history().bytes()) as u64,
         }
     }
 }
 
-/// Watching and copying.
+/// Watches and snapshots.
 impl Image {
-    /// All changes from `from` on; none when it lies ahead. The iterator owns what it reads.
+    /// All changes from revision `from` on; none if `from` is in the future. The iterator does not borrow the
+    /// image.
     ///
     /// # Errors
     /// [`Compacted`] names the floor when `from` lies below it.
@@ -173,28 +175,29 @@ impl Image {
         self.state.meta.history().floor()
     }
 
-    /// The same rows, of whose changes none is kept: for whoever holds on to an image while many more follow. Its digest is no replica's.
+    /// Drops the metadata history, to save memory in an image that is held for a long time. The digest of the
+    /// result matches no replica's.
     #[must_use]
     pub fn without_history(mut self) -> Self {
-        Arc::make_mut(&mut self.state).meta.forget_history();
+        Arc::make_mut(&mut self.state).meta.clear_history();
         self
     }
 
-    /// The present resources of a kind, each with the revision that changed it last, in the order of their keys. The
-    /// iterator owns what it reads.
+    /// The current resources of a kind in key order, each with the revision of its last change. The iterator
+    /// does not borrow the image.
     pub fn resources(&self, kind: ResourceKind) -> impl Iterator<Item = (Revision, Resource)> + Send + use<> {
         let meta = &self.state.meta;
         let rows: Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send> = match kind {
-            // They stand among a million others.
+            // These rows share their table with all other assignments, of which there may be millions.
             ResourceKind::ShardLeadership => Box::new(leadership::rows(meta)),
             _ => Box::new(meta.cursor(kind.prefix())),
         };
         rows.filter_map(|(key, row)| Some((row.mod_revision, Resource::read(&key, &row.value)?)))
     }
 
-    /// The whole state as records for [`Machine::restore`](crate::Machine::restore): each an envelope with one protobuf
-    /// message, of a bounded size unless a single row is larger. Whoever stores or sends them frames them. The iterator owns
-    /// what it reads.
+    /// The whole state as records for [`Machine::restore`](crate::Machine::restore). Each record is an
+    /// envelope with one protobuf message, of bounded size unless a single row is larger. The caller frames
+    /// the records to store or send them. The iterator does not borrow the image.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Bytes> + Send + use<> {
         quorate_types::sabotage!(SnapshotForgets => {
             let clients = Default::default();

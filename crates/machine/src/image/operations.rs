@@ -1,4 +1,4 @@
-//! What operators change: alarms, pending members, and which commands the cluster supports.
+//! Reads of alarms and pending members, and the check that the cluster supports a command.
 
 use super::Image;
 use crate::command::Command;
@@ -19,8 +19,8 @@ impl Image {
         pending_member::all(&self.state.meta)
     }
 
-    /// Checks that every member can decode `command`. A replica of an earlier release stops at an entry that it does not
-    /// know, so check a command of a recent feature level before proposing it.
+    /// Checks that every member can decode `command`. A replica of an earlier release stops at an entry that
+    /// it does not know, so check a command of a recent feature level before proposing it.
     ///
     /// # Errors
     /// [`Refusal::FeatureLevel`].

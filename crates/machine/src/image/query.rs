@@ -1,4 +1,4 @@
-//! What is loaded and where, as readers see it.
+//! Reads of loaded collections and resource groups.
 
 use super::Image;
 use crate::domain::query::{
@@ -12,58 +12,59 @@ use crate::refusal::Refusal;
 use crate::work::{self, Work};
 
 impl Image {
-    /// What is loaded of a collection; `None` when nothing is.
+    /// The load of a collection; `None` if it is not loaded.
     #[must_use]
     pub fn load(&self, collection: CollectionId) -> Option<Load> {
         query::get(&self.state.meta, collection)
     }
 
-    /// What is loaded of a collection.
+    /// The load of a collection.
     ///
     /// # Errors
-    /// A refusal when nothing is.
+    /// A rejection if the collection is not loaded.
     pub fn describe_load(&self, collection: &Collection) -> Result<Load, Refusal> {
         query::loaded(&self.state.meta, collection)
     }
 
-    /// Everything that is loaded, by collection.
+    /// All loads, in order of collection id.
     pub fn loads(&self) -> impl Iterator<Item = Load> + use<'_> {
         self.loads_after(CollectionId(0))
     }
 
-    /// The same after a collection, whether that is still loaded or not.
+    /// The loads after `collection`, which need not be loaded any more.
     pub fn loads_after(&self, collection: CollectionId) -> impl Iterator<Item = Load> + use<'_> {
         query::all_after(&self.state.meta, collection)
     }
 
-    /// How far it is. O(segments of the collection).
+    /// The progress of a load. O(segments of the collection).
     #[must_use]
     pub fn load_progress(&self, load: &Load) -> LoadProgress {
         query::progress(&self.state.meta, load)
     }
 
-    /// The leaders of all shards that have one, by shard and replica.
+    /// The leaders of all shards that have one, ordered by shard and replica.
     #[must_use]
     pub fn shard_leaders(&self, load: &Load) -> Vec<ShardLeader> {
         query::leaders(&self.state.meta, load)
     }
 
-    /// The live query nodes that were given something of a collection, by name, each with the replica that it serves.
+    /// The live query nodes that have assignments of a collection, in name order, each with the replica that
+    /// it serves.
     #[must_use]
     pub fn replica_nodes(&self, collection: CollectionId) -> Vec<(QueryReplicaId, Session)> {
         query::nodes(&self.state.meta, collection)
     }
 
-    /// The replica of a collection that a worker was given something of. There is one at most.
+    /// The replica of a collection that a worker has assignments of. There is at most one.
     #[must_use]
     pub fn replica_at(&self, worker: WorkerId, collection: CollectionId) -> Option<QueryReplicaId> {
         work::replica_at(&self.state.meta, worker, collection)
     }
 
-    /// The segments of a replica, by id.
+    /// Lists the segments of a replica in id order.
     ///
     /// # Errors
-    /// A refusal of the page.
+    /// A rejection if the page request is invalid.
     pub fn list_served_segments(
         &self,
         collection: CollectionId,
@@ -73,20 +74,20 @@ impl Image {
         query::segments(&self.state.meta, collection, replica, page)
     }
 
-    /// A resource group by its name; an empty one stands for the default group.
+    /// A resource group by its name. An empty name means the default group.
     ///
     /// # Errors
-    /// A refusal when there is none.
+    /// A rejection if it does not exist.
     pub fn describe_resource_group(&self, name: &str) -> Result<ResourceGroup, Refusal> {
         query::describe(&self.state.meta, name)
     }
 
-    /// All resource groups by name.
+    /// All resource groups, in name order.
     pub fn resource_groups(&self) -> impl Iterator<Item = ResourceGroup> + use<'_> {
         query::groups(&self.state.meta)
     }
 
-    /// The live query nodes of a resource group, by name.
+    /// The live query nodes of a resource group, in name order.
     pub fn resource_group_nodes<'a>(&'a self, group: &'a str) -> impl Iterator<Item = Session> + use<'a> {
         query::nodes_of(&self.state.meta, group)
     }
@@ -98,14 +99,14 @@ impl Image {
         Some(query::group_of(&self.state.meta, &session.worker))
     }
 
-    /// Whether works are moved to spread them better.
+    /// The setting for automatic rebalancing.
     #[must_use]
     pub fn balance(&self) -> Balance {
         query::balance(&self.state.meta)
     }
 }
 
-/// What the leader of a shard is told. The shard is named by the work of leading it, a [`Work::QueryChannel`].
+/// The views sent to shard leaders. A shard is identified by its [`Work::QueryChannel`].
 impl Image {
     /// The workers that lead a shard of a replica, or are about to.
     #[must_use]
@@ -113,7 +114,8 @@ impl Image {
         view::leaders(&self.state.meta, shard)
     }
 
-    /// The shard to which the segment of a [`Work::QuerySegment`] belongs; `None` when there is no such segment.
+    /// The shard to which the segment of a [`Work::QuerySegment`] belongs; `None` when there is no such
+    /// segment.
     #[must_use]
     pub fn shard_of(&self, work: Work) -> Option<Work> {
         let (collection, replica, segment) = work.parts();
@@ -121,7 +123,7 @@ impl Image {
         view::shard_of(&self.state.meta, collection, replica, segment)
     }
 
-    /// A segment of a shard; `None` when it is not searched.
+    /// A segment in a shard's view; `None` if it is not searched.
     #[must_use]
     pub fn shard_segment(&self, shard: Work, segment: SegmentId) -> Option<ShardSegment> {
         let (collection, replica, _) = shard.parts();
@@ -134,8 +136,9 @@ impl Image {
         view::open(&self.state.meta, collection, shard as u32)
     }
 
-    /// The others by id, after `after`. It goes through the segments of the whole collection, and gives `None` for those that are of another
-    /// shard or not searched, so that the caller can stop between two.
+    /// The flushed segments of a shard in id order, after `after`. Scans the segments of the whole
+    /// collection, and yields `None` for those of another shard or not searched, so that the caller can stop
+    /// at any point.
     pub fn flushed_shard_segments(
         &self,
         shard: Work,

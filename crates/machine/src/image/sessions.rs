@@ -1,4 +1,4 @@
-//! Sessions, leases and clients, as readers see them.
+//! Reads of sessions, leases and clients.
 
 use quorate_types::{ClientId, Epoch};
 
@@ -25,16 +25,16 @@ impl Image {
         session::of_worker(&self.state.meta, kind, name)
     }
 
-    /// Whether orders under this session and epoch still count.
+    /// Whether this session and epoch are current, and so not fenced.
     #[must_use]
     pub fn session_is_live(&self, id: LeaseId, epoch: Epoch) -> bool {
         session::is_live(&self.state.meta, id, epoch)
     }
 
-    /// Sessions of a kind, or of all, by kind and name.
+    /// Lists the sessions of one kind or of all, ordered by kind and name.
     ///
     /// # Errors
-    /// A refusal of the page.
+    /// A rejection if the page request is invalid.
     pub fn list_sessions(
         &self,
         kind: Option<WorkerKind>,
@@ -49,7 +49,7 @@ impl Image {
         lease::get(&self.state.meta, id)
     }
 
-    /// All leases by id: what a new leader has to keep.
+    /// All session leases, in id order. A new leader starts a timer for each.
     pub fn leases(&self) -> impl Iterator<Item = Lease> + use<'_> {
         lease::all(&self.state.meta)
     }
@@ -60,14 +60,15 @@ impl Image {
         self.state.clients.get(client).is_some()
     }
 
-    /// The remembered answer to a numbered write; `None` when there is none, or its client has acknowledged it.
+    /// The cached result of a request; `None` if there is none, or the client has acknowledged it.
     #[must_use]
     pub fn remembered(&self, client: ClientId, sequence: u64) -> Option<Outcome> {
         answer::decode(self.state.clients.get(client)?.answers.get(&sequence)?)
     }
 
-    /// Clients that the leader should evict: idle for too long by log time, and the least recently used above the limit.
-    /// At most as many as one command may evict. O(clients), so not for every entry.
+    /// The clients that the leader should evict: those idle for too long in log time, and the least recently
+    /// used above the limit. Returns no more than one command may evict. Scans all clients, so do not call it
+    /// for every entry.
     #[must_use]
     pub fn clients_to_evict(&self) -> Vec<IdleClient> {
         self.state.clients.to_evict(self.state.log_time)

@@ -1,4 +1,4 @@
-//! Who holds what, as readers see it.
+//! Reads of work items, workers and their assignments.
 
 use quorate_types::LogTime;
 
@@ -9,13 +9,13 @@ use crate::refusal::Refusal;
 use crate::work::{self, Assignment, Chore, FreeWork, Holding, Work, WorkKind, WorkerState};
 
 impl Image {
-    /// Who holds a work; `None` when there is no such work.
+    /// The assignment state of a work item; `None` if the item does not exist.
     #[must_use]
     pub fn holding(&self, work: Work) -> Option<Holding> {
         work::holding(&self.state.meta, work)
     }
 
-    /// All works of a kind that are about a collection, by their numbers, with who holds each.
+    /// All work items of a kind in a collection, in key order, each with its assignment state.
     pub fn works(
         &self,
         kind: WorkKind,
@@ -24,7 +24,8 @@ impl Image {
         work::of_collection(&self.state.meta, kind, collection)
     }
 
-    /// The same of one replica, or of one segment that is indexed: what [`Work::parts`] calls the scope.
+    /// Like [`Self::works`], for one scope of [`Work::parts`]: a query replica, or a segment that is being
+    /// indexed.
     pub fn works_of_scope(
         &self,
         kind: WorkKind,
@@ -34,14 +35,15 @@ impl Image {
         work::of_scope(&self.state.meta, kind, collection, scope)
     }
 
-    /// Works of a kind that nobody holds, in the order in which they are to be placed, each with the log time before which
-    /// nobody is to take it.
+    /// The unassigned work items of a kind, in placement order, each with the earliest log time at which it
+    /// may be assigned.
     pub fn free_works(&self, kind: WorkKind) -> impl Iterator<Item = (LogTime, Work)> + use<'_> {
         self.free_works_after(kind, None)
             .map(|free| (free.free_at, free.work))
     }
 
-    /// The same with their priorities, after one of them, whether that is still free or not.
+    /// Like [`Self::free_works`], with priorities, and starting after `after`, which need not be unassigned
+    /// any more.
     pub fn free_works_after(
         &self,
         kind: WorkKind,
@@ -50,23 +52,24 @@ impl Image {
         work::free(&self.state.meta, kind, after)
     }
 
-    /// A worker that takes work, by its id.
+    /// A worker that accepts assignments, by its id.
     #[must_use]
     pub fn worker(&self, id: WorkerId) -> Option<WorkerState> {
         work::worker::get(&self.state.meta, id)
     }
 
-    /// All workers that take work, by id: those that are there, and those that are gone and have left something.
+    /// All workers that accept assignments, in id order, including departed ones whose assignments are not
+    /// cleaned up yet.
     pub fn workers(&self) -> impl Iterator<Item = WorkerState> + use<'_> {
         work::worker::all(&self.state.meta)
     }
 
-    /// What a worker was given, by work.
+    /// A worker's assignments, ordered by work item.
     pub fn assignments(&self, worker: WorkerId) -> impl Iterator<Item = Assignment> + use<'_> {
         work::worker::assignments(&self.state.meta, worker)
     }
 
-    /// The same after `after`, for those that cannot take all at once.
+    /// A worker's assignments after `after`, for reading them in batches.
     pub fn assignments_after(
         &self,
         worker: WorkerId,
@@ -75,7 +78,7 @@ impl Image {
         work::worker::assignments_after(&self.state.meta, worker, after)
     }
 
-    /// What a worker was given of a kind, or of that about one collection, by work.
+    /// A worker's assignments of one kind, optionally in one collection, ordered by work item.
     pub fn assignments_of_kind(
         &self,
         worker: WorkerId,
@@ -85,24 +88,25 @@ impl Image {
         work::worker::assignments_of_kind(&self.state.meta, worker, kind, collection)
     }
 
-    /// What a worker was given and has said of one work; `None` when it was not given it.
+    /// A worker's assignment of one work item, with its last report; `None` if the item is not assigned to
+    /// it.
     #[must_use]
     pub fn assignment(&self, worker: WorkerId, work: Work) -> Option<Assignment> {
         work::worker::assignment(&self.state.meta, worker, work)
     }
 
-    /// Workers that take work, by id, in pages.
+    /// Lists the workers that accept assignments, in id order.
     ///
     /// # Errors
-    /// A refusal of the page.
+    /// A rejection if the page request is invalid.
     pub fn list_workers(&self, page: &PageRequest) -> Result<Page<WorkerState>, Refusal> {
         work::worker::list(&self.state.meta, page)
     }
 
-    /// What a worker was given, by work, in pages.
+    /// Lists a worker's assignments, ordered by work item.
     ///
     /// # Errors
-    /// A refusal of the page.
+    /// A rejection if the page request is invalid.
     pub fn list_assignments(
         &self,
         worker: WorkerId,
@@ -111,7 +115,7 @@ impl Image {
         work::worker::list_assignments(&self.state.meta, worker, page)
     }
 
-    /// The chores that are not done.
+    /// The unfinished background jobs.
     pub fn chores(&self) -> impl Iterator<Item = Chore> + use<'_> {
         work::chore::all(&self.state.meta)
     }

@@ -1,16 +1,16 @@
-//! An iterator over the rows of one state that owns what it reads: a snapshot or a listing goes on while writes do.
+//! Iterates over a clone of the rows, so that a snapshot or a listing does not block writes.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Packed, Row, Shelf};
+use super::{Packed, Row, RowStorage};
 
-/// Rows fetched at once, so that the descent into the tree is paid once for many.
+/// The number of rows fetched at once, to amortize the tree lookup.
 const BATCH_ROWS: usize = 256;
 
-/// See the module.
+/// An owning iterator over the rows with a key prefix.
 pub(crate) struct Cursor<S = Packed> {
     rows: S,
     prefix: Vec<u8>,
@@ -19,7 +19,7 @@ pub(crate) struct Cursor<S = Packed> {
     batch: std::vec::IntoIter<(Bytes, Arc<Row>)>,
 }
 
-impl<S: Shelf> Cursor<S> {
+impl<S: RowStorage> Cursor<S> {
     pub(super) fn new(rows: S, prefix: Vec<u8>) -> Self {
         Self {
             rows,
@@ -42,7 +42,7 @@ impl<S: Shelf> Cursor<S> {
     }
 }
 
-impl<S: Shelf> Iterator for Cursor<S> {
+impl<S: RowStorage> Iterator for Cursor<S> {
     type Item = (Bytes, Arc<Row>);
 
     fn next(&mut self) -> Option<Self::Item> {

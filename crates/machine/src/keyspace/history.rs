@@ -1,10 +1,12 @@
-//! The latest changes of a keyspace, for watchers that resume, at whatever replica.
+//! The recent changes of a keyspace, from which a watcher can resume at any replica.
 //!
-//! Promises: every change set from the floor on is here, each whole; the floor rises only when a limit or a command
-//! forces it, at the same entry on every replica, because the limits count what is applied and nothing else. What is
-//! trimmed is bounded by [`WATCH_HISTORY_CHANGES`] and [`WATCH_HISTORY_BYTES`]; the newest set stays even if it alone is
-//! above them, so that a watcher which is up to date never finds its next change compacted. etcd's history is not trimmed
-//! but compacted: its floor rises at once, and the sets below it are removed later.
+//! The history holds every change set from its floor on. The floor rises only when a limit or a command
+//! requires it. This happens at the same entry on every replica, because the limits count only applied
+//! changes.
+//!
+//! The metadata history is trimmed to [`WATCH_HISTORY_CHANGES`] and [`WATCH_HISTORY_BYTES`]. The newest set
+//! stays even if it alone exceeds them, so that an up-to-date watcher never finds its next change compacted.
+//! The etcd history is compacted instead: its floor rises at once, and the sets below it are removed later.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use quorate_types::limits::{WATCH_HISTORY_BYTES, WATCH_HISTORY_CHANGES};
 
 use super::ChangeSet;
 
-/// Changes below the floor are gone; read the state and watch from its revision.
+/// The requested changes are below the floor of the history. Read the state, and watch from its revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compacted {
     /// The first revision whose changes are kept.
@@ -34,7 +36,7 @@ impl fmt::Display for Compacted {
 
 impl std::error::Error for Compacted {}
 
-/// See the module.
+/// Change sets by revision, complete from `floor` on.
 #[derive(Debug, Clone)]
 pub(crate) struct History {
     sets: OrdMap<u64, Arc<ChangeSet>>,
@@ -44,7 +46,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Without changes, complete from `floor` on.
+    /// An empty history that is complete from `floor` on.
     pub(super) fn new(floor: Revision) -> Self {
         Self {
             sets: OrdMap::new(),
@@ -54,7 +56,7 @@ impl History {
         }
     }
 
-    /// From a snapshot: the sets as they were kept, nothing trimmed.
+    /// Restores the sets from a snapshot, without trimming them.
     pub(crate) fn restored(floor: Revision, sets: impl IntoIterator<Item = ChangeSet>) -> Self {
         let mut history = Self::new(floor);
         for set in sets {
@@ -67,12 +69,12 @@ impl History {
         self.floor
     }
 
-    /// Changes in all sets.
+    /// The number of changes from the floor on.
     pub(crate) fn changes(&self) -> usize {
         self.changes
     }
 
-    /// Bytes of keys and values in all sets.
+    /// The size of their keys and values, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -81,7 +83,7 @@ impl History {
         self.add(set);
     }
 
-    /// Keeps to the limits.
+    /// Drops the oldest sets until the history is within its limits.
     pub(super) fn trim(&mut self) {
         while self.sets.len() > 1
             && (self.changes > WATCH_HISTORY_CHANGES || self.bytes > WATCH_HISTORY_BYTES)
@@ -90,7 +92,7 @@ impl History {
         }
     }
 
-    /// Change sets from `from` on; none when it lies ahead.
+    /// The change sets from revision `from` on; none if `from` is in the future.
     pub(crate) fn since(&self, from: Revision) -> Result<HistoryIter, Compacted> {
         if from < self.floor {
             return Err(Compacted { floor: self.floor });
@@ -125,7 +127,8 @@ impl History {
         (*revision < self.floor.0).then_some(set)
     }
 
-    /// Raises the floor past sets that have so many changes and bytes, and leaves them in memory.
+    /// Raises the floor, and leaves the sets below it in memory. `changes` and `bytes` are the totals of the
+    /// sets passed.
     pub(super) fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
         self.floor = floor;
         self.changes -= changes;
@@ -144,7 +147,7 @@ impl History {
     }
 
     /// Drops the sets below `floor`; the floor never falls.
-    pub(super) fn forget(&mut self, floor: Revision) {
+    pub(super) fn discard_before(&mut self, floor: Revision) {
         while let Some(&(oldest, _)) = self.sets.get_min()
             && oldest < floor.0
         {
@@ -169,7 +172,7 @@ impl History {
     }
 }
 
-/// Change sets in the order of their revisions. It owns what it reads: writes may go on.
+/// Iterates over change sets in revision order. It owns a clone of them, so writes can continue.
 #[derive(Debug, Clone)]
 pub struct HistoryIter {
     sets: OrdMap<u64, Arc<ChangeSet>>,
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_set_stays_however_large_it_is() {
+    fn newest_set_is_kept_even_if_it_exceeds_the_limit() {
         let mut history = History::new(Revision(1));
         push(&mut history, set(1, 1));
         push(&mut history, set(2, WATCH_HISTORY_CHANGES + 1));

@@ -1,10 +1,11 @@
 //! An ordered, revisioned, persistent map from keys to rows, with the history of its latest changes.
 //!
-//! Promises: a commit is one revision, its changes in write order; a commit that changes nothing raises nothing; a clone
-//! costs the same whatever the size; the digest is kept up to date in O(1) for each changed row. Left out on purpose:
-//! what the bytes mean. Typed rows are the business of [`crate::table`]; etcd's keys ([`crate::user`]) live in another
-//! instance of the same type, with its own revision and history, so that neither can see or move the other. What differs is how
-//! rows are kept ([`shelf`]).
+//! A commit creates one revision, with its changes in write order, unless it changes nothing. Cloning is
+//! O(1), and so is the digest update for each changed row.
+//!
+//! Keys and values are opaque bytes here; [`crate::table`] gives them types. The etcd store ([`crate::user`])
+//! uses separate keyspaces, each with its own revision and history. They store their rows differently from
+//! the metadata ([`shelf`]).
 
 mod cursor;
 mod history;
@@ -22,18 +23,18 @@ use quorate_types::Revision;
 pub(crate) use history::History;
 pub use history::{Compacted, HistoryIter};
 pub(crate) use packed::Packed;
-pub(crate) use shelf::{Put, RowRef, ScannedKey, Shelf, Whole};
+pub(crate) use shelf::{Put, RowRef, RowStorage, ScannedKey, SharedRows};
 
 use crate::digest;
 use cursor::Cursor;
 
-/// Which keyspace. The number is part of digests and snapshots.
+/// Identifies a keyspace. The number is part of digests and snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum KeyspaceTag {
-    /// Typed rows, written by the domains.
+    /// The typed rows that the domains write.
     Meta = 1,
     /// etcd's keys.
-    User = 2,
+    Kv = 2,
     /// etcd's leases.
     Leases = 3,
     /// etcd's users and roles.
@@ -46,18 +47,18 @@ impl KeyspaceTag {
     }
 }
 
-/// What stands under a key.
+/// The value of a key, with its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     /// The value.
     pub value: Bytes,
     /// The revision that created the row.
     pub create_revision: Revision,
-    /// The revision that changed it last.
+    /// The revision of the last change.
     pub mod_revision: Revision,
-    /// How often it was written since it was created, from 1.
+    /// The number of writes since the row was created, starting at 1.
     pub version: u64,
-    /// The lease that it dies with; 0 is none. Only etcd's keys have one.
+    /// The attached lease; 0 means none. Only etcd keys have leases.
     pub lease: i64,
 }
 
@@ -66,14 +67,14 @@ pub struct Row {
 pub struct Change {
     /// The key.
     pub key: Bytes,
-    /// What stood there; `None` when the row was created.
+    /// The previous row; `None` if the row was created.
     pub before: Option<Arc<Row>>,
-    /// What stands there now; `None` when the row was deleted.
+    /// The new row; `None` if the row was deleted.
     pub after: Option<Arc<Row>>,
 }
 
 impl Change {
-    /// Bytes that the change keeps in memory, roughly: keys and values.
+    /// The size of the key and both values, in bytes.
     fn bytes(&self) -> usize {
         let value = |row: &Option<Arc<Row>>| row.as_ref().map_or(0, |row| row.value.len());
         self.key.len() + value(&self.before) + value(&self.after)
@@ -83,14 +84,14 @@ impl Change {
 /// All changes of one accepted command, in write order. One command is one revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeSet {
-    /// The revision that the changes made.
+    /// The revision that the changes created.
     pub revision: Revision,
-    /// At least one.
+    /// The changes. There is at least one.
     pub changes: Vec<Change>,
 }
 
 impl ChangeSet {
-    /// Bytes that the changes keep in memory, roughly: keys and values.
+    /// The size of the keys and values in the changes, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(Change::bytes).sum()
@@ -100,14 +101,14 @@ impl ChangeSet {
 /// A write of a transaction: a value, or `None` to delete.
 pub(crate) type Write = (Bytes, Option<Bytes>);
 
-/// What a row is to be.
+/// The value and lease to write to a key.
 #[derive(Debug, Clone)]
-pub(crate) struct Written {
+pub(crate) struct RowWrite {
     pub(crate) value: Bytes,
     pub(crate) lease: i64,
 }
 
-/// See the module.
+/// The rows, revision, history and digest of one keyspace.
 #[derive(Debug, Clone)]
 pub(crate) struct Keyspace<S = Packed> {
     tag: KeyspaceTag,
@@ -120,8 +121,8 @@ pub(crate) struct Keyspace<S = Packed> {
     bytes: u64,
 }
 
-impl<S: Shelf> Keyspace<S> {
-    /// An empty keyspace at `revision`; its first commit makes the next one, and watchers may ask from `floor` on.
+impl<S: RowStorage> Keyspace<S> {
+    /// An empty keyspace at `revision`, which can be watched from `floor` on.
     pub(crate) fn new(tag: KeyspaceTag, revision: Revision, floor: Revision) -> Self {
         Self {
             tag,
@@ -133,12 +134,12 @@ impl<S: Shelf> Keyspace<S> {
         }
     }
 
-    /// From the parts of a snapshot.
+    /// Restores from a snapshot.
     pub(crate) fn from_parts(tag: KeyspaceTag, revision: Revision, rows: S, history: History) -> Self {
         let (mut digest, mut bytes) = (0u128, 0);
         rows.each(|key, row| {
             digest = digest.wrapping_add(digest::row(tag, key, row));
-            bytes += taken(key, row);
+            bytes += row_bytes(key, row);
         });
         Self {
             tag,
@@ -162,8 +163,7 @@ impl<S: Shelf> Keyspace<S> {
         &self.history
     }
 
-    /// Keeps none of the changes so far.
-    pub(crate) fn forget_history(&mut self) {
+    pub(crate) fn clear_history(&mut self) {
         self.history = History::new(self.revision.next());
     }
 
@@ -179,29 +179,30 @@ impl<S: Shelf> Keyspace<S> {
         self.rows.len()
     }
 
-    /// Rows whose keys start with `prefix`, owned: the iterator keeps this state alive and is handed from thread to thread.
+    /// The rows whose keys start with `prefix`. The iterator owns a clone of the rows, and can move between
+    /// threads.
     pub(crate) fn cursor(&self, prefix: Vec<u8>) -> Cursor<S> {
         Cursor::new(self.rows.clone(), prefix)
     }
 
-    /// All rows as they are now; see [`Shelf::drain`].
+    /// Iterates over a clone of all rows; see [`RowStorage::drain`].
     pub(crate) fn drain(&self) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<S> {
         self.rows.clone().drain()
     }
 
-    /// Applies writes as one revision. `None` when nothing changed: a delete of what is not there is no change, a put
-    /// always is one (whoever does not want that does not put).
+    /// Applies the writes as one revision. Returns `None` if nothing changed. Deleting a missing key is not a
+    /// change, but a put always is, even of the same value.
     pub(crate) fn commit(&mut self, writes: Vec<Write>) -> Option<Arc<ChangeSet>> {
-        let write = |(key, value): Write| self.write(key, value.map(|value| Written { value, lease: 0 }));
+        let write = |(key, value): Write| self.write(key, value.map(|value| RowWrite { value, lease: 0 }));
         let changes = writes.into_iter().filter_map(write).collect();
         let set = self.close(changes)?;
         self.history.trim();
         Some(set)
     }
 
-    /// Makes a write of the next revision. `None` when it changes nothing. Whoever calls this calls
-    /// [`Keyspace::close`] with all changes, or drops the keyspace.
-    pub(crate) fn write(&mut self, key: Bytes, written: Option<Written>) -> Option<Change> {
+    /// Applies one write of the next revision. Returns `None` if it changes nothing. The caller must pass all
+    /// changes to [`Keyspace::close`], or drop the keyspace.
+    pub(crate) fn write(&mut self, key: Bytes, written: Option<RowWrite>) -> Option<Change> {
         let revision = self.revision.next();
         let (key, before, after) = match written {
             Some(written) => {
@@ -216,16 +217,16 @@ impl<S: Shelf> Keyspace<S> {
         };
         if let Some(row) = before.as_deref().map(RowRef::new) {
             self.digest = self.digest.wrapping_sub(digest::row(self.tag, &key, row));
-            self.bytes -= taken(&key, row);
+            self.bytes -= row_bytes(&key, row);
         }
         if let Some(row) = after.as_deref().map(RowRef::new) {
             self.digest = self.digest.wrapping_add(digest::row(self.tag, &key, row));
-            self.bytes += taken(&key, row);
+            self.bytes += row_bytes(&key, row);
         }
         Some(Change { key, before, after })
     }
 
-    /// Ends the next revision. `None` when nothing changed: the revision stays, too.
+    /// Completes the next revision. If there are no changes, keeps the current revision and returns `None`.
     pub(crate) fn close(&mut self, changes: Vec<Change>) -> Option<Arc<ChangeSet>> {
         if changes.is_empty() {
             return None;
@@ -240,11 +241,12 @@ impl<S: Shelf> Keyspace<S> {
     }
 
     /// Drops the changes below `floor`.
-    pub(crate) fn forget(&mut self, floor: Revision) {
-        self.history.forget(floor);
+    pub(crate) fn discard_history_before(&mut self, floor: Revision) {
+        self.history.discard_before(floor);
     }
 
-    /// Raises the floor of the history past sets that have so many changes and bytes, and leaves them in memory.
+    /// Raises the floor of the history, and leaves the sets below it in memory. `changes` and `bytes` are the
+    /// totals of the sets passed.
     pub(crate) fn raise_floor(&mut self, floor: Revision, changes: usize, bytes: usize) {
         self.history.raise_floor(floor, changes, bytes);
     }
@@ -254,7 +256,6 @@ impl<S: Shelf> Keyspace<S> {
         self.history.remove_compacted(revision);
     }
 
-    /// The digest, from scratch.
     pub(crate) fn recomputed_digest(&self) -> u128 {
         let mut sum = 0u128;
         self.rows
@@ -263,24 +264,22 @@ impl<S: Shelf> Keyspace<S> {
     }
 }
 
-/// Bytes of a key and its value.
-fn taken(key: &[u8], row: RowRef<'_>) -> u64 {
+fn row_bytes(key: &[u8], row: RowRef<'_>) -> u64 {
     (key.len() + row.value.len()) as u64
 }
 
-/// Packed rows are read where they are.
+/// Reads of packed rows.
 impl Keyspace {
-    /// The value under a key.
     pub(crate) fn value(&self, key: &[u8]) -> Option<&[u8]> {
         self.rows.value(key)
     }
 
-    /// The row under a key, unpacked.
+    /// Copies a row out of its page.
     pub(crate) fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
         self.rows.row(key)
     }
 
-    /// Keys that start with `prefix`, ascending, after `after` if it is given, with their values.
+    /// The keys that start with `prefix` and are greater than `after`, in ascending order, with their values.
     pub(crate) fn scan<'a>(
         &'a self,
         prefix: Vec<u8>,
@@ -296,19 +295,18 @@ impl Keyspace {
     }
 }
 
-/// Whole rows are shared.
-impl Keyspace<Whole> {
-    /// The row under a key.
+/// Reads of shared rows.
+impl Keyspace<SharedRows> {
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
         self.rows.get(key)
     }
 
-    /// Rows between two keys, ascending.
+    /// The rows between two keys, in key order.
     pub(crate) fn between<'a>(
         &'a self,
         bounds: (Bound<&'a [u8]>, Bound<&'a [u8]>),
     ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> + use<'a> {
-        // Most are of one key. A range would seek both of its ends, with memory for each way.
+        // Most reads are of one key. A range would seek both of its ends, and allocate for each.
         let (one, many) = match bounds {
             (Bound::Included(first), Bound::Included(last)) if first == last => {
                 (self.rows.get_key_value(first), None)
@@ -318,26 +316,26 @@ impl Keyspace<Whole> {
         one.into_iter().chain(many.into_iter().flatten())
     }
 
-    /// Keys whose rows are not what they were in `before`: the key, the row then, the row now. It costs what differs.
+    /// The keys whose rows differ from those in `before`, each with its old and new row. The cost is
+    /// proportional to the number of differences.
     pub(crate) fn differences<'a>(
         &'a self,
         before: &'a Self,
     ) -> impl Iterator<Item = (&'a Bytes, Option<&'a Arc<Row>>, Option<&'a Arc<Row>>)> + use<'a> {
         before.rows.diff(&self.rows).map(|item| match item {
-            DiffItem::Add(key, now) => (key, None, Some(now)),
+            DiffItem::Add(key, new_row) => (key, None, Some(new_row)),
             DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
-            DiffItem::Remove(key, then) => (key, Some(then), None),
+            DiffItem::Remove(key, old_row) => (key, Some(old_row), None),
         })
     }
 
-    /// All rows.
-    pub(crate) fn rows(&self) -> &Whole {
+    pub(crate) fn rows(&self) -> &SharedRows {
         &self.rows
     }
 }
 
 impl Row {
-    fn written(written: Written, before: Option<&Self>, revision: Revision) -> Self {
+    fn written(written: RowWrite, before: Option<&Self>, revision: Revision) -> Self {
         Self {
             value: written.value,
             lease: written.lease,
@@ -389,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_that_changes_nothing_raises_nothing() {
+    fn commit_without_changes_keeps_the_revision() {
         let mut space = space();
         assert_eq!(space.commit(vec![]), None);
         assert_eq!(space.commit(vec![delete("a")]), None);
@@ -397,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_is_created_again_starts_over() {
+    fn recreated_row_restarts_at_version_one() {
         let mut space = space();
         space.commit(vec![put("a", "1")]);
         space.commit(vec![delete("a")]);

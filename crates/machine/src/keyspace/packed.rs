@@ -1,8 +1,9 @@
-//! Rows in pages of some two kilobytes.
+//! Stores rows in pages of about 2 KB.
 //!
-//! Promises: a row, and there are many million of them, takes little more than its bytes, and less where the keys around it begin as its own does. In a
-//! piece of memory of its own it took twice that, for the allocator, for a count of who uses it, and for its place in the tree. Whoever has an
-//! older state keeps the pages that it was made of; a write makes one new page, or two. Left out on purpose: leases. Only etcd's keys have any.
+//! There may be many millions of rows. In a page, a row takes little more than its own bytes, and less if its
+//! key shares a prefix with its neighbours. A separate allocation would double that, through allocator
+//! overhead, a reference count and a tree entry. Pages are immutable: a write creates one or two new pages,
+//! and older images keep the old ones. Leases are not stored, because only etcd keys have them.
 
 mod page;
 
@@ -13,30 +14,30 @@ use bytes::Bytes;
 use imbl::OrdSet;
 
 use super::Row;
-use super::shelf::{Put, RowRef, ScannedKey, Shelf};
-use page::{Loose, Page, Sought, encode, shared, size, whole};
+use super::shelf::{Put, RowRef, RowStorage, ScannedKey};
+use page::{EncodedRow, Page, SearchKey, encode, join_key, shared, size};
 
-/// A new row splits a page that it makes longer than this. Every write copies one.
+/// A page is split when an insert makes it longer than this. Every write copies a page.
 const PAGE_BYTES: usize = 2_048;
-/// A row that is written again does not, up to here: rows grow a little after they came, in pages that are full, and each page would be split
-/// into two that are half empty. Of more than one row no page is longer, so that two bytes say where a row begins.
+/// A page is split when an update makes it longer than this. Rows often grow a little after they are
+/// inserted, and the lower limit would split each full page into two half-empty ones. No page with more than
+/// one row is longer, so a row offset fits in two bytes.
 const GROWN_PAGE_BYTES: usize = 2 * PAGE_BYTES;
 
-/// See the module.
+/// Rows packed into pages.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Packed {
-    /// None is empty; each stands where its first key stands.
+    /// Ordered by first key. No page is empty.
     pages: OrdSet<Page>,
     rows: usize,
 }
 
 impl Packed {
-    /// The value under a key.
     pub(super) fn value(&self, key: &[u8]) -> Option<&[u8]> {
         self.find(key).map(|(page, at)| page.entry(at).1.value)
     }
 
-    /// Keys and values, ascending, from a key on.
+    /// The keys and values from `from` on, in key order.
     pub(super) fn values<'a>(
         &'a self,
         from: Bound<&[u8]>,
@@ -45,23 +46,23 @@ impl Packed {
         let rows = pages.flat_map(|page| (0..page.len()).map(move |at| (page, at)));
         rows.skip(before).map(|(page, at)| {
             let (key, row) = page.entry(at);
-            (whole(key), row.value)
+            (join_key(key), row.value)
         })
     }
 
-    /// The page that has a key, and its place there.
+    /// The page that contains a key, and the key's index in it.
     fn find(&self, key: &[u8]) -> Option<(&Page, usize)> {
-        let page = self.pages.get_prev(&Sought::new(key))?;
+        let page = self.pages.get_prev(&SearchKey::new(key))?;
         page.find(key).ok().map(|at| (page, at))
     }
 
-    /// The page that has a key, or would have it.
+    /// The page that contains a key, or would contain it.
     fn page(&self, key: &[u8]) -> Option<&Page> {
-        let before = self.pages.get_prev(&Sought::new(key));
+        let before = self.pages.get_prev(&SearchKey::new(key));
         before.or_else(|| self.pages.get_min())
     }
 
-    /// The pages with all rows from a key on, and how many rows stand before them in the first.
+    /// The pages that hold the rows from `from` on, and the number of rows to skip in the first page.
     fn pages_from<'a>(&'a self, from: Bound<&[u8]>) -> (impl Iterator<Item = &'a Page> + use<'a>, usize) {
         let (key, skipped) = match from {
             Bound::Included(key) => (key, 0),
@@ -78,7 +79,7 @@ impl Packed {
         (self.pages.range::<_, Page>((first, Bound::Unbounded)), before)
     }
 
-    /// A page beside this one that has room for another small one.
+    /// An adjacent page that is small enough to merge with.
     fn small_neighbour(&self, page: &Page) -> Option<&Page> {
         let mut after = self
             .pages
@@ -90,9 +91,9 @@ impl Packed {
         neighbours.find(|page| page.size() < PAGE_BYTES / 2)
     }
 
-    /// Puts a page, or more, in the place of one that had the same rows but for a few.
+    /// Replaces a page with its edited version, which may be several pages.
     fn replace(&mut self, old: &Page, new: Vec<Page>) {
-        // Of two that stand at the same place the new one stays.
+        // An insert replaces a page that has the same first key.
         if new.first() != Some(old) {
             self.pages.remove(old);
         }
@@ -102,8 +103,9 @@ impl Packed {
     }
 }
 
-/// Pages of these rows. They are cut at `cut` if they are too many for one of `bytes`, or else in the middle.
-fn pages_of(rows: &[Loose<'_>], cut: Option<usize>, bytes: usize) -> Vec<Page> {
+/// Packs rows into pages. If they exceed `bytes`, splits them at index `cut`, or in the middle if that is
+/// `None`.
+fn pack_pages(rows: &[EncodedRow<'_>], cut: Option<usize>, bytes: usize) -> Vec<Page> {
     let length = size(rows);
     if rows.len() < 2 || length <= bytes {
         return vec![Page::new(rows)];
@@ -115,12 +117,12 @@ fn pages_of(rows: &[Loose<'_>], cut: Option<usize>, bytes: usize) -> Vec<Page> {
     });
     let cut = cut.or(middle).unwrap_or(0).clamp(1, rows.len() - 1);
     let (left, right) = rows.split_at(cut);
-    let mut pages = pages_of(left, None, GROWN_PAGE_BYTES);
-    pages.extend(pages_of(right, None, GROWN_PAGE_BYTES));
+    let mut pages = pack_pages(left, None, GROWN_PAGE_BYTES);
+    pages.extend(pack_pages(right, None, GROWN_PAGE_BYTES));
     pages
 }
 
-/// The rows of a page, in its memory; all keys in another piece.
+/// The rows of a page. The values share the page's memory, and the keys share one new allocation.
 fn owned(page: &Page) -> impl Iterator<Item = (Bytes, Arc<Row>)> + use<'_> {
     let keys: Vec<_> = (0..page.len()).flat_map(|at| page.entry(at).0).collect();
     let (values, mut keys) = (page.shared(), Bytes::from(keys.concat()));
@@ -131,7 +133,7 @@ fn owned(page: &Page) -> impl Iterator<Item = (Bytes, Arc<Row>)> + use<'_> {
     })
 }
 
-impl Shelf for Packed {
+impl RowStorage for Packed {
     fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
         self.find(key).map(|(page, at)| page.copy(at))
     }
@@ -139,7 +141,8 @@ impl Shelf for Packed {
     fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put {
         let Some(page) = self.page(&key).cloned() else {
             let row = row(None);
-            self.pages.insert(Page::new(&[Loose::new(&key, &encode(&row))]));
+            self.pages
+                .insert(Page::new(&[EncodedRow::new(&key, &encode(&row))]));
             self.rows = 1;
             return Put {
                 key,
@@ -147,26 +150,27 @@ impl Shelf for Packed {
                 after: Arc::new(row),
             };
         };
-        let (at, is_there, most) = match page.find(&key) {
+        let (at, exists, bytes_max) = match page.find(&key) {
             Ok(at) => (at, true, GROWN_PAGE_BYTES),
             Err(at) => (at, false, PAGE_BYTES),
         };
-        let before = is_there.then(|| page.copy(at));
+        let before = exists.then(|| page.copy(at));
         let row = row(before.as_deref());
         let rest = encode(&row);
-        let new = Loose::new(&key, &rest);
-        let pages = if page.size_with(new) <= most {
-            vec![page.edited(at, is_there, Some(new))]
+        let new = EncodedRow::new(&key, &rest);
+        let pages = if page.size_with(new) <= bytes_max {
+            vec![page.edited(at, exists, Some(new))]
         } else {
-            // Rows that come in their order would leave pages behind them that are half empty.
+            // For sequential inserts, split at the new row. Splitting in the middle would leave half-empty
+            // pages behind.
             let follows = |before: usize| page.entry(before).1.create_revision == row.create_revision;
-            let in_order = !is_there && (at == page.len() || at.checked_sub(1).is_some_and(follows));
+            let in_order = !exists && (at == page.len() || at.checked_sub(1).is_some_and(follows));
             let mut rows = page.all();
-            rows.splice(at..at + usize::from(is_there), [new]);
-            pages_of(&rows, in_order.then_some(at), most)
+            rows.splice(at..at + usize::from(exists), [new]);
+            pack_pages(&rows, in_order.then_some(at), bytes_max)
         };
         self.replace(&page, pages);
-        self.rows += usize::from(!is_there);
+        self.rows += usize::from(!exists);
         Put {
             key,
             before,
@@ -193,8 +197,9 @@ impl Shelf for Packed {
             } else {
                 (&left, &neighbour)
             };
-            // Their keys may begin differently, and then take more together.
-            let pages = pages_of(&[first.all(), second.all()].concat(), None, GROWN_PAGE_BYTES);
+            // The merged page may be larger than both together, because their keys may share a shorter
+            // prefix.
+            let pages = pack_pages(&[first.all(), second.all()].concat(), None, GROWN_PAGE_BYTES);
             self.replace(&page, pages);
         } else {
             self.replace(&page, vec![left]);
@@ -211,15 +216,15 @@ impl Shelf for Packed {
         last.is_none_or(|page| page.find(key) == Err(page.len()))
     }
 
-    fn each(&self, mut see: impl FnMut(&[u8], RowRef<'_>)) {
+    fn each(&self, mut visit: impl FnMut(&[u8], RowRef<'_>)) {
         for page in self.pages.iter() {
             for (key, row) in (0..page.len()).map(|at| page.entry(at)) {
-                see(&whole(key), row);
+                visit(&join_key(key), row);
             }
         }
     }
 
-    /// In the memory that is there: who keeps one keeps its page.
+    /// The values share the memory of their page, so holding one keeps that page alive.
     fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {
         let (pages, before) = self.pages_from(from);
         pages.flat_map(owned).skip(before)

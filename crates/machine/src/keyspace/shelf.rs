@@ -1,7 +1,7 @@
-//! How a keyspace keeps its rows: whole, for those that are handed out all the time, or packed, for those that are many.
+//! The two ways in which a keyspace stores rows: shared, for rows that are often returned to clients, and
+//! packed, for rows that are numerous.
 //!
-//! Promises: both give back what was put, and reading copies no value. Left out on purpose: revisions and history; see
-//! [`super::Keyspace`].
+//! [`super::Keyspace`] adds revisions and history.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,52 +13,53 @@ use smallvec::SmallVec;
 
 use super::Row;
 
-/// Rows by key; a clone costs the same whatever the size.
-pub(crate) trait Shelf: Clone + Default {
-    /// The row under a key.
+/// An ordered map from keys to rows. Cloning is O(1).
+pub(crate) trait RowStorage: Clone + Default {
     fn row(&self, key: &[u8]) -> Option<Arc<Row>>;
 
-    /// Puts a row, which is made from what stands there, under a key.
+    /// Puts the row that `row` builds from the key's current row.
     fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put;
 
-    /// The memory of a key that is here in one piece, for whoever would share it.
-    fn kept_key(&self, _key: &[u8]) -> Option<&Bytes> {
+    /// The stored buffer of a key, for a caller that wants to share it. `None` if keys are not stored in one
+    /// piece.
+    fn stored_key(&self, _key: &[u8]) -> Option<&Bytes> {
         None
     }
 
-    /// Takes a row away, and gives it.
+    /// Removes a row, and returns it.
     fn take(&mut self, key: &[u8]) -> Option<Arc<Row>>;
 
     fn len(&self) -> usize;
 
-    /// Whether every key stands before this one.
+    /// Whether every stored key is less than `key`.
     fn ends_before(&self, key: &[u8]) -> bool;
 
-    /// Shows all keys and rows, ascending.
-    fn each(&self, see: impl FnMut(&[u8], RowRef<'_>));
+    /// Visits all keys and rows in key order.
+    fn each(&self, visit: impl FnMut(&[u8], RowRef<'_>));
 
-    /// Rows from a key on, ascending, for those that own what they read.
+    /// The rows from `from` on, in key order, as owned values.
     fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)>;
 
-    /// All rows, ascending, and none is kept once it was given: while a state is read that has changed since, only what is not read
-    /// yet takes memory of its own.
+    /// All rows in key order. Each is released once it has been returned, so an iterator over an old state
+    /// keeps only its unread rows in memory.
     fn drain(self) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<Self>;
 }
 
-/// What a put came to.
+/// The result of a put.
 pub(crate) struct Put {
-    /// As it is kept, if it is kept in one piece. The same memory for all rows that stood under it.
+    /// The stored key. If keys are stored in one piece, all versions of the row share this buffer.
     pub(crate) key: Bytes,
-    /// What stood there.
+    /// The previous row.
     pub(crate) before: Option<Arc<Row>>,
-    /// What stands there now.
+    /// The new row.
     pub(crate) after: Arc<Row>,
 }
 
-/// A key that was read; it may not stand in one piece where it is kept. Those of the largest tables fit without memory of their own.
+/// A copy of a key, which may be stored in two parts. The keys of the largest tables fit inline, without an
+/// allocation.
 pub(crate) type ScannedKey = SmallVec<[u8; 36]>;
 
-/// A row where it is kept.
+/// A borrowed row.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RowRef<'a> {
     pub(crate) value: &'a [u8],
@@ -79,7 +80,7 @@ impl<'a> RowRef<'a> {
         }
     }
 
-    /// The row with `value`, which is its own in memory that can be kept.
+    /// Converts to an owned row. `value` must equal the borrowed value.
     pub(super) fn owned(&self, value: Bytes) -> Row {
         Row {
             value,
@@ -91,18 +92,18 @@ impl<'a> RowRef<'a> {
     }
 }
 
-/// Whole rows: whoever reads one shares it.
-pub(crate) type Whole = OrdMap<Bytes, Arc<Row>>;
+/// Each row has its own allocation, which readers share.
+pub(crate) type SharedRows = OrdMap<Bytes, Arc<Row>>;
 
-impl Shelf for Whole {
+impl RowStorage for SharedRows {
     fn row(&self, key: &[u8]) -> Option<Arc<Row>> {
         self.get(key).cloned()
     }
 
     fn put(&mut self, key: Bytes, row: impl FnOnce(Option<&Row>) -> Row) -> Put {
-        if let Some((kept, stands)) = self.get_key_value_mut(&key) {
-            let after = Arc::new(row(Some(stands)));
-            let before = Some(std::mem::replace(stands, Arc::clone(&after)));
+        if let Some((kept, current)) = self.get_key_value_mut(&key) {
+            let after = Arc::new(row(Some(current)));
+            let before = Some(std::mem::replace(current, Arc::clone(&after)));
             return Put {
                 key: kept.clone(),
                 before,
@@ -114,7 +115,7 @@ impl Shelf for Whole {
         Put { key, before, after }
     }
 
-    fn kept_key(&self, key: &[u8]) -> Option<&Bytes> {
+    fn stored_key(&self, key: &[u8]) -> Option<&Bytes> {
         self.get_key_value(key).map(|(kept, _)| kept)
     }
 
@@ -130,8 +131,8 @@ impl Shelf for Whole {
         self.get_max().is_none_or(|(last, _)| &last[..] < key)
     }
 
-    fn each(&self, mut see: impl FnMut(&[u8], RowRef<'_>)) {
-        self.iter().for_each(|(key, row)| see(key, RowRef::new(row)));
+    fn each(&self, mut visit: impl FnMut(&[u8], RowRef<'_>)) {
+        self.iter().for_each(|(key, row)| visit(key, RowRef::new(row)));
     }
 
     fn owned(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (Bytes, Arc<Row>)> {

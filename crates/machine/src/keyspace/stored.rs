@@ -1,4 +1,4 @@
-//! A row as it is written down.
+//! The stored form of a row.
 
 use quorate_format::v1;
 use quorate_types::Revision;

@@ -1,4 +1,4 @@
-//! Why names, schemas, aliases and partitions are refused.
+//! The reasons for rejecting names, schemas, aliases and partitions.
 
 use quorate_types::limits::{
     ARRAY_CAPACITY_MAX, BINARY_DIMENSION_MAX, DESCRIPTION_BYTES_MAX, DIMENSION_MAX, DIMENSION_MIN,
@@ -8,7 +8,7 @@ use quorate_types::limits::{
 use crate::codes::codes;
 
 codes! {
-    /// What a name is the name of.
+    /// The kind of object that a name belongs to.
     NameKind {
         Database = 1 => "database",
         Collection = 2 => "collection",
@@ -21,7 +21,7 @@ codes! {
 }
 
 codes! {
-    /// Why a name is none.
+    /// Why a name is invalid.
     NameRule {
         Empty = 1 => "is empty",
         TooLong = 2 => "is longer than 255 bytes",
@@ -34,7 +34,7 @@ codes! {
 }
 
 codes! {
-    /// Why a schema is none.
+    /// Why a schema is invalid.
     SchemaRule {
         NoFields = 1 => "it has no fields",
         TooManyFields = 2 => "it has too many fields",
@@ -71,7 +71,7 @@ codes! {
 }
 
 impl SchemaRule {
-    /// The limits behind the rule, in words.
+    /// The limits of the rule, as a suffix for its message.
     pub(super) fn limits(self) -> String {
         match self {
             Self::TooManyFields => format!(": at most {FIELDS_MAX}"),
@@ -87,7 +87,7 @@ impl SchemaRule {
 }
 
 codes! {
-    /// How a collection and an alias are in each other's way.
+    /// How a collection conflicts with an alias.
     AliasConflict {
         NameTaken = 1 => "an alias already has this name; choose another or drop the alias",
         IsAlias = 2 => "the name is an alias; use the collection's own name",
@@ -96,7 +96,7 @@ codes! {
 }
 
 codes! {
-    /// Why a partition stays as it is.
+    /// Why a partition cannot be created or dropped.
     FixedPartition {
         Default = 1 => "the default partition cannot be dropped",
         PartitionKey = 2 => "the partitions of a collection with a partition key cannot be created or dropped by hand",

@@ -1,9 +1,9 @@
-//! Why indexes are refused.
+//! The reasons for rejecting indexes.
 
 use crate::codes::codes;
 
 codes! {
-    /// Why an index is none.
+    /// Why an index definition is invalid.
     IndexRule {
         NoField = 1 => "the collection has no such field",
         FieldType = 2 => "this index type does not support this field",
@@ -19,7 +19,7 @@ codes! {
 }
 
 codes! {
-    /// How an index is in the way of another.
+    /// How an index conflicts with an existing one.
     IndexConflict {
         NameTaken = 1 => "another index already has this name; choose another",
         FieldTaken = 2 => "its field already has another index; drop that one first",

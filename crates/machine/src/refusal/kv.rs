@@ -1,9 +1,9 @@
-//! Why users of etcd's keys, and their roles, are refused something.
+//! The reasons for etcd's auth errors.
 
 use crate::codes::codes;
 
 codes! {
-    /// Why somebody may not do something with etcd's keys, or users and roles stay as they are.
+    /// Why an etcd request is denied, or a change to users or roles is rejected.
     KvAuthRule {
         RootUserNotFound = 1 => "there is no user root; add it first",
         RootRoleNotGranted = 2 => "the user root does not have the role root; grant it first",

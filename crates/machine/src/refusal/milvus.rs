@@ -1,4 +1,4 @@
-//! The numbers that Milvus has for refusals, for its clients.
+//! Maps rejections to Milvus' error codes.
 
 use super::{AliasConflict, NameKind, Refusal};
 

@@ -1,10 +1,12 @@
-//! Every deterministic no: an answer that all replicas reach and that the caller can act on.
+//! Rejections: the deterministic errors that every replica returns for a command.
 //!
-//! Promises: a refusal says what is wrong and what to do; it is made of codes, names and numbers, because it is remembered
-//! for clients that number their writes and therefore replicated state: two releases may word it differently, never
-//! decide or store it differently. Names in it are cut to [`NAME_SHOWN_BYTES_MAX`], so that a hostile one is not kept.
+//! A rejection says what is wrong and what to do. It consists of codes, names and numbers, because it is
+//! cached for retries and is therefore replicated state. Two releases may word it differently, but must
+//! decide and store it identically. Names are truncated to [`NAME_SHOWN_BYTES_MAX`], so that an oversized one
+//! is not stored.
 //!
-//! One variant for each reason of `error.proto`, which the server maps. The rules behind them stand in a file for each domain.
+//! There is one variant for each reason in `error.proto`, to which the server maps them. Each domain's
+//! detailed rules have their own file.
 
 mod catalog;
 mod index;
@@ -28,17 +30,17 @@ pub use index::{IndexConflict, IndexRule};
 pub use kv::KvAuthRule;
 pub use parameter::{ParameterRule, ShapeRule};
 
-/// Longest name in a refusal, bytes: every allowed name is shown whole.
+/// The maximum length of a name in a rejection, in bytes. Valid names are never truncated.
 pub const NAME_SHOWN_BYTES_MAX: usize = NAME_BYTES_MAX;
 
-/// A name as a refusal shows it.
+/// Truncates a name for use in a rejection.
 pub(crate) fn shown(name: &str) -> String {
     name[..name.floor_char_boundary(NAME_SHOWN_BYTES_MAX)].to_owned()
 }
 
-/// See the module.
+/// Why a command or a read was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)] // The messages say what the names are.
+#[allow(missing_docs)] // The messages document the variants.
 pub enum Refusal {
     #[error("the {kind} name {name:?} {rule}")]
     InvalidName {
@@ -328,14 +330,14 @@ mod tests {
                 "collection \"a\" in database \"default\": aliases point at the collection; drop or alter them first",
             ),
         ];
-        for (refusal, code, words) in cases {
-            assert_eq!(refusal.to_string(), *words);
-            assert_eq!(refusal.milvus_code(), *code, "{words}");
+        for (refusal, code, message) in cases {
+            assert_eq!(refusal.to_string(), *message);
+            assert_eq!(refusal.milvus_code(), *code, "{message}");
         }
     }
 
     #[test]
-    fn hostile_names_are_cut_at_a_character() {
+    fn long_names_are_truncated_at_a_character_boundary() {
         assert_eq!(shown("books"), "books");
         assert_eq!(shown(&"a".repeat(300)).len(), 255);
         assert_eq!(shown(&"é".repeat(300)).len(), 254);

@@ -1,33 +1,33 @@
-//! What is wrong with a parameter of any request.
+//! The reasons for rejecting a request parameter.
 
 use crate::codes::codes;
 
-/// What is wrong with a parameter.
+/// Why a parameter is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ParameterRule {
     /// A number out of range.
     Range {
-        /// The smallest allowed.
+        /// The minimum.
         min: u64,
-        /// The largest allowed.
+        /// The maximum.
         max: u64,
     },
-    /// A text longer than `max` bytes.
+    /// A string longer than `max` bytes.
     TooLong {
-        /// The longest allowed, bytes.
+        /// The maximum length, in bytes.
         max: u64,
     },
-    /// More than `max` of something.
+    /// A list or map with more than `max` entries.
     TooMany {
-        /// The most allowed.
+        /// The maximum number of entries.
         max: u64,
     },
-    /// Another rule.
+    /// A rule without a numeric bound.
     Shape(ShapeRule),
 }
 
 codes! {
-    /// A rule without numbers.
+    /// A parameter rule without a numeric bound.
     ShapeRule {
         Empty = 1 => "is empty",
         Characters = 2 => "may contain only visible ASCII characters, no spaces",

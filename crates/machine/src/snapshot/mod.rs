@@ -1,12 +1,13 @@
-//! Snapshots: the whole state as a stream of records, and back.
+//! Writes the whole state as a stream of records, and restores it.
 //!
-//! Promises: a stream that was cut, reordered, damaged or put together from two is refused; what is restored has the digest
-//! of what was written. Each record is an envelope with one protobuf message, and bounded: many small things share a
-//! record, and large ones are spread over several; only a single row or cached result can be larger than [`RECORD_BYTES`], and
-//! [`parts`] splits what a file cannot hold. Left out on
-//! purpose: files, framing, positions of Raft.
+//! A stream that is truncated, reordered, corrupt or spliced from two snapshots is rejected. The restored
+//! state has the same digest as the written one.
 //!
-//! Order: header; rows; changes; clients; answers; retired clients; trailer.
+//! Each record is an envelope with one protobuf message, and holds a bounded batch of items. Only a single
+//! row or cached result can exceed [`RECORD_BYTES`], and [`parts`] splits records that are too large for a
+//! file. Other crates handle files, framing and Raft metadata.
+//!
+//! The order is: header, rows, changes, clients, cached results, evicted clients, trailer.
 
 mod parts;
 mod read;

@@ -1,4 +1,4 @@
-//! Records that are too large for a snapshot file, in parts. With them every state can be written, whatever the commands were.
+//! Splits records that are too large for a snapshot file into parts, so that any state can be written.
 
 use bytes::Bytes;
 use quorate_format::v1::snapshot_record::Record;

@@ -1,4 +1,4 @@
-//! Records to a state, or to an error that says which record is wrong.
+//! Restores a state from snapshot records, or reports which record is invalid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,44 +14,46 @@ use super::record::{Sum, change_from_format, row_from_format};
 use crate::audit::{self, Damage};
 use crate::clients::Clients;
 use crate::feature::{self, FEATURE_LEVEL_MAX};
-use crate::keyspace::{Change, ChangeSet, History, Keyspace, KeyspaceTag, Packed, Row, Shelf, Whole};
+use crate::keyspace::{
+    Change, ChangeSet, History, Keyspace, KeyspaceTag, Packed, Row, RowStorage, SharedRows,
+};
 use crate::state::{Head, State, Tally};
-use crate::user::User;
+use crate::user::KvStore;
 use crate::{answer, digest};
 
-/// Why records are not a snapshot that this build can restore.
+/// Why a snapshot cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError<E> {
     /// The source of the records failed.
     #[error("the snapshot cannot be read")]
     Source(#[source] E),
-    /// A record cannot be opened.
+    /// A record cannot be decoded.
     #[error("record {record} of the snapshot cannot be read")]
     Unreadable {
-        /// Its place, from 0.
+        /// The index of the record, from 0.
         record: u64,
-        /// What is wrong with it.
+        /// The decoding error.
         #[source]
         source: OpenError,
     },
-    /// A record has something that this build does not know, or that no build writes.
+    /// A record has a part that is invalid or unknown to this build.
     #[error("record {record} of the snapshot has {what}")]
     Malformed {
-        /// Its place, from 0.
+        /// The index of the record, from 0.
         record: u64,
-        /// What it has.
+        /// A description of that part.
         what: &'static str,
     },
     /// The stream ended before its trailer.
     #[error("the snapshot is truncated: it ends after {records} records without a trailer")]
     Cut {
-        /// Records that were there.
+        /// The number of records that were read.
         records: u64,
     },
-    /// The records are not those that the trailer sums up.
+    /// The records do not match the trailer's counts or checksum.
     #[error("the snapshot's records do not match its trailer: some are missing, reordered or damaged")]
     Sum,
-    /// The records are whole, yet the state is not the one that was written.
+    /// The records are intact, but the restored state differs from the written one.
     #[error(
         "the restored state has digest {restored:032x}, but the snapshot was written with digest \
          {written:032x}"
@@ -59,7 +61,7 @@ pub enum RestoreError<E> {
     Digest {
         /// The digest in the trailer.
         written: u128,
-        /// The digest of what was restored.
+        /// The digest of the restored state.
         restored: u128,
     },
     /// The cluster's feature level is above what this build knows.
@@ -71,21 +73,20 @@ pub enum RestoreError<E> {
         /// The snapshot's level.
         needs: u32,
     },
-    /// The rows do not fit together.
+    /// The rows are inconsistent.
     #[error("the rows of the snapshot are inconsistent")]
     Damage(#[source] Damage),
 }
 
 const UNKNOWN_KEYSPACE: &str = "a keyspace that this build does not know";
 
-/// Whether the rows are believed to fit together once they are known to be those that were written.
+/// Whether a matching digest is enough, or the rows must also be audited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trust {
-    Nobody,
-    Writer,
+    Untrusted,
+    Trusted,
 }
 
-/// The state that the records hold.
 pub(crate) fn read<E>(
     records: impl Iterator<Item = Result<Bytes, E>>,
     trust: Trust,
@@ -107,14 +108,14 @@ pub(crate) struct Records {
 impl Records {
     pub(crate) fn push<E>(&mut self, mut bytes: Bytes) -> Result<(), RestoreError<E>> {
         let Self { reader, parts } = self;
-        let place = reader.sum.records;
-        let malformed = |what| RestoreError::Malformed { record: place, what };
+        let index = reader.sum.records;
+        let malformed = |what| RestoreError::Malformed { record: index, what };
         if reader.trailer.is_some() {
             return Err(malformed("come after the trailer"));
         }
         let open = |bytes: &Bytes| {
             let unreadable = |source| RestoreError::Unreadable {
-                record: place,
+                record: index,
                 source,
             };
             let opened: v1::SnapshotRecord = envelope::open(bytes).map_err(unreadable)?;
@@ -145,18 +146,18 @@ impl Records {
     }
 }
 
-/// What was read so far.
+/// The state that has been read so far.
 #[derive(Default)]
 struct Reader {
     sum: Sum,
     header: Option<v1::SnapshotHeader>,
-    /// The number of the last record's kind; kinds never go back.
+    /// The rank of the last record's kind, which must not decrease.
     kind: u8,
-    meta: Space<Packed>,
-    user: Space<Whole>,
-    leases: Space<Whole>,
-    auth: Space<Whole>,
-    /// The keyspace of the last rows or changes; they never go back.
+    meta: KeyspaceParts<Packed>,
+    kv: KeyspaceParts<SharedRows>,
+    leases: KeyspaceParts<SharedRows>,
+    auth: KeyspaceParts<SharedRows>,
+    /// The keyspace of the last rows or changes, which must not decrease within one kind of record.
     keyspace: u32,
     clients: Clients,
     last_client: Option<ClientId>,
@@ -164,17 +165,17 @@ struct Reader {
     trailer: Option<v1::SnapshotTrailer>,
 }
 
-/// What was read of a keyspace.
+/// The part of a keyspace that has been read so far.
 #[derive(Default)]
-struct Space<S> {
+struct KeyspaceParts<S> {
     rows: S,
     sets: Vec<ChangeSet>,
-    /// By key, the row after the last change of it.
+    /// For each key, the row after its last change.
     latest: BTreeMap<Bytes, Arc<Row>>,
 }
 
 impl Reader {
-    /// Takes a record, or says what is wrong with it.
+    /// Adds a record, or returns what is wrong with it.
     fn take(&mut self, record: Record) -> Result<(), &'static str> {
         let kind = match &record {
             Record::Header(_) => 1,
@@ -223,13 +224,13 @@ impl Reader {
     fn take_header(&mut self, header: v1::SnapshotHeader) -> Result<(), &'static str> {
         let wanted = [
             (feature::FEATURE_LEVEL_FIRST, KeyspaceTag::Meta),
-            (feature::KV, KeyspaceTag::User),
+            (feature::KV, KeyspaceTag::Kv),
             (feature::KV_LEASES, KeyspaceTag::Leases),
             (feature::KV_AUTH, KeyspaceTag::Auth),
         ];
         let wanted = wanted.iter().filter(|(level, _)| header.feature_level >= *level);
         let wanted = wanted.map(|(_, tag)| tag.number());
-        // A later level is told by its number, at the end.
+        // `finish` reports an unsupported feature level, with its number.
         let is_later = header.feature_level > FEATURE_LEVEL_MAX;
         if !is_later && !wanted.eq(header.keyspaces.iter().map(|space| space.keyspace)) {
             return Err(UNKNOWN_KEYSPACE);
@@ -238,13 +239,13 @@ impl Reader {
         Ok(())
     }
 
-    /// Checks that rows or changes of this keyspace may come now.
+    /// Checks that rows or changes of this keyspace may come next.
     fn enter(&mut self, number: u32) -> Result<(), &'static str> {
-        let is_there = self
+        let is_declared = self
             .header
             .iter()
             .any(|header| header.keyspaces.iter().any(|space| space.keyspace == number));
-        if !is_there || number < self.keyspace {
+        if !is_declared || number < self.keyspace {
             return Err(UNKNOWN_KEYSPACE);
         }
         self.keyspace = number;
@@ -256,7 +257,7 @@ impl Reader {
         self.sum.rows += rows.rows.len() as u64;
         match rows.keyspace {
             1 => self.meta.take_rows(rows.rows),
-            2 => self.user.take_rows(rows.rows),
+            2 => self.kv.take_rows(rows.rows),
             3 => self.leases.take_rows(rows.rows),
             4 => self.auth.take_rows(rows.rows),
             _ => Err(UNKNOWN_KEYSPACE),
@@ -268,7 +269,7 @@ impl Reader {
         self.sum.changes += changes.changes.len() as u64;
         match changes.keyspace {
             1 => self.meta.take_changes(changes.changes),
-            2 => self.user.take_changes(changes.changes),
+            2 => self.kv.take_changes(changes.changes),
             3 => self.leases.take_changes(changes.changes),
             4 => self.auth.take_changes(changes.changes),
             _ => Err(UNKNOWN_KEYSPACE),
@@ -288,15 +289,15 @@ impl Reader {
     }
 
     fn take_answer(&mut self, stored: v1::StoredAnswer) -> Result<(), &'static str> {
-        let place = (client_id(&stored.client)?, stored.sequence);
-        if self.last_answer.is_some_and(|last| last >= place) {
+        let key = (client_id(&stored.client)?, stored.sequence);
+        if self.last_answer.is_some_and(|last| last >= key) {
             return Err("a cached result that is out of order");
         }
-        self.last_answer = Some(place);
+        self.last_answer = Some(key);
         if answer::decode(&stored.answer).is_none() {
             return Err("a cached result that this build does not know");
         }
-        if !self.clients.insert_answer(place.0, place.1, stored.answer) {
+        if !self.clients.insert_result(key.0, key.1, stored.answer) {
             return Err("a cached result for an unknown client");
         }
         self.sum.answers += 1;
@@ -304,8 +305,8 @@ impl Reader {
     }
 
     fn finish<E>(mut self, trust: Trust) -> Result<State, RestoreError<E>> {
-        // Before the index of versions is built, which is when memory peaks.
-        self.user.latest.clear();
+        // Free this before the version index is built, which is when memory peaks.
+        self.kv.latest.clear();
         let records = self.sum.records;
         let (Some(header), Some(trailer)) = (self.header, self.trailer) else {
             return Err(RestoreError::Cut { records });
@@ -325,31 +326,36 @@ impl Reader {
         }
         let history =
             |space: &v1::SnapshotKeyspace, sets| History::restored(Revision(space.history_floor), sets);
-        let (meta, user) = match header.keyspaces.as_slice() {
-            [meta] => (meta, Some(User::new())),
-            [meta, user, others @ ..] => {
-                let history = history(user, self.user.sets);
-                let part = |of: Option<&v1::SnapshotKeyspace>, none: &Keyspace<Whole>, rows| match of {
-                    None => (none.revision(), Whole::new()),
+        let (meta, kv) = match header.keyspaces.as_slice() {
+            [meta] => (meta, Some(KvStore::new())),
+            [meta, kv, others @ ..] => {
+                let history = history(kv, self.kv.sets);
+                let part = |header_space: Option<&v1::SnapshotKeyspace>,
+                            empty: &Keyspace<SharedRows>,
+                            rows| match header_space {
+                    None => (empty.revision(), SharedRows::new()),
                     Some(space) => (Revision(space.revision), rows),
                 };
-                let none = User::new();
-                let leases = part(others.first(), none.leases(), self.leases.rows);
-                let auth = part(others.get(1), none.auth_rows(), self.auth.rows);
-                let user = User::from_parts(Revision(user.revision), self.user.rows, history, leases, auth);
-                (meta, user)
+                let empty = KvStore::new();
+                let leases = part(others.first(), empty.leases(), self.leases.rows);
+                let auth = part(others.get(1), empty.auth_rows(), self.auth.rows);
+                let kv = KvStore::from_parts(Revision(kv.revision), self.kv.rows, history, leases, auth);
+                (meta, kv)
             }
             [] => return Err(malformed("no keyspace")),
         };
-        let Some(user) = user else {
+        let Some(mut kv) = kv else {
             return Err(RestoreError::Damage(Damage::Sum {
                 what: "users of etcd's keys",
             }));
         };
-        if !user.leases_fit() {
+        if !kv.leases_are_consistent() {
             return Err(RestoreError::Damage(Damage::Sum {
                 what: "leases of etcd's keys",
             }));
+        }
+        if let Some(compacted) = header.compacted_revision {
+            kv.restore_compacted_set(compacted.changes.into_iter().map(change_from_format).collect());
         }
         let (revision, history) = (Revision(meta.revision), history(meta, self.meta.sets));
         let meta = Keyspace::from_parts(KeyspaceTag::Meta, revision, self.meta.rows, history);
@@ -359,12 +365,12 @@ impl Reader {
             feature_level: header.feature_level,
             tally: Tally::default(),
         };
-        if trust == Trust::Nobody {
+        if trust == Trust::Untrusted {
             head.tally = audit::rows(&meta, &head).map_err(RestoreError::Damage)?;
         }
         let mut state = State {
             meta,
-            user,
+            kv,
             head,
             clients: self.clients,
             log_time: LogTime(header.log_time_ms),
@@ -374,14 +380,14 @@ impl Reader {
         if restored != written {
             return Err(RestoreError::Digest { written, restored });
         }
-        if trust == Trust::Writer {
+        if trust == Trust::Trusted {
             state.head.tally = audit::count(&state.meta);
         }
         Ok(state)
     }
 }
 
-impl<S: Shelf> Space<S> {
+impl<S: RowStorage> KeyspaceParts<S> {
     fn take_rows(&mut self, rows: Vec<v1::StoredRow>) -> Result<(), &'static str> {
         for stored in rows {
             let row = stored.row.ok_or("a key without a row")?;
@@ -406,7 +412,7 @@ impl<S: Shelf> Space<S> {
                     latest.ok_or("a change to a row whose previous version is missing")?,
                 ));
             }
-            let change = self.shared(change);
+            let change = self.share_memory(change);
             match self.sets.last_mut() {
                 Some(last) if last.revision == revision => last.changes.push(change),
                 Some(last) if last.revision > revision => {
@@ -421,10 +427,11 @@ impl<S: Shelf> Space<S> {
         Ok(())
     }
 
-    /// The change, its key and rows shared with the state and with the change before, as they were when it was made. The quota counts on that.
-    fn shared(&mut self, mut change: Change) -> Change {
+    /// Makes the change share its key and rows with the state and with the previous change, as it did
+    /// originally. The quota assumes this sharing.
+    fn share_memory(&mut self, mut change: Change) -> Change {
         let (known, latest) = self.latest.get_key_value(&change.key).unzip();
-        if let Some(key) = known.or_else(|| self.rows.kept_key(&change.key)) {
+        if let Some(key) = known.or_else(|| self.rows.stored_key(&change.key)) {
             change.key = key.clone();
         }
         if let (Some(before), Some(latest)) = (&mut change.before, latest)

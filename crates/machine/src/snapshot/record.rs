@@ -1,4 +1,4 @@
-//! The parts of snapshot records, and the sum over the stream.
+//! Conversions for snapshot records, and the checksum of the stream.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::keyspace::{Change, Row};
 
-/// Counts and sums up records. The trailer has what the writer saw; the reader must have seen the same.
+/// The counts and the checksum of a stream. The trailer holds the writer's values, and the reader's must
+/// match.
 #[derive(Default)]
 pub(super) struct Sum {
     pub(super) records: u64,
@@ -41,14 +42,16 @@ impl Sum {
     }
 }
 
-/// A change, in a stream that has told all changes since `told`, if it may refer to them.
+/// Encodes a change. If the stream holds all changes since `history_start`, a previous row that was written
+/// since then is stored as a reference to the earlier change.
 pub(super) fn change_to_format(
     revision: Revision,
     change: &Change,
-    told: Option<Revision>,
+    history_start: Option<Revision>,
 ) -> v1::StoredChange {
     let (before, after) = (change.before.as_deref(), change.after.as_deref());
-    let follows = told.is_some_and(|told| before.is_some_and(|before| before.mod_revision >= told));
+    let follows = history_start
+        .is_some_and(|history_start| before.is_some_and(|before| before.mod_revision >= history_start));
     v1::StoredChange {
         revision: revision.0,
         key: change.key.clone(),

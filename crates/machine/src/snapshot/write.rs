@@ -1,5 +1,5 @@
-//! A state to records, lazily: the state is shared, writes go on meanwhile. What was written is let go, since a page that changes while
-//! somebody holds it takes its memory twice.
+//! Writes a state as records, lazily and from a clone, so that writes can continue. Rows are released once
+//! they are written, because a page that changes while the writer holds it takes twice its memory.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;
@@ -17,18 +17,20 @@ use super::{RECORD_BYTES, parts};
 use crate::clients::Clients;
 use crate::digest;
 use crate::feature;
-use crate::keyspace::{ChangeSet, HistoryIter, Keyspace, KeyspaceTag, Row, Shelf};
+use crate::keyspace::{ChangeSet, HistoryIter, Keyspace, KeyspaceTag, Row, RowStorage};
 use crate::state::State;
 use crate::stored::Stored;
 
-/// The records of a state.
+/// Keeps the header well below the size at which a record is split.
+const COMPACTED_REVISION_BYTES_MAX: usize = 4 << 20;
+
 pub(crate) fn write(state: &State) -> impl Iterator<Item = Bytes> + Send + use<> {
     let (mut rows, mut changes, mut keyspaces) = (VecDeque::new(), VecDeque::new(), Vec::new());
     for space in spaces(state) {
         rows.push_back((space.tag, space.rows.peekable()));
         let sets = Changes {
             sets: space.changes,
-            told: (state.head.feature_level >= feature::ROWS_ONCE).then_some(space.floor),
+            history_start: (state.head.feature_level >= feature::ROWS_ONCE).then_some(space.floor),
             current: None,
         };
         changes.push_back((space.tag, sets.peekable()));
@@ -61,13 +63,28 @@ fn header(state: &State, keyspaces: Vec<v1::SnapshotKeyspace>) -> Record {
         last_id: state.head.last_id,
         last_epoch: state.head.last_epoch,
         keyspaces,
+        compacted_revision: compacted_revision(state),
     })
+}
+
+fn compacted_revision(state: &State) -> Option<v1::CompactedRevision> {
+    let set = state.kv.compacted_set()?;
+    let (mut changes, mut bytes) = (Vec::new(), 0);
+    for change in &set.changes {
+        let change = change_to_format(set.revision, change, None);
+        bytes += change.encoded_len();
+        if bytes > COMPACTED_REVISION_BYTES_MAX {
+            return None;
+        }
+        changes.push(change);
+    }
+    Some(v1::CompactedRevision { changes })
 }
 
 type StoredRows = Box<dyn Iterator<Item = (Bytes, Arc<Row>)> + Send>;
 
-/// What is written of a keyspace.
-struct Space {
+/// The parts of a keyspace that a snapshot holds.
+struct KeyspaceParts {
     tag: KeyspaceTag,
     revision: Revision,
     floor: Revision,
@@ -75,8 +92,8 @@ struct Space {
     changes: HistoryIter,
 }
 
-impl Space {
-    fn of<S: Shelf + Send + 'static>(space: &Keyspace<S>) -> Self {
+impl KeyspaceParts {
+    fn of<S: RowStorage + Send + 'static>(space: &Keyspace<S>) -> Self {
         Self {
             tag: space.tag(),
             revision: space.revision(),
@@ -87,17 +104,17 @@ impl Space {
     }
 }
 
-/// Those that there are at the state's feature level, ascending.
-fn spaces(state: &State) -> impl Iterator<Item = Space> {
+/// The keyspaces that exist at the state's feature level, in tag order.
+fn spaces(state: &State) -> impl Iterator<Item = KeyspaceParts> {
     let has = |level| state.head.feature_level >= level;
-    let user = has(feature::KV).then(|| Space::of(state.user.rows()));
-    let leases = has(feature::KV_LEASES).then(|| Space::of(state.user.leases()));
-    let auth = has(feature::KV_AUTH).then(|| Space::of(state.user.auth_rows()));
-    let meta = Space::of(&state.meta);
-    std::iter::once(meta).chain(user).chain(leases).chain(auth)
+    let keys = has(feature::KV).then(|| KeyspaceParts::of(state.kv.rows()));
+    let leases = has(feature::KV_LEASES).then(|| KeyspaceParts::of(state.kv.leases()));
+    let auth = has(feature::KV_AUTH).then(|| KeyspaceParts::of(state.kv.auth_rows()));
+    let meta = KeyspaceParts::of(&state.meta);
+    std::iter::once(meta).chain(keys).chain(leases).chain(auth)
 }
 
-/// What comes next.
+/// The kind of record to write next.
 #[derive(Clone, Copy)]
 enum Stage {
     Header,
@@ -123,7 +140,7 @@ impl Stage {
         }
     }
 
-    /// It has one record; the others have as many as they need, perhaps none.
+    /// Whether the stage has exactly one record. The others have zero or more.
     fn is_single(self) -> bool {
         matches!(self, Self::Header | Self::Trailer)
     }
@@ -132,20 +149,20 @@ impl Stage {
 struct Writer {
     stage: Stage,
     sum: Sum,
-    /// Of the whole state.
+    /// The digest of the whole state.
     digest: u128,
-    /// Until it is written.
+    /// `None` once it has been written.
     header: Option<Record>,
-    /// Of the keyspaces that are not written yet.
+    /// The rows that remain to be written, by keyspace.
     rows: VecDeque<(KeyspaceTag, Peekable<StoredRows>)>,
-    /// Of the keyspaces that are not written yet.
+    /// The changes that remain to be written, by keyspace.
     changes: VecDeque<(KeyspaceTag, Peekable<Changes>)>,
     clients: Clients,
     /// The last client that was written.
     client: Option<ClientId>,
-    /// The last answer that was written.
+    /// The last cached result that was written.
     answer: Option<(ClientId, u64)>,
-    /// Retired clients that were written.
+    /// The number of evicted clients that were written.
     retired: usize,
 }
 
@@ -156,11 +173,11 @@ impl Iterator for Writer {
         loop {
             let record = match self.stage {
                 Stage::Header => self.header.take(),
-                Stage::Rows => self.some_rows(),
-                Stage::Changes => self.some_changes(),
-                Stage::Clients => self.some_clients(),
-                Stage::Answers => self.some_answers(),
-                Stage::Retired => self.some_retired(),
+                Stage::Rows => self.next_rows_record(),
+                Stage::Changes => self.next_changes_record(),
+                Stage::Clients => self.next_clients_record(),
+                Stage::Answers => self.next_results_record(),
+                Stage::Retired => self.next_retired_record(),
                 Stage::Trailer => Some(self.trailer()),
                 Stage::Done => return None,
             };
@@ -177,10 +194,12 @@ impl Iterator for Writer {
 }
 
 impl Writer {
-    fn some_rows(&mut self) -> Option<Record> {
+    fn next_rows_record(&mut self) -> Option<Record> {
         while let Some((tag, rows)) = self.rows.front_mut() {
             let mut batch = Batch::default();
-            while let Some((key, row)) = rows.next_if(|(key, row)| batch.takes(key.len() + row.value.len())) {
+            while let Some((key, row)) =
+                rows.next_if(|(key, row)| batch.try_reserve(key.len() + row.value.len()))
+            {
                 self.sum.rows += 1;
                 let row = Some(v1::Row::from(&*row));
                 batch.items.push(v1::StoredRow { key, row });
@@ -194,10 +213,10 @@ impl Writer {
         None
     }
 
-    fn some_changes(&mut self) -> Option<Record> {
+    fn next_changes_record(&mut self) -> Option<Record> {
         while let Some((tag, changes)) = self.changes.front_mut() {
             let mut batch = Batch::default();
-            while let Some(change) = changes.next_if(|change| batch.takes(change.encoded_len())) {
+            while let Some(change) = changes.next_if(|change| batch.try_reserve(change.encoded_len())) {
                 self.sum.changes += 1;
                 batch.items.push(change);
             }
@@ -210,10 +229,10 @@ impl Writer {
         None
     }
 
-    fn some_clients(&mut self) -> Option<Record> {
+    fn next_clients_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
         while let Some((id, client)) = self.clients.next_after(self.client) {
-            if !batch.takes(32) {
+            if !batch.try_reserve(32) {
                 break;
             }
             batch.items.push(v1::StoredClient {
@@ -228,10 +247,10 @@ impl Writer {
         Some(Record::Clients(v1::SnapshotClients { clients }))
     }
 
-    fn some_answers(&mut self) -> Option<Record> {
+    fn next_results_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
         while let Some((id, sequence, answer)) = self.next_answer() {
-            if !batch.takes(32 + answer.len()) {
+            if !batch.try_reserve(32 + answer.len()) {
                 break;
             }
             batch.items.push(v1::StoredAnswer {
@@ -267,10 +286,10 @@ impl Writer {
         None
     }
 
-    fn some_retired(&mut self) -> Option<Record> {
+    fn next_retired_record(&mut self) -> Option<Record> {
         let mut batch = Batch::default();
         for id in self.clients.retired().skip(self.retired) {
-            if !batch.takes(32) {
+            if !batch.try_reserve(32) {
                 break;
             }
             batch.items.push(id.to_stored());
@@ -285,7 +304,7 @@ impl Writer {
     }
 }
 
-/// The things of one record.
+/// The items of one record.
 struct Batch<T> {
     items: Vec<T>,
     bytes: usize,
@@ -301,13 +320,13 @@ impl<T> Default for Batch<T> {
 }
 
 impl<T> Batch<T> {
-    /// Whether there is room for another; always when it is the first.
-    fn takes(&mut self, bytes: usize) -> bool {
-        let room = self.bytes == 0 || self.bytes + bytes <= RECORD_BYTES;
-        if room {
+    /// Reserves space for an item, and returns whether it fits. The first item always fits.
+    fn try_reserve(&mut self, bytes: usize) -> bool {
+        let fits = self.bytes == 0 || self.bytes + bytes <= RECORD_BYTES;
+        if fits {
             self.bytes += bytes.max(1);
         }
-        room
+        fits
     }
 
     fn finish(self) -> Option<Vec<T>> {
@@ -318,8 +337,8 @@ impl<T> Batch<T> {
 /// The changes of a history, one by one.
 struct Changes {
     sets: HistoryIter,
-    /// The first one's revision, when later ones may refer to earlier ones.
-    told: Option<Revision>,
+    /// The floor of the history, if the feature level lets changes refer to earlier ones.
+    history_start: Option<Revision>,
     /// The set that is being written, and the index of its next change.
     current: Option<(Arc<ChangeSet>, usize)>,
 }
@@ -333,7 +352,7 @@ impl Iterator for Changes {
                 && let Some(change) = set.changes.get(*next)
             {
                 *next += 1;
-                return Some(change_to_format(set.revision, change, self.told));
+                return Some(change_to_format(set.revision, change, self.history_start));
             }
             self.current = Some((self.sets.next()?, 0));
         }

@@ -1,8 +1,8 @@
-//! Compaction of etcd's keys: it takes effect at once, and its memory is freed later, in steps.
+//! Compacts the etcd store. A compaction takes effect at once, and its memory is freed later, in steps.
 //!
-//! Until then the compacted change sets stay below the floor of the history, and their versions stay in the index, where newer
-//! ones hide them. Nothing that a client, a snapshot, the digest or the quota sees depends on how much has been freed. The
-//! counts that they use are differences of running totals.
+//! Until then, the compacted change sets stay below the floor of the history, and their versions stay in the
+//! index, where newer versions hide them. Responses, snapshots, the digest and the quota do not depend on how
+//! much has been freed, because the counts that they use are differences of running totals.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use quorate_types::Revision;
 
-use super::User;
-use super::versions::taken;
+use super::KvStore;
+use super::versions::version_memory_bytes;
 use crate::keyspace::{Change, ChangeSet, History, Row};
 use crate::refusal::Refusal;
 
-/// Changes between two checkpoints of the totals. A compaction adds up fewer than these.
+/// The number of changes between two checkpoints of the totals. A compaction adds up fewer changes than this.
 const CHECKPOINT_CHANGES: usize = 1_024;
 
 /// Sums over all change sets up to some revision.
@@ -35,11 +35,11 @@ impl Totals {
         let mut created_later = BTreeSet::new();
         for change in set.changes.iter().rev() {
             if let Some(before) = superseded(change, set.revision) {
-                self.obsolete_bytes += taken(change.key.len(), Some(before));
+                self.obsolete_bytes += version_memory_bytes(change.key.len(), Some(before));
             }
             // A deletion leaves a version, unless the transaction puts the key again.
             if change.after.is_none() && !created_later.contains(&change.key) {
-                self.obsolete_bytes += taken(change.key.len(), None);
+                self.obsolete_bytes += version_memory_bytes(change.key.len(), None);
             } else if has_deletions && change.before.is_none() {
                 created_later.insert(&change.key);
             }
@@ -58,15 +58,15 @@ fn superseded(change: &Change, revision: Revision) -> Option<&Row> {
 pub(super) struct Compaction {
     written: Totals,
     compacted: Totals,
-    /// By revision, above the compacted one.
+    /// The totals at some revisions above the compacted one.
     checkpoints: OrdMap<u64, Totals>,
     changes_since_checkpoint: usize,
-    /// Changes of the oldest compacted set whose versions are freed.
+    /// The number of changes in the oldest compacted set whose versions have been freed.
     freed_changes: usize,
 }
 
 impl Compaction {
-    /// Counts the newest change set.
+    /// Adds the newest change set to the totals.
     pub(super) fn record(&mut self, set: &ChangeSet) {
         self.written.add(set);
         self.changes_since_checkpoint += set.changes.len();
@@ -97,8 +97,9 @@ impl Compaction {
     }
 }
 
-impl User {
-    /// Makes `revision` the oldest that can be read, and releases the quota of what was overwritten or deleted up to it.
+impl KvStore {
+    /// Makes `revision` the oldest that can be read, and releases the quota of what was overwritten or
+    /// deleted up to it.
     pub(crate) fn compact(&mut self, revision: u64) -> Result<(), Refusal> {
         if revision <= self.compacted().0 {
             let floor = self.compacted().0;
@@ -109,11 +110,23 @@ impl User {
         }
         let (history, floor) = (self.rows.history(), Revision(revision).next());
         let dropped = self.compaction.advance(history, Revision(revision));
-        self.tail.take(history.between(history.floor(), floor));
+        self.tail.extend(history.between(history.floor(), floor));
         self.rows
             .raise_floor(floor, dropped.changes, dropped.history_bytes);
         self.versions.release(dropped.obsolete_bytes);
         Ok(())
+    }
+
+    /// The changes of the compacted revision itself, if they are known.
+    pub(crate) fn compacted_set(&self) -> Option<Arc<ChangeSet>> {
+        self.tail.since(self.compacted()).next()
+    }
+
+    /// Sets the changes of the compacted revision, in a store that was just restored.
+    pub(crate) fn restore_compacted_set(&mut self, changes: Vec<Change>) {
+        let revision = self.compacted();
+        self.tail
+            .extend([Arc::new(ChangeSet { revision, changes })].iter());
     }
 
     /// Whether compacted history is still in memory.
@@ -121,8 +134,9 @@ impl User {
         self.rows.history().oldest_compacted().is_some()
     }
 
-    /// Removes the versions of up to `changes_max` compacted changes, and returns the sets that are finished. The oldest go first,
-    /// because removing a deletion would otherwise uncover an older version.
+    /// Removes the versions of up to `changes_max` compacted changes, and returns the change sets that are
+    /// completely freed. The oldest go first, because removing a deletion would otherwise uncover an older
+    /// version.
     pub(crate) fn free_compacted(&mut self, changes_max: usize) -> Vec<Arc<ChangeSet>> {
         let (mut left, mut finished) = (changes_max, Vec::new());
         while left > 0

@@ -1,17 +1,17 @@
-//! What a read will cost, found without building its result.
+//! Estimates the cost of a read without building its result.
 
 use bytes::Bytes;
 
-use super::range::{fetched_max, is_wanted};
-use super::{User, bounds};
+use super::range::{fetched_max, matches_filters};
+use super::{KvStore, bounds};
 use crate::domain::kv::{KvOp, KvRange, KvTxn};
 
 /// An upper bound on the size of a result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KvCost {
-    /// Rows that are collected for it. A sorted range collects more than its limit.
+    /// The number of rows collected. A sorted range collects more than its limit.
     pub rows: usize,
-    /// Bytes of the keys and values in it.
+    /// The size of the keys and values, in bytes.
     pub bytes: usize,
 }
 
@@ -31,12 +31,13 @@ impl KvCost {
     }
 }
 
-impl User {
-    /// Takes the keys that `range` visits from `keys_left`. `None` if they are more.
+impl KvStore {
+    /// Subtracts the number of keys that `range` visits from `keys_left`. Returns `None` if it visits more.
     pub(crate) fn visit_range(&self, range: &KvRange, keys_left: usize) -> Option<usize> {
         let is_past = range.revision != 0 && range.revision < self.revision().0;
         if is_past && !range.range_end.is_empty() {
-            // It also steps over keys that were deleted, or created later. There are no more keys than versions.
+            // A read at an old revision also visits keys that were deleted, or created later. The number of
+            // versions is an upper bound.
             let covered = bounds(&range.key, &range.range_end).into_iter();
             let versions = covered.flat_map(|covered| self.versions.between(covered));
             return keys_left.checked_sub(versions.take(keys_left.saturating_add(1)).count());
@@ -44,7 +45,7 @@ impl User {
         self.visit(&range.key, &range.range_end, keys_left)
     }
 
-    /// The same for the compares and the ranges of both branches.
+    /// Like [`Self::visit_range`], for the compares and the ranges of both branches.
     pub(crate) fn visit_txn(&self, txn: &KvTxn, keys_left: usize) -> Option<usize> {
         let mut compares = txn.compares.iter();
         let left = compares.try_fold(keys_left, |left, compare| {
@@ -62,19 +63,19 @@ impl User {
         keys_left.checked_sub(match range_end {
             [] => 1,
             _ => self
-                .present(key, range_end)
+                .current_rows(key, range_end)
                 .take(keys_left.saturating_add(1))
                 .count(),
         })
     }
 
-    /// Nothing for a revision that cannot be read.
+    /// The cost is zero if the revision cannot be read.
     pub(crate) fn range_cost(&self, range: &KvRange) -> KvCost {
         let (mut cost, mut largest) = (KvCost::default(), 0);
         if range.count_only || self.check_revision(range.revision).is_err() {
             return cost;
         }
-        let wanted = self.rows_of(range).filter(|(_, row)| is_wanted(range, row));
+        let wanted = self.rows_of(range).filter(|(_, row)| matches_filters(range, row));
         for (key, row) in wanted.take(fetched_max(range)) {
             let bytes = key.len() + if range.keys_only { 0 } else { row.value.len() };
             cost = cost.plus(KvCost { rows: 1, bytes });
@@ -86,7 +87,8 @@ impl User {
         cost
     }
 
-    /// Of the ranges and previous values in the costlier branch, if each saw `revision`; 0 is the present one.
+    /// The cost of the ranges and previous values in the more expensive branch, if each is read at
+    /// `revision`; 0 means the current revision.
     pub(crate) fn txn_cost(&self, txn: &KvTxn, revision: u64) -> KvCost {
         let previous = |key: &Bytes, range_end: &Bytes| {
             self.range_cost(&KvRange {

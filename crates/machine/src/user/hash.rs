@@ -1,10 +1,11 @@
-//! The hash of etcd's keys as they stood at a revision, in steps.
+//! Hashes the etcd keys at a revision, in bounded steps.
 //!
-//! Promises: it depends on nothing but the keys and their rows at that revision, so replicas that have the same give the
-//! same, whatever each has compacted or written since; it is computed from the rows themselves and not from the digest that
-//! is kept beside them, so that it finds a row that is not what it was. A step is short, however many keys and versions
-//! there are, and however large: whoever runs it hands out others' turns in between. Left out on purpose: etcd's own hash,
-//! which covers how its pages are laid out.
+//! The hash depends only on the revision and its rows, so replicas agree regardless of what each has
+//! compacted or written since. It is computed from the rows and not from their running digest, so it detects
+//! a corrupted row. Each step is short, whatever the number and size of the versions, so that the caller can
+//! yield between steps.
+//!
+//! The result differs from etcd's hash, which depends on etcd's storage layout.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,59 +13,59 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_types::Revision;
 
-use super::User;
+use super::KvStore;
 use super::versions::{ByKey, Version};
 use crate::digest;
 use crate::keyspace::{KeyspaceTag, Row, RowRef};
 
-/// Versions that one step looks at, at most.
+/// The maximum number of versions that one step visits.
 const STEP_VERSIONS: usize = 1_024;
-/// A step that has hashed this many bytes of keys and values is over.
+/// A step ends once it has hashed this many bytes of keys and values.
 const STEP_BYTES: usize = 1 << 20;
 
-/// See the module. It owns what it reads: writes may go on.
+/// A hash computation in progress. It has its own view of the versions, so writes can continue.
 #[derive(Debug, Clone)]
 pub struct KvHash {
     versions: ByKey,
     revision: Revision,
     compacted: Revision,
-    /// Versions that were looked at.
+    /// The last version visited.
     after: Bound<Version>,
-    /// What stands under the key of the last of them.
-    stands: Option<(Bytes, Arc<Row>)>,
-    /// Of the rows of all keys before.
+    /// The row at `revision`, so far, of the key that was visited last.
+    pending_row: Option<(Bytes, Arc<Row>)>,
+    /// The sum of the row digests of all earlier keys.
     sum: u128,
 }
 
 impl KvHash {
-    /// Of the keys at a revision that can be read.
-    pub(super) fn new(user: &User, revision: Revision) -> Self {
+    /// `revision` must be readable.
+    pub(super) fn new(store: &KvStore, revision: Revision) -> Self {
         Self {
-            versions: user.versions.by_key().clone(),
+            versions: store.versions.by_key().clone(),
             revision,
-            compacted: user.compacted(),
+            compacted: store.compacted(),
             after: Bound::Unbounded,
-            stands: None,
+            pending_row: None,
             sum: 0,
         }
     }
 
-    /// The revision whose keys it is of.
+    /// The revision that is hashed.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The oldest revision that could be read when it began.
+    /// The compacted revision when the computation started.
     #[must_use]
     pub fn compacted(&self) -> Revision {
         self.compacted
     }
 
-    /// Goes on for a moment; gives the hash when everything was looked at.
+    /// Runs one step. Returns the hash once every version has been visited.
     pub fn step(&mut self) -> Option<u32> {
         let mut bytes = 0;
-        // A clone shares everything; it leaves the rest of the hash to be changed meanwhile.
+        // Iterate over an O(1) clone, so that `self` can be changed in the loop.
         let versions = self.versions.clone();
         let next = versions.range((self.after.clone(), Bound::Unbounded));
         let mut last = None;
@@ -72,11 +73,15 @@ impl KvHash {
             if seen == STEP_VERSIONS || bytes >= STEP_BYTES {
                 break;
             }
-            if self.stands.as_ref().is_some_and(|(key, _)| *key != version.key) {
-                bytes += self.settle();
+            if self
+                .pending_row
+                .as_ref()
+                .is_some_and(|(key, _)| *key != version.key)
+            {
+                bytes += self.finish_key();
             }
             if version.revision <= self.revision.0 {
-                self.stands = row.as_ref().map(|row| (version.key.clone(), Arc::clone(row)));
+                self.pending_row = row.as_ref().map(|row| (version.key.clone(), Arc::clone(row)));
             }
             last = Some(version);
         }
@@ -84,17 +89,17 @@ impl KvHash {
             self.after = Bound::Excluded(last.clone());
             return None;
         }
-        self.settle();
+        self.finish_key();
         let [.., a, b, c, d] = digest::keys(self.revision, self.sum).to_be_bytes();
         Some(u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// Adds what stands under a key of which nothing more comes; tells how many bytes that was.
-    fn settle(&mut self) -> usize {
-        let Some((key, row)) = self.stands.take() else {
+    /// Adds the row of a key whose versions have all been visited. Returns the number of bytes hashed.
+    fn finish_key(&mut self) -> usize {
+        let Some((key, row)) = self.pending_row.take() else {
             return 0;
         };
-        let digest = digest::row(KeyspaceTag::User, &key, RowRef::new(&row));
+        let digest = digest::row(KeyspaceTag::Kv, &key, RowRef::new(&row));
         self.sum = self.sum.wrapping_add(digest);
         key.len() + row.value.len()
     }
@@ -103,90 +108,90 @@ impl KvHash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::Written;
+    use crate::keyspace::RowWrite;
     use crate::refusal::Refusal;
 
-    fn put(user: &mut User, key: &str, value: &str, lease: i64) {
+    fn put(store: &mut KvStore, key: &str, value: &str, lease: i64) {
         let value = Bytes::copy_from_slice(value.as_bytes());
-        user.put(Bytes::copy_from_slice(key.as_bytes()), Written { value, lease });
-        user.close();
+        store.put(Bytes::copy_from_slice(key.as_bytes()), RowWrite { value, lease });
+        store.close();
     }
 
-    fn delete(user: &mut User, key: &'static str) {
-        user.delete(Bytes::from(key));
-        user.close();
+    fn delete(store: &mut KvStore, key: &'static str) {
+        store.delete(Bytes::from(key));
+        store.close();
     }
 
-    /// Revisions 2 to 7.
-    fn story() -> User {
-        let mut user = User::new();
-        put(&mut user, "a", "1", 0);
-        put(&mut user, "b", "1", 0);
-        put(&mut user, "a", "2", 0);
-        delete(&mut user, "b");
-        put(&mut user, "c", "1", 5);
-        put(&mut user, "b", "2", 0);
-        user
+    /// A store with writes at revisions 2 to 7.
+    fn sample_store() -> KvStore {
+        let mut store = KvStore::new();
+        put(&mut store, "a", "1", 0);
+        put(&mut store, "b", "1", 0);
+        put(&mut store, "a", "2", 0);
+        delete(&mut store, "b");
+        put(&mut store, "c", "1", 5);
+        put(&mut store, "b", "2", 0);
+        store
     }
 
-    fn whole(mut hash: KvHash) -> u32 {
+    fn finish(mut hash: KvHash) -> u32 {
         loop {
-            if let Some(whole) = hash.step() {
-                assert_eq!(hash.step(), Some(whole), "asking again changes nothing");
-                return whole;
+            if let Some(value) = hash.step() {
+                assert_eq!(hash.step(), Some(value), "another step changes nothing");
+                return value;
             }
         }
     }
 
-    fn at(user: &User, revision: u64) -> u32 {
-        whole(user.hash(revision).expect("a revision that is kept"))
+    fn hash_at(store: &KvStore, revision: u64) -> u32 {
+        finish(store.hash(revision).expect("a revision that is kept"))
     }
 
     #[test]
-    fn a_revision_has_its_hash_whatever_is_compacted_or_written_later() {
-        let first = story();
-        let hashes: Vec<u32> = (1..=7).map(|revision| at(&first, revision)).collect();
-        assert_eq!(at(&first, 0), hashes[6], "the present one");
+    fn hash_of_a_revision_ignores_later_writes_and_compactions() {
+        let first = sample_store();
+        let hashes: Vec<u32> = (1..=7).map(|revision| hash_at(&first, revision)).collect();
+        assert_eq!(hash_at(&first, 0), hashes[6], "the present one");
         let mut different = hashes.clone();
         different.sort_unstable();
         different.dedup();
         assert_eq!(different.len(), hashes.len(), "{hashes:?}");
         for compacted in 1..=7 {
-            let mut user = story();
-            user.compact(compacted).expect("a revision that is kept");
-            put(&mut user, "d", "1", 0);
-            delete(&mut user, "a");
+            let mut store = sample_store();
+            store.compact(compacted).expect("a revision that is kept");
+            put(&mut store, "d", "1", 0);
+            delete(&mut store, "a");
             for revision in compacted..=7 {
                 let want = hashes[usize::try_from(revision).expect("small") - 1];
-                assert_eq!(at(&user, revision), want, "{revision} after {compacted}");
-                let hash = user.hash(revision).expect("kept");
+                assert_eq!(hash_at(&store, revision), want, "{revision} after {compacted}");
+                let hash = store.hash(revision).expect("kept");
                 assert_eq!(
                     (hash.revision().0, hash.compacted().0),
                     (revision, compacted),
-                    "it says what it is of"
+                    "the hash reports its revisions"
                 );
             }
         }
     }
 
     #[test]
-    fn everything_that_etcd_shows_of_a_key_counts() {
-        let of = |writes: &[(&str, &str, i64)]| {
-            let mut user = User::new();
+    fn every_field_of_a_key_affects_the_hash() {
+        let hash_of = |writes: &[(&str, &str, i64)]| {
+            let mut store = KvStore::new();
             for (key, value, lease) in writes {
-                put(&mut user, key, value, *lease);
+                put(&mut store, key, value, *lease);
             }
-            at(&user, 0)
+            hash_at(&store, 0)
         };
         let hashes = [
-            of(&[]),
-            of(&[("a", "1", 0)]),
-            of(&[("b", "1", 0)]),
-            of(&[("a", "2", 0)]),
-            of(&[("a", "1", 7)]),
-            of(&[("a", "1", 0), ("a", "1", 0)]),
-            of(&[("a", "1", 0), ("b", "1", 0)]),
-            of(&[("b", "1", 0), ("a", "1", 0)]),
+            hash_of(&[]),
+            hash_of(&[("a", "1", 0)]),
+            hash_of(&[("b", "1", 0)]),
+            hash_of(&[("a", "2", 0)]),
+            hash_of(&[("a", "1", 7)]),
+            hash_of(&[("a", "1", 0), ("a", "1", 0)]),
+            hash_of(&[("a", "1", 0), ("b", "1", 0)]),
+            hash_of(&[("b", "1", 0), ("a", "1", 0)]),
         ];
         for (index, hash) in hashes.iter().enumerate() {
             assert!(!hashes[..index].contains(hash), "{index}: {hashes:?}");
@@ -194,37 +199,37 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_cannot_be_read_has_none() {
-        let mut user = story();
-        user.compact(4).expect("kept");
-        let refused = |revision| user.hash(revision).map(|_| ()).expect_err("not there");
-        assert_eq!(refused(3), Refusal::KvCompacted { floor: 4 });
-        assert_eq!(refused(8), Refusal::KvFutureRevision { revision: 8 });
+    fn compacted_and_future_revisions_cannot_be_hashed() {
+        let mut store = sample_store();
+        store.compact(4).expect("kept");
+        let error_at = |revision| store.hash(revision).map(|_| ()).expect_err("not there");
+        assert_eq!(error_at(3), Refusal::KvCompacted { floor: 4 });
+        assert_eq!(error_at(8), Refusal::KvFutureRevision { revision: 8 });
     }
 
     #[test]
     fn a_step_is_bounded_in_versions_and_in_bytes() {
-        let mut many = User::new();
+        let mut many = KvStore::new();
         for number in 0..3 * STEP_VERSIONS {
-            // Versions of one key, and keys that are gone, count as well as keys that are there.
+            // Old versions count towards the limit, as current keys do.
             put(&mut many, &format!("k{}", number % 7), "v", 0);
         }
-        let mut large = User::new();
+        let mut large = KvStore::new();
         for number in 0..8 {
             put(&mut large, &format!("k{number}"), &"v".repeat(STEP_BYTES / 2), 0);
         }
-        for (case, user, least) in [("versions", many, 3), ("bytes", large, 4)] {
-            let mut hash = user.hash(0).expect("kept");
+        for (case, store, least) in [("versions", many, 3), ("bytes", large, 4)] {
+            let mut hash = store.hash(0).expect("kept");
             let steps = std::iter::from_fn(|| hash.step().is_none().then_some(())).count();
             assert!((least..least + 3).contains(&steps), "{case}: {steps}");
         }
     }
 
     #[test]
-    fn it_is_pinned() {
-        // Replicas of two releases are compared by it.
+    fn hash_values_are_pinned() {
+        // Replicas that run different releases compare this hash.
         assert_eq!(
-            (at(&User::new(), 0), at(&story(), 0)),
+            (hash_at(&KvStore::new(), 0), hash_at(&sample_store(), 0)),
             (1_767_587_193, 2_644_962_588)
         );
     }

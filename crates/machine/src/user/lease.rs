@@ -1,10 +1,9 @@
-//! etcd's leases: which there are, and which keys die with each.
+//! The table of etcd leases, and the index from each lease to its keys.
 //!
-//! Promises: a lease that is granted, ends and is granted again under the same id is told apart from its predecessor
-//! ([`KvGrant`]), so that an expiry on its way to the old one cannot hit the new one; the keys of a lease are found without
-//! scanning. Left out on purpose: how much time is left, which is soft state of the leader, like that of sessions
-//! ([`crate::lease`]). Those have ids that the machine gives out; these have ids that clients choose, hence a table of
-//! their own.
+//! A [`KvGrant`] distinguishes two grants of the same lease id, so that an expiry in flight for the old grant
+//! cannot end the new one. The leader tracks the remaining time in memory, as it does for sessions
+//! ([`crate::lease`]). These leases have their own table because clients choose their ids, while the state
+//! machine allocates those of sessions.
 
 use std::sync::Arc;
 
@@ -14,17 +13,17 @@ use prost::Message;
 use quorate_format::v1;
 use quorate_types::Revision;
 
-use crate::keyspace::{Change, History, Keyspace, KeyspaceTag, Row, Whole};
+use crate::keyspace::{Change, History, Keyspace, KeyspaceTag, Row, SharedRows};
 
-/// Revision of a table that never had a lease.
+/// The revision of the lease table before the first grant.
 const FIRST: Revision = Revision(1);
 
-/// A lease.
+/// An etcd lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KvLease {
-    /// Which.
+    /// The lease id, and the revision of its grant.
     pub grant: KvGrant,
-    /// Its time to live, seconds.
+    /// The TTL in seconds.
     pub ttl_s: u64,
 }
 
@@ -33,26 +32,26 @@ pub struct KvLease {
 pub struct KvGrant {
     /// The lease's id; never 0.
     pub lease: i64,
-    /// The revision of the leases (not of the keys) that granted it.
+    /// The revision of the lease table, not of the keys, at which the lease was granted.
     pub granted: Revision,
 }
 
-/// All leases at some moment; a clone costs the same whatever the size, and keeps nothing but leases in memory.
+/// The lease table. Cloning is O(1), and a clone keeps only leases in memory.
 #[derive(Debug, Clone)]
 pub struct KvLeases {
-    rows: Keyspace<Whole>,
+    rows: Keyspace<SharedRows>,
 }
 
-/// What became of a lease between two moments.
+/// A difference between two versions of the lease table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvLeaseNews {
     Granted(KvLease),
     Ended(KvGrant),
 }
 
 impl KvLeases {
-    /// It moves whenever a lease is granted or ends.
+    /// The revision of the table, which rises whenever a lease is granted or ends.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.rows.revision()
@@ -71,40 +70,39 @@ impl KvLeases {
         read(lease, row)
     }
 
-    /// By id.
+    /// All leases, in id order.
     pub fn iter(&self) -> impl Iterator<Item = KvLease> + use<'_> {
         let rows = self.rows.rows().iter();
         rows.filter_map(|(key, row)| read(id(key)?, row))
     }
 
-    /// What has happened since `before`. It costs what has changed, not what there is.
+    /// The grants and ends of leases since `before`. The cost is proportional to the number of differences.
     pub fn news<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = KvLeaseNews> + use<'a> {
-        self.rows.differences(&before.rows).flat_map(|(key, then, now)| {
+        self.rows.differences(&before.rows).flat_map(|(key, old, new)| {
             let lease = |row: Option<&Arc<Row>>| read(id(key)?, row?);
-            let ended = lease(then).map(|lease| KvLeaseNews::Ended(lease.grant));
-            let granted = lease(now).map(KvLeaseNews::Granted);
+            let ended = lease(old).map(|lease| KvLeaseNews::Ended(lease.grant));
+            let granted = lease(new).map(KvLeaseNews::Granted);
             ended.into_iter().chain(granted)
         })
     }
 }
 
-/// See the module.
+/// The lease table, with an index of the keys attached to each lease.
 #[derive(Debug, Clone)]
 pub(super) struct Leases {
     table: KvLeases,
-    /// Lease and key, for every key that has a lease.
+    /// The lease id and the key, for every key that has a lease.
     attached: OrdSet<(i64, Bytes)>,
 }
 
 impl Leases {
-    /// Without leases.
     pub(super) fn new() -> Self {
-        Self::from_parts(FIRST, Whole::new(), &Whole::new())
+        Self::from_parts(FIRST, SharedRows::new(), &SharedRows::new())
     }
 
-    /// From the parts of a snapshot; what is attached follows from the keys.
-    pub(super) fn from_parts(revision: Revision, leases: Whole, keys: &Whole) -> Self {
-        // No history is kept: who follows the leases compares.
+    /// Restores from a snapshot, and rebuilds the index from `keys`.
+    pub(super) fn from_parts(revision: Revision, leases: SharedRows, keys: &SharedRows) -> Self {
+        // No history is needed, because readers compare two versions of the table.
         let history = History::restored(revision.next(), []);
         let leased = keys.iter().filter(|(_, row)| row.lease != 0);
         Self {
@@ -119,11 +117,11 @@ impl Leases {
         &self.table
     }
 
-    pub(super) fn rows(&self) -> &Keyspace<Whole> {
+    pub(super) fn rows(&self) -> &Keyspace<SharedRows> {
         &self.table.rows
     }
 
-    /// Grants a lease; there is none of this id.
+    /// Grants a lease. The id must be unused.
     pub(super) fn grant(&mut self, lease: i64, ttl_s: u64) -> KvLease {
         let row = v1::KvLeaseRow { ttl_s }.encode_to_vec();
         self.write(lease, Some(Bytes::from(row)));
@@ -134,7 +132,7 @@ impl Leases {
         }
     }
 
-    /// Ends a lease. Its keys are the caller's to delete.
+    /// Removes a lease. The caller must delete its keys.
     pub(super) fn end(&mut self, lease: i64) {
         self.write(lease, None);
     }
@@ -142,24 +140,24 @@ impl Leases {
     fn write(&mut self, lease: i64, row: Option<Bytes>) {
         let rows = &mut self.table.rows;
         rows.commit(vec![(Bytes::copy_from_slice(&key(lease)), row)]);
-        rows.forget(rows.revision().next());
+        rows.discard_history_before(rows.revision().next());
     }
 
-    /// The keys that die with a lease, ascending.
+    /// The keys attached to a lease, in ascending order.
     pub(super) fn keys(&self, lease: i64) -> impl Iterator<Item = &Bytes> + use<'_> {
         self.attached
             .range((lease, Bytes::new())..)
-            .take_while(move |(of, _)| *of == lease)
+            .take_while(move |(attached_to, _)| *attached_to == lease)
             .map(|(_, key)| key)
     }
 
-    /// All keys that die with some lease.
+    /// All keys that are attached to any lease.
     pub(super) fn leased_keys(&self) -> impl Iterator<Item = &Bytes> + use<'_> {
         self.attached.iter().map(|(_, key)| key)
     }
 
-    /// Follows a change of a key.
-    pub(super) fn follow(&mut self, change: &Change) {
+    /// Updates the index after a key has changed.
+    pub(super) fn update_index(&mut self, change: &Change) {
         let lease = |row: &Option<Arc<Row>>| row.as_ref().map_or(0, |row| row.lease);
         let (before, after) = (lease(&change.before), lease(&change.after));
         if before == after {
@@ -173,20 +171,24 @@ impl Leases {
         }
     }
 
-    /// Whether what is kept up to date is what follows from the keys, whose leases all exist.
-    pub(super) fn fit(&self, keys: &Whole) -> bool {
+    /// Whether the index matches `keys`, every attached lease exists, and the table decodes and matches its
+    /// digest.
+    pub(super) fn is_consistent(&self, keys: &SharedRows) -> bool {
         let rows = self.rows();
-        let again = Self::from_parts(rows.revision(), Whole::new(), keys);
-        let exist = self
+        let rebuilt = Self::from_parts(rows.revision(), SharedRows::new(), keys);
+        let all_exist = self
             .attached
             .iter()
             .all(|(lease, _)| self.table.get(*lease).is_some());
-        let readable = self.table.iter().count() == rows.len();
-        again.attached == self.attached && exist && readable && rows.digest() == rows.recomputed_digest()
+        let all_decode = self.table.iter().count() == rows.len();
+        rebuilt.attached == self.attached
+            && all_exist
+            && all_decode
+            && rows.digest() == rows.recomputed_digest()
     }
 }
 
-/// Ascending as the numbers are.
+/// Flips the sign bit, so that keys sort in the order of the signed ids.
 fn key(lease: i64) -> [u8; 8] {
     (lease.cast_unsigned() ^ (1 << 63)).to_be_bytes()
 }
@@ -225,25 +227,25 @@ mod tests {
     }
 
     #[test]
-    fn news_are_what_has_changed() {
+    fn diff_reports_granted_and_ended_leases() {
         let mut leases = Leases::new();
         let empty = leases.table().clone();
         let (one, two) = (leases.grant(1, 5), leases.grant(2, 6));
         let both = leases.table().clone();
         leases.end(1);
-        let again = leases.grant(1, 5);
+        let regranted = leases.grant(1, 5);
         leases.end(2);
         let now = leases.table().clone();
-        assert_ne!(one.grant, again.grant);
+        assert_ne!(one.grant, regranted.grant);
         let news = |now: &KvLeases, before: &KvLeases| now.news(before).collect::<Vec<_>>();
         use KvLeaseNews::{Ended, Granted};
         assert_eq!(news(&both, &empty), [Granted(one), Granted(two)]);
         assert_eq!(
             news(&now, &both),
-            [Ended(one.grant), Granted(again), Ended(two.grant)]
+            [Ended(one.grant), Granted(regranted), Ended(two.grant)]
         );
         assert_eq!(news(&now, &now), []);
-        assert_eq!((now.get(1), now.get(2)), (Some(again), None));
+        assert_eq!((now.get(1), now.get(2)), (Some(regranted), None));
         assert!(now.revision() > both.revision());
     }
 }

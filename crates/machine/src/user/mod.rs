@@ -1,13 +1,14 @@
-//! etcd's keys: what there is, and what there was since the last compaction.
+//! The etcd store: keys with their versions since the last compaction, leases, users and roles.
 //!
-//! Promises: a read at a revision gives what a read then would have given, for every revision that is not compacted; a
-//! write is seen by the reads behind it in the same transaction; a clone costs the same whatever the size. Revisions are
-//! etcd's: an empty keyspace is at 1, each transaction that changes something makes one. Left out on purpose: what a
-//! transaction may ask ([`crate::domain::kv`]), and leases' clocks.
-//! Every key's lease exists, and a lease's keys go with it.
+//! A read at any revision that is not compacted returns what it would have returned at the time. A read in a
+//! transaction sees that transaction's earlier writes. As in etcd, an empty store is at revision 1, and each
+//! transaction that changes a key creates one revision. Every attached lease exists, and a lease's keys are
+//! deleted with it.
 //!
-//! Old versions are kept beside the rows and not in them, so that a key that is written a million times between two
-//! compactions costs each write the same.
+//! [`crate::domain::kv`] validates and executes commands. The leader keeps the lease timers.
+//!
+//! Old versions are kept in a separate index and not in the rows, so that a write does not get slower when
+//! its key has a million versions.
 
 mod auth;
 mod compaction;
@@ -24,14 +25,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_types::Revision;
 
-use crate::keyspace::{Change, ChangeSet, Compacted, History, Keyspace, KeyspaceTag, Row, Whole, Written};
+use crate::keyspace::{
+    Change, ChangeSet, Compacted, History, Keyspace, KeyspaceTag, Row, RowWrite, SharedRows,
+};
 use crate::refusal::Refusal;
 use compaction::Compaction;
 use lease::Leases;
 use tail::Tail;
-use versions::{Versions, taken_by_key};
+use versions::{Versions, key_memory_bytes};
 
-pub(crate) use auth::{AuthWrite, Head as AuthHead, is_secret};
+pub(crate) use auth::{AuthWrite, Head as AuthHead, is_valid_secret};
 pub use auth::{
     KV_ROOT, KvAccess, KvAuth, KvCaller, KvNeed, KvPassword, KvPasswordKind, KvPermission, KvSecret, KvUser,
 };
@@ -41,32 +44,31 @@ pub use cost::KvCost;
 pub use hash::KvHash;
 pub(crate) use range::Overlay;
 
-/// Revision of a keyspace that was never written.
+/// The revision of an empty store.
 const FIRST: Revision = Revision(1);
 
-/// See the module.
+/// The state behind the etcd API. Cloning is O(1).
 #[derive(Debug, Clone)]
-pub(crate) struct User {
-    rows: Keyspace<Whole>,
-    /// Every version since the last compaction, and the one that stood then.
+pub(crate) struct KvStore {
+    rows: Keyspace<SharedRows>,
+    /// Every version since the last compaction, and the version of each key that was current then.
     versions: Versions,
-    /// Bytes that the present keys take beside their versions.
+    /// The memory size of the current keys, not counting their versions.
     key_bytes: u64,
-    /// Of the transaction that is going on.
+    /// The changes of the open transaction.
     changes: Vec<Change>,
     leases: Leases,
-    /// Shared until it changes, so that a write of a key costs the same whether there are users or not.
+    /// Copied only when it changes, so that users and roles add no cost to writing a key.
     auth: Arc<KvAuth>,
-    /// What the history has lost last.
+    /// The most recently compacted change sets.
     tail: Tail,
     compaction: Compaction,
 }
 
-impl User {
-    /// Without keys.
+impl KvStore {
     pub(crate) fn new() -> Self {
         Self {
-            rows: Keyspace::new(KeyspaceTag::User, FIRST, FIRST),
+            rows: Keyspace::new(KeyspaceTag::Kv, FIRST, FIRST),
             versions: Versions::default(),
             key_bytes: 0,
             changes: Vec::new(),
@@ -77,34 +79,34 @@ impl User {
         }
     }
 
-    /// From the parts of a snapshot. The versions follow from the rows and the history. `None` when a user or a role cannot be
-    /// read.
+    /// Restores from a snapshot, and rebuilds the versions from the rows and the history. Returns `None` if a
+    /// user or a role cannot be decoded.
     pub(crate) fn from_parts(
         revision: Revision,
-        rows: Whole,
+        rows: SharedRows,
         history: History,
-        (leases_revision, leases): (Revision, Whole),
-        (auth_revision, auth): (Revision, Whole),
+        (leases_revision, leases): (Revision, SharedRows),
+        (auth_revision, auth): (Revision, SharedRows),
     ) -> Option<Self> {
         let (mut versions, mut compaction) = (Versions::default(), Compaction::default());
         for (key, row) in &rows {
-            versions.keep(key.clone(), row.mod_revision, Some(Arc::clone(row)));
+            versions.insert(key.clone(), row.mod_revision, Some(Arc::clone(row)));
         }
-        // In their order: a transaction may delete a key and put it again, and the last write stands.
+        // Order matters: a transaction may delete a key and put it again, and the last write wins.
         for set in history.all() {
             compaction.record(&set);
             for change in &set.changes {
                 if let Some(before) = &change.before {
-                    versions.keep(change.key.clone(), before.mod_revision, Some(Arc::clone(before)));
+                    versions.insert(change.key.clone(), before.mod_revision, Some(Arc::clone(before)));
                 }
-                versions.keep(change.key.clone(), set.revision, change.after.clone());
+                versions.insert(change.key.clone(), set.revision, change.after.clone());
             }
         }
         Some(Self {
-            key_bytes: rows.keys().map(|key| taken_by_key(key.len())).sum(),
+            key_bytes: rows.keys().map(|key| key_memory_bytes(key.len())).sum(),
             leases: Leases::from_parts(leases_revision, leases, &rows),
             auth: Arc::new(KvAuth::from_parts(auth_revision, auth)?),
-            rows: Keyspace::from_parts(KeyspaceTag::User, revision, rows, history),
+            rows: Keyspace::from_parts(KeyspaceTag::Kv, revision, rows, history),
             versions,
             changes: Vec::new(),
             tail: Tail::default(),
@@ -112,12 +114,12 @@ impl User {
         })
     }
 
-    /// The present rows, and the history.
-    pub(crate) fn rows(&self) -> &Keyspace<Whole> {
+    /// The current rows and their history.
+    pub(crate) fn rows(&self) -> &Keyspace<SharedRows> {
         &self.rows
     }
 
-    /// The revision as the transaction that is going on sees it: the next one once it has changed something.
+    /// The revision that the open transaction sees. After its first write, that is the next revision.
     pub(crate) fn revision(&self) -> Revision {
         match self.changes.is_empty() {
             true => self.rows.revision(),
@@ -125,23 +127,23 @@ impl User {
         }
     }
 
-    /// Bytes that the keys and their versions take in memory, roughly.
+    /// The approximate memory size of the keys and their versions, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.versions.bytes() + self.key_bytes
     }
 
-    /// The oldest revision that can be read; 0 while nothing was compacted.
+    /// The oldest revision that can be read; 0 before the first compaction.
     pub(crate) fn compacted(&self) -> Revision {
         Revision(self.rows.history().floor().0 - 1)
     }
 
-    /// The first revision whose changes can still be had.
+    /// The first revision whose changes are still available.
     pub(crate) fn history_floor(&self) -> Revision {
         let floor = self.rows.history().floor();
         self.tail.first().map_or(floor, |first| first.min(floor))
     }
 
-    /// Changes from `from` on, those among them that a compaction has forgotten just now.
+    /// The changes from revision `from` on, including recently compacted ones that are still in the tail.
     pub(crate) fn history(
         &self,
         from: Revision,
@@ -155,7 +157,7 @@ impl User {
         Ok(self.tail.since(from).chain(kept))
     }
 
-    /// Whether a read at `revision` can be answered; 0 stands for the present one.
+    /// Checks that `revision` is neither compacted nor in the future; 0 means the current revision.
     pub(crate) fn check_revision(&self, revision: u64) -> Result<(), Refusal> {
         if revision > self.revision().0 {
             return Err(Refusal::KvFutureRevision { revision });
@@ -167,7 +169,7 @@ impl User {
         Ok(())
     }
 
-    /// The hash of the keys as they stood at `revision`; 0 stands for the present one.
+    /// Starts hashing the keys at `revision`; 0 means the current revision.
     pub(crate) fn hash(&self, revision: u64) -> Result<KvHash, Refusal> {
         self.check_revision(revision)?;
         let revision = match revision {
@@ -177,13 +179,13 @@ impl User {
         Ok(KvHash::new(self, revision))
     }
 
-    /// The present row under a key.
+    /// The current row of a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<Row>> {
         self.rows.get(key)
     }
 
-    /// The present rows of a range, ascending.
-    pub(crate) fn present<'a>(
+    /// The current rows of a range, in key order.
+    pub(crate) fn current_rows<'a>(
         &'a self,
         key: &'a [u8],
         range_end: &'a [u8],
@@ -193,8 +195,8 @@ impl User {
             .flat_map(|bounds| self.rows.between(bounds))
     }
 
-    /// The rows of a range as they stood at `revision`, ascending.
-    fn past<'a>(
+    /// The rows of a range at `revision`, in key order.
+    fn rows_at<'a>(
         &'a self,
         key: &'a [u8],
         range_end: &'a [u8],
@@ -203,32 +205,33 @@ impl User {
         let bounds = bounds(key, range_end);
         bounds
             .into_iter()
-            .flat_map(move |bounds| self.versions.standing(bounds, revision))
+            .flat_map(move |bounds| self.versions.rows_at(bounds, revision))
     }
 
-    /// Puts a row, and gives what stood there.
-    pub(crate) fn put(&mut self, key: Bytes, written: Written) -> Option<Arc<Row>> {
+    /// Puts a row, and returns the previous one.
+    pub(crate) fn put(&mut self, key: Bytes, written: RowWrite) -> Option<Arc<Row>> {
         self.write(key, Some(written))
     }
 
-    /// Deletes a row, and gives it.
+    /// Deletes a row, and returns it.
     pub(crate) fn delete(&mut self, key: Bytes) -> Option<Arc<Row>> {
         self.write(key, None)
     }
 
-    fn write(&mut self, key: Bytes, written: Option<Written>) -> Option<Arc<Row>> {
+    fn write(&mut self, key: Bytes, written: Option<RowWrite>) -> Option<Arc<Row>> {
         let revision = self.rows.revision().next();
         let change = self.rows.write(key, written)?;
         self.versions
-            .keep(change.key.clone(), revision, change.after.clone());
+            .insert(change.key.clone(), revision, change.after.clone());
         match (&change.before, &change.after) {
-            (None, Some(_)) => self.key_bytes += taken_by_key(change.key.len()),
-            (Some(_), None) => self.key_bytes -= taken_by_key(change.key.len()),
+            (None, Some(_)) => self.key_bytes += key_memory_bytes(change.key.len()),
+            (Some(_), None) => self.key_bytes -= key_memory_bytes(change.key.len()),
             _ => {}
         }
         let before = change.before.clone();
-        self.leases.follow(&change);
-        // Most transactions make one, and it is kept until a compaction: a vector that grows by itself has room for four.
+        self.leases.update_index(&change);
+        // Most transactions make one change, and the vector lives until a compaction. `push` alone would
+        // allocate space for four.
         if self.changes.is_empty() {
             self.changes.reserve_exact(1);
         }
@@ -236,12 +239,11 @@ impl User {
         before
     }
 
-    /// Whether no transaction is going on that has changed something.
-    pub(crate) fn is_at_rest(&self) -> bool {
+    pub(crate) fn has_no_pending_changes(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// Ends the transaction that is going on. `None` when it changed nothing.
+    /// Commits the open transaction. Returns `None` if it changed nothing.
     pub(crate) fn close(&mut self) -> Option<Arc<ChangeSet>> {
         let changes = std::mem::take(&mut self.changes);
         let set = self.rows.close(changes)?;
@@ -249,30 +251,29 @@ impl User {
         Some(set)
     }
 
-    /// The leases, as rows.
-    pub(crate) fn leases(&self) -> &Keyspace<Whole> {
+    /// The rows of the lease table.
+    pub(crate) fn leases(&self) -> &Keyspace<SharedRows> {
         self.leases.rows()
     }
 
-    /// The leases.
     pub(crate) fn lease_table(&self) -> &KvLeases {
         self.leases.table()
     }
 
-    /// The keys that die with a lease, ascending.
+    /// The keys attached to a lease, in ascending order.
     pub(crate) fn lease_keys(&self, lease: i64) -> impl Iterator<Item = &Bytes> + use<'_> {
         self.leases.keys(lease)
     }
 
-    /// Grants a lease; there is none of this id. That is no change of the keyspace.
+    /// Grants a lease. The id must be unused. The revision of the keys does not change.
     pub(crate) fn grant(&mut self, lease: i64, ttl_s: u64) -> KvLease {
         self.leases.grant(lease, ttl_s)
     }
 
     /// Ends a lease and deletes its keys.
     pub(crate) fn end_lease(&mut self, lease: i64) {
-        let doomed: Vec<Bytes> = self.leases.keys(lease).cloned().collect();
-        for key in doomed {
+        let keys: Vec<Bytes> = self.leases.keys(lease).cloned().collect();
+        for key in keys {
             self.delete(key);
         }
         self.leases.end(lease);
@@ -283,39 +284,39 @@ impl User {
         self.leases.leased_keys()
     }
 
-    /// Users and roles, as rows.
-    pub(crate) fn auth_rows(&self) -> &Keyspace<Whole> {
+    /// The rows that store users and roles.
+    pub(crate) fn auth_rows(&self) -> &Keyspace<SharedRows> {
         self.auth.rows()
     }
 
-    /// Users and roles.
     pub(crate) fn auth(&self) -> &KvAuth {
         &self.auth
     }
 
-    /// Changes users and roles. That is no change of the keyspace.
+    /// Changes users and roles. The revision of the keys does not change.
     pub(crate) fn write_auth(&mut self, writes: impl IntoIterator<Item = AuthWrite>) {
         Arc::make_mut(&mut self.auth).write(writes.into_iter());
     }
 
-    /// Whether users and roles are what their rows say, from scratch.
-    pub(crate) fn auth_fits(&self) -> bool {
-        self.auth.fits()
+    /// Checks the decoded users and roles against their rows.
+    pub(crate) fn auth_is_consistent(&self) -> bool {
+        self.auth.is_consistent()
     }
 
-    /// Whether leases and keys fit together, from scratch.
-    pub(crate) fn leases_fit(&self) -> bool {
-        self.leases.fit(self.rows.rows())
+    /// Checks the leases and their index against the keys.
+    pub(crate) fn leases_are_consistent(&self) -> bool {
+        self.leases.is_consistent(self.rows.rows())
     }
 
-    /// Versions that are kept, for tests and for who wants to know the memory.
+    /// The number of versions in memory.
     #[cfg(test)]
     fn versions(&self) -> usize {
         self.versions.by_key().len()
     }
 }
 
-/// What a range covers: see [`crate::KvRange::range_end`]. `None` is an empty range.
+/// The bounds of a range, as [`crate::KvRange::range_end`] defines them. `None` means that the range is
+/// empty.
 pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<(Bound<&'a [u8]>, Bound<&'a [u8]>)> {
     match range_end {
         [] => Some((Bound::Included(key), Bound::Included(key))),

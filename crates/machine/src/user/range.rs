@@ -1,8 +1,8 @@
-//! The answer to a range: which rows, in which order, how many.
+//! Builds the result of a range: filters, sorts and limits its rows.
 //!
-//! Promises: what etcd gives: the count is that of all keys in the range, whatever the limit and the bounds on revisions;
-//! rows come by key unless something else was asked for; a limit cuts after ordering. Without an order and bounds, only as
-//! many rows are collected as are given, and one more. Pure.
+//! As in etcd, the count covers all keys in the range, regardless of the limit and the revision filters. Rows
+//! are in key order unless the request sorts them, and the limit applies after sorting. Without a sort order
+//! or revision filters, at most one row more than the limit is collected.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -12,19 +12,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_types::Revision;
 
-use super::{User, bounds};
+use super::{KvStore, bounds};
 use crate::domain::kv::{KeyRow, KvOrder, KvRange, KvRanged, KvTarget};
 use crate::keyspace::Row;
 use crate::refusal::Refusal;
 
-/// Keys that a transaction has written so far; `None` where it deleted one.
+/// The keys that a transaction has written so far. `None` marks a deletion.
 pub(crate) type Overlay<'a> = BTreeMap<&'a Bytes, Option<&'a Arc<Row>>>;
 
-impl User {
-    /// The result of a range.
+impl KvStore {
     pub(crate) fn range(&self, range: &KvRange) -> Result<KvRanged, Refusal> {
         self.check_revision(range.revision)?;
-        Ok(pick(range, self.rows_of(range)))
+        Ok(build_result(range, self.rows_of(range)))
     }
 
     /// All rows that a range covers at its revision, which must be readable.
@@ -33,13 +32,14 @@ impl User {
         range: &'a KvRange,
     ) -> impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)> {
         let (key, end) = (&range.key, &range.range_end);
-        let is_present = range.revision == 0 || range.revision == self.revision().0;
-        let present = is_present.then(|| self.present(key, end));
-        let past = (!is_present).then(|| self.past(key, end, Revision(range.revision)));
-        present.into_iter().flatten().chain(past.into_iter().flatten())
+        let is_current = range.revision == 0 || range.revision == self.revision().0;
+        let current = is_current.then(|| self.current_rows(key, end));
+        let past = (!is_current).then(|| self.rows_at(key, end, Revision(range.revision)));
+        current.into_iter().flatten().chain(past.into_iter().flatten())
     }
 
-    /// The result that a range had in a transaction that began at revision `base` and had `written` these keys.
+    /// Evaluates a range as a transaction saw it: at revision `base`, overlaid with the keys that it had
+    /// `written`.
     pub(crate) fn range_within_txn(
         &self,
         range: &KvRange,
@@ -52,7 +52,7 @@ impl User {
         self.check_revision(base.0)?;
         let (key, end) = (&range.key, &range.range_end);
         let untouched = self
-            .past(key, end, base)
+            .rows_at(key, end, base)
             .filter(|(key, _)| !written.contains_key(key));
         let covered = bounds(key, end);
         let is_covered =
@@ -61,7 +61,7 @@ impl User {
         let mut rows: Vec<_> = untouched.chain(put.filter(|(key, _)| is_covered(key))).collect();
         // Two sorted runs, which this sort merges in linear time.
         rows.sort_by_key(|(key, _)| *key);
-        Ok(pick(range, rows.into_iter()))
+        Ok(build_result(range, rows.into_iter()))
     }
 }
 
@@ -72,27 +72,27 @@ fn limit(range: &KvRange) -> usize {
     }
 }
 
-/// How many wanted rows are collected, in the order of keys, before they are sorted and cut.
+/// The maximum number of matching rows to collect, in key order, before sorting and applying the limit.
 pub(super) fn fetched_max(range: &KvRange) -> usize {
     let is_bounded = range.min_mod_revision != 0
         || range.max_mod_revision != 0
         || range.min_create_revision != 0
         || range.max_create_revision != 0;
     let is_in_key_order = range.target == KvTarget::Key && range.order != KvOrder::Descend;
-    // etcd fetches one row more than the limit unless an order or bounds are asked for; so a target without a direction sorts
-    // only the first rows by key.
+    // etcd fetches one row more than the limit unless the request has a sort order or revision filters. So a
+    // sort target without an order sorts only the first rows by key.
     match is_in_key_order || (range.order == KvOrder::None && !is_bounded) {
         true => limit(range).saturating_add(1),
         false => usize::MAX,
     }
 }
 
-fn pick<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> KvRanged {
+fn build_result<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> KvRanged {
     let mut ranged = KvRanged::default();
     let (limit, fetched_max) = (limit(range), fetched_max(range));
     for (key, row) in rows {
         ranged.count += 1;
-        if range.count_only || ranged.rows.len() == fetched_max || !is_wanted(range, row) {
+        if range.count_only || ranged.rows.len() == fetched_max || !matches_filters(range, row) {
             continue;
         }
         ranged.rows.push(KeyRow {
@@ -102,8 +102,8 @@ fn pick<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>
     }
     if range.order == KvOrder::Descend || range.target != KvTarget::Key {
         let descending = range.order == KvOrder::Descend;
-        ranged.rows.sort_by(|one, other| {
-            let order = compare(range.target, one, other);
+        ranged.rows.sort_by(|left, right| {
+            let order = compare(range.target, left, right);
             if descending { order.reverse() } else { order }
         });
     }
@@ -123,7 +123,7 @@ fn pick<'a>(range: &KvRange, rows: impl Iterator<Item = (&'a Bytes, &'a Arc<Row>
     ranged
 }
 
-pub(super) fn is_wanted(range: &KvRange, row: &Row) -> bool {
+pub(super) fn matches_filters(range: &KvRange, row: &Row) -> bool {
     let within = |revision: u64, min: u64, max: u64| revision >= min && (max == 0 || revision <= max);
     within(row.mod_revision.0, range.min_mod_revision, range.max_mod_revision)
         && within(
@@ -133,38 +133,38 @@ pub(super) fn is_wanted(range: &KvRange, row: &Row) -> bool {
         )
 }
 
-fn compare(target: KvTarget, one: &KeyRow, other: &KeyRow) -> Ordering {
-    let by = |number: fn(&Row) -> u64| number(&one.row).cmp(&number(&other.row));
+fn compare(target: KvTarget, left: &KeyRow, right: &KeyRow) -> Ordering {
+    let by = |number: fn(&Row) -> u64| number(&left.row).cmp(&number(&right.row));
     match target {
-        KvTarget::Key => one.key.cmp(&other.key),
+        KvTarget::Key => left.key.cmp(&right.key),
         KvTarget::Version => by(|row| row.version),
         KvTarget::Create => by(|row| row.create_revision.0),
         KvTarget::Mod => by(|row| row.mod_revision.0),
-        KvTarget::Value => one.row.value.cmp(&other.row.value),
+        KvTarget::Value => left.row.value.cmp(&right.row.value),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::Written;
+    use crate::keyspace::RowWrite;
 
     /// Revisions 2 to 6: a=3, b=1, c=2, then b=9 and a=0.
-    fn user() -> User {
-        let mut user = User::new();
+    fn sample_store() -> KvStore {
+        let mut store = KvStore::new();
         for (key, value) in [("a", "3"), ("b", "1"), ("c", "2"), ("b", "9"), ("a", "0")] {
-            let written = Written {
+            let written = RowWrite {
                 value: Bytes::from(value),
                 lease: 0,
             };
-            user.put(Bytes::from(key), written);
-            user.close();
+            store.put(Bytes::from(key), written);
+            store.close();
         }
-        user
+        store
     }
 
     #[test]
-    fn rows_are_chosen_ordered_and_cut_as_etcd_does() {
+    fn rows_are_filtered_sorted_and_limited_as_in_etcd() {
         let all = || KvRange {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -234,7 +234,7 @@ mod tests {
                 "a b of 3",
             ),
             (
-                "a limit behind a bound",
+                "a limit after a revision filter",
                 KvRange {
                     min_create_revision: 3,
                     limit: 1,
@@ -261,9 +261,9 @@ mod tests {
                 "a of 3, more",
             ),
         ];
-        let user = user();
+        let store = sample_store();
         for (case, range, want) in cases {
-            let ranged = user.range(&range).expect("a revision that is kept");
+            let ranged = store.range(&range).expect("a revision that is kept");
             let keys: Vec<_> = ranged
                 .rows
                 .iter()
@@ -279,13 +279,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_only_leaves_the_rest_of_the_row() {
+    fn keys_only_omits_only_the_value() {
         let range = KvRange {
             key: Bytes::from_static(b"b"),
             keys_only: true,
             ..KvRange::default()
         };
-        let ranged = user().range(&range).expect("kept");
+        let ranged = sample_store().range(&range).expect("kept");
         let row = &ranged.rows[0].row;
         assert_eq!((row.value.len(), row.version, row.mod_revision.0), (0, 2, 5));
     }

@@ -1,8 +1,8 @@
-//! The newest of what compactions forgot, for watchers that were about to read it.
+//! The most recently compacted change sets, for watchers that were about to read them.
 //!
-//! Promises: a watcher that is a moment behind loses nothing to a compaction of everything; what is here is complete from
-//! its first revision up to the last compaction, and bounded in sets and bytes. It enters neither digests nor snapshots, and
-//! no command sees it: a machine out of a snapshot begins without.
+//! The tail has no gaps from its first revision up to the compacted one, and is bounded in sets and bytes. It
+//! is not part of the digest, and no command sees it. A snapshot keeps only its last set, because a watch may
+//! start at that revision.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use quorate_types::Revision;
 
 use crate::keyspace::{ChangeSet, HistoryIter};
 
-/// Change sets at most: those of a few batches of entries.
+/// The maximum number of change sets: enough for a few batches of entries.
 const SETS_MAX: usize = 4_096;
-/// Bytes of keys and values at most. A set that is larger alone is not kept.
+/// The maximum size of the keys and values. A single set that is larger is not kept.
 const BYTES_MAX: usize = 8 << 20;
 
-/// See the module.
+/// The most recently compacted change sets, by revision.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tail {
     sets: OrdMap<u64, Arc<ChangeSet>>,
@@ -24,9 +24,10 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Takes what a compaction has dropped, ascending.
-    pub(super) fn take<'a>(&mut self, dropped: impl DoubleEndedIterator<Item = &'a Arc<ChangeSet>>) {
-        // There may be millions, and only the newest can stay. The first one over a limit evicts all older sets below.
+    /// Adds the sets that a compaction dropped, which must be in revision order.
+    pub(super) fn extend<'a>(&mut self, dropped: impl DoubleEndedIterator<Item = &'a Arc<ChangeSet>>) {
+        // There may be millions, and only the newest can stay. If one exceeds a limit, the loop below evicts
+        // it and all older sets.
         let mut added_bytes = 0;
         for set in dropped.rev().take(SETS_MAX) {
             added_bytes += set.bytes();
@@ -44,12 +45,12 @@ impl Tail {
         }
     }
 
-    /// The first revision that is here.
+    /// The oldest revision in the tail.
     pub(super) fn first(&self) -> Option<Revision> {
         self.sets.get_min().map(|(revision, _)| Revision(*revision))
     }
 
-    /// From a revision on.
+    /// The sets from revision `from` on.
     pub(super) fn since(&self, from: Revision) -> HistoryIter {
         HistoryIter::new(self.sets.clone(), from)
     }
@@ -75,37 +76,40 @@ mod tests {
         revisions.map(|revision| Arc::new(set(revision))).collect()
     }
 
-    fn held(tail: &Tail) -> Vec<u64> {
+    fn revisions_in(tail: &Tail) -> Vec<u64> {
         tail.since(Revision(0)).map(|set| set.revision.0).collect()
     }
 
     #[test]
-    fn the_newest_stay_over_several_compactions() {
+    fn newest_sets_are_kept_across_compactions() {
         let mut tail = Tail::default();
-        assert_eq!((tail.first(), held(&tail)), (None, vec![]));
-        tail.take(sets(2..5, 1).iter());
-        tail.take([].iter());
-        tail.take(sets(5..7, 1).iter());
+        assert_eq!((tail.first(), revisions_in(&tail)), (None, vec![]));
+        tail.extend(sets(2..5, 1).iter());
+        tail.extend([].iter());
+        tail.extend(sets(5..7, 1).iter());
         assert_eq!(
-            (tail.first(), held(&tail)),
+            (tail.first(), revisions_in(&tail)),
             (Some(Revision(2)), vec![2, 3, 4, 5, 6])
         );
         assert_eq!(tail.since(Revision(6)).count(), 1);
         let last = 6 + SETS_MAX as u64;
-        tail.take(sets(7..=last, 1).iter());
-        assert_eq!((tail.first(), held(&tail).len()), (Some(Revision(7)), SETS_MAX));
-        tail.take(sets(last + 1..=last + 1, 1).iter());
+        tail.extend(sets(7..=last, 1).iter());
+        assert_eq!(
+            (tail.first(), revisions_in(&tail).len()),
+            (Some(Revision(7)), SETS_MAX)
+        );
+        tail.extend(sets(last + 1..=last + 1, 1).iter());
         assert_eq!((tail.first(), tail.bytes), (Some(Revision(8)), SETS_MAX));
-        tail.take(sets(last + 2..last + 9_999, 1).iter());
-        assert_eq!(held(&tail).len(), SETS_MAX);
+        tail.extend(sets(last + 2..last + 9_999, 1).iter());
+        assert_eq!(revisions_in(&tail).len(), SETS_MAX);
     }
 
     #[test]
     fn few_large_sets_are_bounded_too() {
         let mut tail = Tail::default();
-        tail.take(sets(2..12, BYTES_MAX / 4).iter());
-        assert_eq!(held(&tail), [8, 9, 10, 11]);
-        tail.take(sets(12..13, BYTES_MAX + 1).iter());
-        assert_eq!((held(&tail), tail.bytes), (vec![], 0));
+        tail.extend(sets(2..12, BYTES_MAX / 4).iter());
+        assert_eq!(revisions_in(&tail), [8, 9, 10, 11]);
+        tail.extend(sets(12..13, BYTES_MAX + 1).iter());
+        assert_eq!((revisions_in(&tail), tail.bytes), (vec![], 0));
     }
 }

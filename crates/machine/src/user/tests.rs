@@ -1,57 +1,57 @@
-//! The keyspace and its versions, read at every revision.
+//! Tests of reads at old revisions, compaction and restoring.
 
 use super::*;
 use crate::domain::kv::{KvOrder, KvRange};
 
-fn put(user: &mut User, key: &'static str, value: &'static str) {
-    let written = Written {
+fn put(store: &mut KvStore, key: &'static str, value: &'static str) {
+    let written = RowWrite {
         value: Bytes::from(value),
         lease: 0,
     };
-    user.put(Bytes::from(key), written);
-    user.close();
+    store.put(Bytes::from(key), written);
+    store.close();
 }
 
-fn delete(user: &mut User, key: &'static str) {
-    user.delete(Bytes::from(key));
-    user.close();
+fn delete(store: &mut KvStore, key: &'static str) {
+    store.delete(Bytes::from(key));
+    store.close();
 }
 
-fn at(user: &User, revision: u64) -> String {
+fn read_at(store: &KvStore, revision: u64) -> String {
     let range = KvRange {
         key: Bytes::from_static(b"\0"),
         range_end: Bytes::from_static(b"\0"),
         revision,
         ..KvRange::default()
     };
-    match user.range(&range) {
+    match store.range(&range) {
         Ok(ranged) => {
             let rows = ranged.rows.iter();
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-            let shown =
+            let formatted =
                 rows.map(|row| format!("{}={}@{}", text(&row.key), text(&row.row.value), row.row.version));
-            shown.collect::<Vec<_>>().join(" ")
+            formatted.collect::<Vec<_>>().join(" ")
         }
         Err(refusal) => refusal.to_string(),
     }
 }
 
 /// Revisions 2 to 7: a=1, b=1, a=2, a deleted, b=2, a=3.
-fn story() -> User {
-    let mut user = User::new();
-    put(&mut user, "a", "1");
-    put(&mut user, "b", "1");
-    put(&mut user, "a", "2");
-    delete(&mut user, "a");
-    put(&mut user, "b", "2");
-    put(&mut user, "a", "3");
-    user
+fn sample_store() -> KvStore {
+    let mut store = KvStore::new();
+    put(&mut store, "a", "1");
+    put(&mut store, "b", "1");
+    put(&mut store, "a", "2");
+    delete(&mut store, "a");
+    put(&mut store, "b", "2");
+    put(&mut store, "a", "3");
+    store
 }
 
 #[test]
-fn every_revision_reads_as_it_was() {
-    let user = story();
-    assert_eq!(user.revision(), Revision(7));
+fn every_revision_can_be_read() {
+    let store = sample_store();
+    assert_eq!(store.revision(), Revision(7));
     let want = [
         (1, ""),
         (2, "a=1@1"),
@@ -63,73 +63,73 @@ fn every_revision_reads_as_it_was() {
         (0, "a=3@1 b=2@2"),
     ];
     for (revision, want) in want {
-        assert_eq!(at(&user, revision), want, "at {revision}");
+        assert_eq!(read_at(&store, revision), want, "at {revision}");
     }
     assert!(matches!(
-        user.check_revision(8),
+        store.check_revision(8),
         Err(Refusal::KvFutureRevision { revision: 8 })
     ));
 }
 
 #[test]
-fn a_compaction_keeps_its_revision_and_what_is_newer() {
+fn compaction_keeps_its_revision_and_newer_ones() {
     for compacted in 1..=7 {
-        let (whole, mut user) = (story(), story());
-        assert!(user.compact(compacted).is_ok());
+        let (uncompacted, mut store) = (sample_store(), sample_store());
+        assert!(store.compact(compacted).is_ok());
         for revision in compacted..=7 {
             assert_eq!(
-                at(&user, revision),
-                at(&whole, revision),
+                read_at(&store, revision),
+                read_at(&uncompacted, revision),
                 "{compacted}: {revision}"
             );
         }
         for revision in 1..compacted {
             assert_eq!(
-                user.check_revision(revision),
+                store.check_revision(revision),
                 Err(Refusal::KvCompacted { floor: compacted }),
                 "{compacted}: {revision}"
             );
         }
         assert_eq!(
-            user.compact(compacted),
+            store.compact(compacted),
             Err(Refusal::KvCompacted { floor: compacted })
         );
-        assert_eq!(user.compact(8), Err(Refusal::KvFutureRevision { revision: 8 }));
-        // What is left is what can be read, and a deletion only where something is left to hide.
-        assert_eq!(user.rows().history().floor(), Revision(compacted + 1));
+        assert_eq!(store.compact(8), Err(Refusal::KvFutureRevision { revision: 8 }));
+        // The history starts right after the compacted revision.
+        assert_eq!(store.rows().history().floor(), Revision(compacted + 1));
     }
-    let mut user = story();
-    assert!(user.compact(7).is_ok());
-    user.free_compacted(usize::MAX);
-    assert_eq!(user.versions(), 2);
-    delete(&mut user, "a");
-    delete(&mut user, "b");
-    assert!(user.compact(9).is_ok());
-    user.free_compacted(usize::MAX);
+    let mut store = sample_store();
+    assert!(store.compact(7).is_ok());
+    store.free_compacted(usize::MAX);
+    assert_eq!(store.versions(), 2);
+    delete(&mut store, "a");
+    delete(&mut store, "b");
+    assert!(store.compact(9).is_ok());
+    store.free_compacted(usize::MAX);
     assert_eq!(
-        (user.versions(), user.bytes(), at(&user, 9)),
+        (store.versions(), store.bytes(), read_at(&store, 9)),
         (0, 0, String::new())
     );
 }
 
 #[test]
 fn a_key_may_change_twice_in_one_revision() {
-    let written = |value: &'static str| Written {
+    let written = |value: &'static str| RowWrite {
         value: Bytes::from(value),
         lease: 0,
     };
-    let mut user = story();
+    let mut store = sample_store();
     // Revision 8: deleted and put again; 9: put and deleted.
-    user.delete(Bytes::from("a"));
-    user.put(Bytes::from("a"), written("4"));
-    user.close();
-    user.put(Bytes::from("b"), written("5"));
-    user.delete(Bytes::from("b"));
-    user.close();
+    store.delete(Bytes::from("a"));
+    store.put(Bytes::from("a"), written("4"));
+    store.close();
+    store.put(Bytes::from("b"), written("5"));
+    store.delete(Bytes::from("b"));
+    store.close();
     // 10: put twice.
-    user.put(Bytes::from("c"), written("6"));
-    user.put(Bytes::from("c"), written("7"));
-    user.close();
+    store.put(Bytes::from("c"), written("6"));
+    store.put(Bytes::from("c"), written("7"));
+    store.close();
     let want = [
         (7, "a=3@1 b=2@2"),
         (8, "a=4@1 b=2@2"),
@@ -137,93 +137,93 @@ fn a_key_may_change_twice_in_one_revision() {
         (10, "a=4@1 c=7@2"),
     ];
     for (revision, want) in want {
-        assert_eq!(at(&user, revision), want, "at {revision}");
+        assert_eq!(read_at(&store, revision), want, "at {revision}");
     }
-    let restored = restored(&user);
-    assert_eq!(restored.versions, user.versions);
+    let restored = restored(&store);
+    assert_eq!(restored.versions, store.versions);
     for revision in [8, 9, 10] {
-        let mut user = user.clone();
-        assert!(user.compact(revision).is_ok());
+        let mut store = store.clone();
+        assert!(store.compact(revision).is_ok());
         assert_eq!(
-            at(&user, revision),
-            at(&restored, revision),
+            read_at(&store, revision),
+            read_at(&restored, revision),
             "compacted at {revision}"
         );
-        assert_eq!(at(&user, 10), "a=4@1 c=7@2");
+        assert_eq!(read_at(&store, 10), "a=4@1 c=7@2");
     }
-    assert!(user.compact(10).is_ok());
-    user.free_compacted(usize::MAX);
-    assert_eq!(user.versions(), 2);
+    assert!(store.compact(10).is_ok());
+    store.free_compacted(usize::MAX);
+    assert_eq!(store.versions(), 2);
 }
 
-/// As out of a snapshot.
-fn restored(user: &User) -> User {
-    let history = user.rows.history();
+/// A copy of the store, as a snapshot would restore it.
+fn restored(store: &KvStore) -> KvStore {
+    let history = store.rows.history();
     let sets = history.all().map(Arc::unwrap_or_clone);
     let history = History::restored(history.floor(), sets.collect::<Vec<_>>());
-    let rows = user.rows.between((Bound::Unbounded, Bound::Unbounded));
+    let rows = store.rows.between((Bound::Unbounded, Bound::Unbounded));
     let rows = rows.map(|(key, row)| (key.clone(), Arc::clone(row))).collect();
-    let leases = (user.leases().revision(), user.leases().rows().clone());
-    let auth = (user.auth_rows().revision(), user.auth_rows().rows().clone());
-    let restored = User::from_parts(user.revision(), rows, history, leases, auth);
+    let leases = (store.leases().revision(), store.leases().rows().clone());
+    let auth = (store.auth_rows().revision(), store.auth_rows().rows().clone());
+    let restored = KvStore::from_parts(store.revision(), rows, history, leases, auth);
     restored.expect("rows that can be read")
 }
 
 #[test]
 fn a_restored_keyspace_reads_the_same() {
     for compacted in 0..=7 {
-        let mut user = story();
+        let mut store = sample_store();
         if compacted > 0 {
-            assert!(user.compact(compacted).is_ok());
+            assert!(store.compact(compacted).is_ok());
         }
-        let restored = restored(&user);
-        user.free_compacted(usize::MAX);
-        assert_eq!(restored.versions, user.versions, "compacted at {compacted}");
-        assert_eq!(restored.rows.digest(), user.rows.digest());
-        assert_eq!(restored.compacted(), user.compacted());
+        let restored = restored(&store);
+        store.free_compacted(usize::MAX);
+        assert_eq!(restored.versions, store.versions, "compacted at {compacted}");
+        assert_eq!(restored.rows.digest(), store.rows.digest());
+        assert_eq!(restored.compacted(), store.compacted());
     }
 }
 
 #[test]
 fn a_long_history_is_compacted_at_once_and_freed_in_steps() {
-    let mut user = User::new();
+    let mut store = KvStore::new();
     for revision in 2..600_u64 {
-        // Sets that span checkpoints and steps, with keys that are deleted and put again in one of them.
+        // Some sets span checkpoints and freeing steps, and delete a key and put it again.
         for number in 0..if revision % 97 == 0 { 1_500 } else { 7 } {
             let key = Bytes::from(format!("{}", (revision * 31 + number * number) % 400));
             let value = Bytes::from(vec![b'v'; (number % 5) as usize]);
-            user.write(key, (number % 3 != 1).then_some(Written { value, lease: 0 }));
+            store.write(key, (number % 3 != 1).then_some(RowWrite { value, lease: 0 }));
         }
-        user.close();
+        store.close();
     }
     for revision in [3, 96, 97, 98, 350, 351, 599] {
-        let (versions, want) = (user.versions(), at(&user, revision));
-        assert!(user.compact(revision).is_ok());
-        assert_eq!(user.versions(), versions, "the compaction itself frees nothing");
-        let counts = |user: &User| {
+        let (versions, want) = (store.versions(), read_at(&store, revision));
+        assert!(store.compact(revision).is_ok());
+        assert_eq!(store.versions(), versions, "the compaction itself frees nothing");
+        let counts = |store: &KvStore| {
             (
-                user.bytes(),
-                user.rows.history().changes(),
-                user.rows.history().bytes(),
+                store.bytes(),
+                store.rows.history().changes(),
+                store.rows.history().bytes(),
             )
         };
-        assert_eq!(counts(&user), counts(&restored(&user)), "at {revision}");
+        assert_eq!(counts(&store), counts(&restored(&store)), "at {revision}");
         for _ in 0..3 {
-            let before = user.versions();
-            user.free_compacted(100);
-            assert!(before - user.versions() <= 200);
-            assert_eq!(at(&user, revision), want, "at {revision}");
+            let before = store.versions();
+            store.free_compacted(100);
+            assert!(before - store.versions() <= 200);
+            assert_eq!(read_at(&store, revision), want, "at {revision}");
         }
     }
-    assert!(user.has_compacted());
-    user.free_compacted(usize::MAX);
-    assert!(!user.has_compacted());
-    assert_eq!(user.versions, restored(&user).versions);
+    assert!(store.has_compacted());
+    store.free_compacted(usize::MAX);
+    assert!(!store.has_compacted());
+    assert_eq!(store.versions, restored(&store).versions);
 }
 
 #[test]
 fn the_cost_of_a_range_is_known_before_it_is_read() {
-    let user = story();
+    let store = sample_store();
     let all = || KvRange {
         key: Bytes::from_static(b"\0"),
         range_end: Bytes::from_static(b"\0"),
@@ -264,23 +264,23 @@ fn the_cost_of_a_range_is_known_before_it_is_read() {
         ),
     ];
     for (range, (rows, bytes)) in cases {
-        assert_eq!(user.range_cost(&range), KvCost { rows, bytes }, "{range:?}");
+        assert_eq!(store.range_cost(&range), KvCost { rows, bytes }, "{range:?}");
     }
     assert_eq!(
-        (user.visit_range(&all(), 3), user.visit_range(&all(), 1)),
+        (store.visit_range(&all(), 3), store.visit_range(&all(), 1)),
         (Some(1), None)
     );
     let past = KvRange { revision: 5, ..all() };
     assert_eq!(
-        (user.visit_range(&past, 6), user.visit_range(&past, 5)),
+        (store.visit_range(&past, 6), store.visit_range(&past, 5)),
         (Some(0), None)
     );
 }
 
 #[test]
-fn what_was_forgotten_just_now_can_still_be_watched() {
-    let revisions = |user: &User, from| {
-        let sets = user.history(Revision(from))?;
+fn recently_compacted_changes_can_still_be_watched() {
+    let revisions = |store: &KvStore, from| {
+        let sets = store.history(Revision(from))?;
         Ok(sets.map(|set| set.revision.0).collect::<Vec<_>>())
     };
     let below = |floor| {
@@ -288,36 +288,36 @@ fn what_was_forgotten_just_now_can_still_be_watched() {
             floor: Revision(floor),
         })
     };
-    let mut user = story();
-    assert_eq!(revisions(&user, 1), Ok(vec![2, 3, 4, 5, 6, 7]));
-    assert!(user.compact(4).is_ok());
-    assert_eq!(revisions(&user, 2), Ok(vec![2, 3, 4, 5, 6, 7]));
-    assert_eq!(revisions(&user, 4), Ok(vec![4, 5, 6, 7]));
-    assert_eq!(revisions(&user, 6), Ok(vec![6, 7]));
-    assert_eq!(revisions(&user, 1), below(2));
-    assert!(user.compact(7).is_ok());
-    assert_eq!(revisions(&user, 3), Ok(vec![3, 4, 5, 6, 7]));
-    assert_eq!(revisions(&user, 8), Ok(vec![]));
+    let mut store = sample_store();
+    assert_eq!(revisions(&store, 1), Ok(vec![2, 3, 4, 5, 6, 7]));
+    assert!(store.compact(4).is_ok());
+    assert_eq!(revisions(&store, 2), Ok(vec![2, 3, 4, 5, 6, 7]));
+    assert_eq!(revisions(&store, 4), Ok(vec![4, 5, 6, 7]));
+    assert_eq!(revisions(&store, 6), Ok(vec![6, 7]));
+    assert_eq!(revisions(&store, 1), below(2));
+    assert!(store.compact(7).is_ok());
+    assert_eq!(revisions(&store, 3), Ok(vec![3, 4, 5, 6, 7]));
+    assert_eq!(revisions(&store, 8), Ok(vec![]));
     assert_eq!(
-        (user.history_floor(), user.compacted()),
+        (store.history_floor(), store.compacted()),
         (Revision(2), Revision(7))
     );
-    // It is no part of what replicas agree on.
-    let restored = restored(&user);
+    // The tail is not replicated state, so a restored store lacks it.
+    let restored = restored(&store);
     assert_eq!(revisions(&restored, 7), below(8));
     assert_eq!(revisions(&restored, 8), Ok(vec![]));
 }
 
 #[test]
 fn a_transaction_that_changes_nothing_makes_no_revision() {
-    let mut user = User::new();
-    assert!(user.delete(Bytes::from_static(b"a")).is_none());
-    assert!(user.close().is_none());
-    assert_eq!((user.revision(), user.compacted()), (Revision(1), Revision(0)));
+    let mut store = KvStore::new();
+    assert!(store.delete(Bytes::from_static(b"a")).is_none());
+    assert!(store.close().is_none());
+    assert_eq!((store.revision(), store.compacted()), (Revision(1), Revision(0)));
 }
 
 #[test]
-fn ranges_cover_what_etcd_says() {
+fn range_bounds_are_as_in_etcd() {
     type Case = (&'static [u8], &'static [u8], &'static [&'static [u8]]);
     let cases: &[Case] = &[
         (b"b", b"", &[b"b"]),
@@ -328,15 +328,15 @@ fn ranges_cover_what_etcd_says() {
         (b"c", b"b", &[]),
         (b"x", b"", &[]),
     ];
-    let mut user = User::new();
+    let mut store = KvStore::new();
     for key in ["a", "b", "ba", "c"] {
-        put(&mut user, key, "v");
+        put(&mut store, key, "v");
     }
     for (key, end, want) in cases {
-        let present: Vec<_> = user.present(key, end).map(|(key, _)| &key[..]).collect();
+        let present: Vec<_> = store.current_rows(key, end).map(|(key, _)| &key[..]).collect();
         assert_eq!(present, *want, "{key:?} to {end:?}");
-        let past: Vec<_> = user
-            .past(key, end, Revision(5))
+        let past: Vec<_> = store
+            .rows_at(key, end, Revision(5))
             .map(|(key, _)| &key[..])
             .collect();
         assert_eq!(past, *want, "{key:?} to {end:?}, in the past");

@@ -1,7 +1,7 @@
-//! The versions of etcd's keys that can be read, and what they take in memory.
+//! The index of the readable versions of etcd keys, and their memory size.
 //!
-//! The index also holds compacted versions until they are [freed](super::compaction). The bytes leave those out, so they are the
-//! same at every replica and after a restart.
+//! The index also holds compacted versions until they are [freed](super::compaction). The byte count excludes
+//! those, so it is the same at every replica and after a restart.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -13,20 +13,22 @@ use quorate_types::Revision;
 
 use crate::keyspace::Row;
 
-/// What a version takes beside its value: its place among rows, versions and changes, and what is allocated for each. Measured with mimalloc
-/// and a million versions of a thousand keys.
+/// The memory of a version, not counting its value: its entries in the rows, the index and the history, and
+/// their allocations. Measured with mimalloc and a million versions of a thousand keys.
 const OVERHEAD_BYTES: u64 = 394;
-/// What a key takes beside its own bytes, however many versions it has. Measured with a million versions, each of a key of its own.
+/// The memory of a key, not counting its bytes or its versions. Measured with a million keys of one version
+/// each.
 const KEY_OVERHEAD_BYTES: u64 = 130;
 
-/// A version of a key: the key, and the revision that made it.
+/// Identifies a version by its key and the revision that wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Version {
     pub(super) key: Bytes,
     pub(super) revision: u64,
 }
 
-/// By key, then by revision. Versions of one key share its memory, mostly, and then it is not read.
+/// Orders by key, then by revision. Versions of one key usually share its buffer, which saves comparing the
+/// bytes.
 impl Ord for Version {
     fn cmp(&self, other: &Self) -> Ordering {
         let is_same = self.key.as_ptr() == other.key.as_ptr() && self.key.len() == other.key.len();
@@ -44,10 +46,10 @@ impl PartialOrd for Version {
     }
 }
 
-/// Versions in the order of their keys and revisions; `None` where the key was deleted.
+/// Versions in order of key and revision. `None` marks a deletion.
 pub(super) type ByKey = OrdMap<Version, Option<Arc<Row>>>;
 
-/// See the module.
+/// The version index and its memory size.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Versions {
     by_key: ByKey,
@@ -59,21 +61,21 @@ impl Versions {
         &self.by_key
     }
 
-    /// Bytes that they take in memory, roughly.
+    /// The approximate memory size of the versions, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Keeps a version. One that the same transaction made before gives way.
-    pub(super) fn keep(&mut self, key: Bytes, revision: Revision, row: Option<Arc<Row>>) {
+    /// Adds a version, replacing one that the same transaction wrote for this key.
+    pub(super) fn insert(&mut self, key: Bytes, revision: Revision, row: Option<Arc<Row>>) {
         let key_bytes = key.len();
-        self.bytes += taken(key_bytes, row.as_deref());
+        self.bytes += version_memory_bytes(key_bytes, row.as_deref());
         let version = Version {
             key,
             revision: revision.0,
         };
         if let Some(replaced) = self.by_key.insert(version, row) {
-            self.bytes -= taken(key_bytes, replaced.as_deref());
+            self.bytes -= version_memory_bytes(key_bytes, replaced.as_deref());
         }
     }
 
@@ -82,7 +84,7 @@ impl Versions {
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 
-    /// Removes a version whose bytes are released.
+    /// Removes a version whose bytes have already been released.
     pub(super) fn remove(&mut self, key: &Bytes, revision: Revision) {
         self.by_key.remove(&Version {
             key: key.clone(),
@@ -90,7 +92,7 @@ impl Versions {
         });
     }
 
-    /// The same, if the version is a deletion.
+    /// Like [`Self::remove`], but only if the version is a deletion.
     pub(super) fn remove_deletion(&mut self, key: &Bytes, revision: Revision) {
         let version = Version {
             key: key.clone(),
@@ -101,7 +103,7 @@ impl Versions {
         }
     }
 
-    /// All versions between two keys. The first key is always included.
+    /// All versions between two keys. The lower bound must not be exclusive.
     pub(super) fn between<'a>(
         &'a self,
         (from, to): (Bound<&'a [u8]>, Bound<&'a [u8]>),
@@ -116,8 +118,8 @@ impl Versions {
             .take_while(move |version| is_before(&version.key, to))
     }
 
-    /// The rows between two keys as they stood at `revision`, ascending.
-    pub(super) fn standing<'a>(
+    /// The rows between two keys at `revision`, in key order.
+    pub(super) fn rows_at<'a>(
         &'a self,
         (from, to): (Bound<&'a [u8]>, Bound<&'a [u8]>),
         revision: Revision,
@@ -138,8 +140,8 @@ impl Versions {
                 }
                 next = Bound::Excluded(at(&first.key, u64::MAX));
                 let until = at(&first.key, revision.0);
-                let stood = self.by_key.range(at(&first.key, 0)..=until).next_back();
-                if let Some((version, Some(row))) = stood {
+                let latest = self.by_key.range(at(&first.key, 0)..=until).next_back();
+                if let Some((version, Some(row))) = latest {
                     return Some((&version.key, row));
                 }
             }
@@ -155,13 +157,14 @@ fn is_before(key: &[u8], end: Bound<&[u8]>) -> bool {
     }
 }
 
-/// Bytes of a version whose key is so long. A key that is there is counted by whoever keeps the rows, and one that is not with its deletion.
-pub(super) fn taken(key_bytes: usize, row: Option<&Row>) -> u64 {
-    let rest = row.map_or_else(|| taken_by_key(key_bytes), |row| row.value.len() as u64);
+/// The memory size of a version. The store counts a live key once, so only a deletion includes the size of
+/// its key.
+pub(super) fn version_memory_bytes(key_bytes: usize, row: Option<&Row>) -> u64 {
+    let rest = row.map_or_else(|| key_memory_bytes(key_bytes), |row| row.value.len() as u64);
     OVERHEAD_BYTES + rest
 }
 
-/// Bytes that a key takes once.
-pub(super) fn taken_by_key(key_bytes: usize) -> u64 {
+/// The memory size of a key, which is counted once for all its versions.
+pub(super) fn key_memory_bytes(key_bytes: usize) -> u64 {
     KEY_OVERHEAD_BYTES + key_bytes as u64
 }

@@ -1,4 +1,4 @@
-//! Whether the rows of works fit together: everything that [`super::board`] derives is derived again from the holdings alone.
+//! Audits the assignment tables, by recomputing from the holdings every row that [`super::board`] derives.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::audit::Damage;
 use crate::object_id::{LeaseId, WorkerId};
 use crate::table::{FixedKey, TableTag};
 
-/// See the module.
+/// The rows collected for the assignment audit.
 #[derive(Default)]
 pub(crate) struct WorkAudit {
     works: Vec<(Work, Holding)>,
@@ -19,8 +19,8 @@ pub(crate) struct WorkAudit {
 }
 
 impl WorkAudit {
-    /// Takes note of a row. `None` when it cannot be read.
-    pub(crate) fn meet(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+    /// Records a row. Returns `None` if it cannot be decoded.
+    pub(crate) fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match TableTag::of(key)? {
             TableTag::Work => {
                 let holding = WORKS.decode(key, value)?;
@@ -44,7 +44,8 @@ impl WorkAudit {
         Some(())
     }
 
-    /// Compares what was met with what follows from the holdings and from `sessions`, which take work.
+    /// Compares the recorded rows with what the holdings imply, and the workers with the `sessions` that
+    /// accept assignments.
     pub(crate) fn check(&mut self, sessions: &[(WorkerId, LeaseId)]) -> Result<(), Damage> {
         let object = |what, id: u64| Err(Damage::Object { what, id });
         let mut loads: BTreeMap<(WorkerId, WorkKind), (u64, u64)> = BTreeMap::new();
@@ -52,11 +53,10 @@ impl WorkAudit {
         for (work, holding) in &self.works {
             let kind = work.kind();
             for (worker, release) in holding.assigned(kind.is_exclusive()) {
-                let fits = self
-                    .assignments
-                    .remove(&(worker, *work))
-                    .is_some_and(|is| (is.release, is.generation) == (release, holding.generation));
-                if !fits {
+                let is_valid = self.assignments.remove(&(worker, *work)).is_some_and(|actual| {
+                    (actual.release, actual.generation) == (release, holding.generation)
+                });
+                if !is_valid {
                     return object("an assignment of worker", worker.0);
                 }
                 let load = loads.entry((worker, kind)).or_default();
@@ -65,7 +65,7 @@ impl WorkAudit {
             if holding.is_free() {
                 free.push(FREE.key(free_key(*work, holding)));
             }
-            if holding.is_over() {
+            if holding.can_be_deleted() {
                 return object("a work without a purpose in collection", work.collection().0);
             }
         }
@@ -93,13 +93,13 @@ impl WorkAudit {
         if let Some((id, _)) = loads.keys().find(|(id, _)| !self.workers.contains_key(id)) {
             return object("the load of worker", id.0);
         }
-        let mut there: Vec<_> = sessions.to_vec();
-        there.sort_unstable();
+        let mut live: Vec<_> = sessions.to_vec();
+        live.sort_unstable();
         let known = self.workers.values();
         let known: Vec<_> = known
             .filter_map(|worker| Some((worker.id, worker.session?)))
             .collect();
-        if there != known {
+        if live != known {
             return object("a session among workers", known.len() as u64);
         }
         Ok(())

@@ -1,6 +1,7 @@
-//! Keeps the rows of a work together: who holds it, what its workers' books say, and whether somebody is looked for.
+//! Maintains the rows derived from a work item: the workers' assignments and loads, and the queue of
+//! unassigned items.
 //!
-//! Promises: every change of a [`Holding`] goes through [`put`], which derives all other rows from it; so they cannot
+//! Every change to a [`Holding`] goes through [`put`], which updates all derived rows, so they cannot
 //! disagree.
 
 use quorate_types::{Epoch, LogTime};
@@ -9,8 +10,9 @@ use super::row::{ASSIGNMENTS, Assignment, FREE, WORKS, free_key};
 use super::{Holding, Work, worker};
 use crate::txn::Txn;
 
-/// Somebody is to hold a work, which takes `weight` of it. It is free at first; one that is there already keeps its worker.
-pub(crate) fn want(txn: &mut Txn<'_>, work: Work, weight: u64, priority: u32) {
+/// Creates an unassigned work item. If it exists, updates its weight and priority, cancels its retirement,
+/// and keeps its worker.
+pub(crate) fn ensure(txn: &mut Txn<'_>, work: Work, weight: u64, priority: u32) {
     let before = WORKS.get(txn, work);
     let mut after = before.clone().unwrap_or_else(|| Holding {
         free_at: txn.log_time,
@@ -23,7 +25,8 @@ pub(crate) fn want(txn: &mut Txn<'_>, work: Work, weight: u64, priority: u32) {
     put(txn, work, before.as_ref(), after);
 }
 
-/// What is to be held has changed: whoever has it loads it again, in place. Nothing when there is no such work.
+/// Raises the generation of a work item, so that its worker reloads it in place. Does nothing if the item is
+/// missing or retired.
 pub(crate) fn change(txn: &mut Txn<'_>, work: Work, weight: u64) {
     if let Some(before) = WORKS.get(txn, work).filter(|holding| !holding.retired) {
         let mut after = before.clone();
@@ -33,7 +36,7 @@ pub(crate) fn change(txn: &mut Txn<'_>, work: Work, weight: u64) {
     }
 }
 
-/// Nobody is to hold a work any more. Nothing when there is no such work.
+/// Retires a work item, so that its workers release it. Does nothing if it is missing.
 pub(crate) fn retire(txn: &mut Txn<'_>, work: Work) {
     if let Some(before) = WORKS.get(txn, work) {
         let mut after = before.clone();
@@ -42,7 +45,7 @@ pub(crate) fn retire(txn: &mut Txn<'_>, work: Work) {
     }
 }
 
-/// A work is done, and its worker knows: nothing of it stays.
+/// Deletes a finished work item and its assignments, without waiting for a release.
 pub(super) fn finish(txn: &mut Txn<'_>, work: Work) {
     if let Some(before) = WORKS.get(txn, work) {
         let mut after = before.clone();
@@ -54,30 +57,31 @@ pub(super) fn finish(txn: &mut Txn<'_>, work: Work) {
     }
 }
 
-/// Writes a work as it is to be, and all that follows from it.
+/// Writes a work item, and updates the derived rows.
 pub(super) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&Holding>, mut after: Holding) {
-    // Who waited for an exclusive work had nothing of it yet. When it is gone, nothing is reclaimed and it is forgotten, so it is met here.
+    // A worker that waits for an exclusive item has no assignment yet. If it leaves, nothing is reclaimed and
+    // its row is deleted, so its promotion to holder must be undone here.
     while let Some(gone) = after.holder.filter(|holder| worker::get(txn, *holder).is_none()) {
         after.left(gone, txn.log_time);
     }
     let (kind, exclusive) = (work.kind(), work.kind().is_exclusive());
-    let was: Vec<_> = before.map_or_else(Vec::new, |before| before.assigned(exclusive).collect());
-    let is: Vec<_> = after.assigned(exclusive).collect();
-    for &(worker, _) in &was {
-        if !is.iter().any(|(still, _)| *still == worker) {
+    let old_workers: Vec<_> = before.map_or_else(Vec::new, |before| before.assigned(exclusive).collect());
+    let new_workers: Vec<_> = after.assigned(exclusive).collect();
+    for &(worker, _) in &old_workers {
+        if !new_workers.iter().any(|(other, _)| *other == worker) {
             ASSIGNMENTS.delete(txn, (worker, work));
-            worker::took(txn, worker, kind, before.map_or(0, |before| before.weight));
+            worker::subtract_load(txn, worker, kind, before.map_or(0, |before| before.weight));
         }
     }
-    for &(worker, release) in &is {
+    for &(worker, release) in &new_workers {
         let known = ASSIGNMENTS.get(txn, (worker, work));
         match (&known, before) {
             (Some(_), Some(before)) if before.weight == after.weight => {}
             (Some(_), before) => {
-                worker::took(txn, worker, kind, before.map_or(0, |before| before.weight));
-                worker::gave(txn, worker, kind, after.weight);
+                worker::subtract_load(txn, worker, kind, before.map_or(0, |before| before.weight));
+                worker::add_load(txn, worker, kind, after.weight);
             }
-            (None, _) => worker::gave(txn, worker, kind, after.weight),
+            (None, _) => worker::add_load(txn, worker, kind, after.weight),
         }
         let (held_epoch, held_generation) = known
             .as_ref()
@@ -101,7 +105,7 @@ pub(super) fn put(txn: &mut Txn<'_>, work: Work, before: Option<&Holding>, mut a
     if let Some(key) = is_free {
         FREE.put(txn, key, &());
     }
-    if after.is_over() {
+    if after.can_be_deleted() {
         if before.is_some() {
             WORKS.delete(txn, work);
         }

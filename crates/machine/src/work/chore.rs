@@ -1,8 +1,8 @@
-//! Chores: work on so many rows that one command would make everybody wait, done in steps.
+//! Background jobs, which change many rows in small steps so that no single command blocks the others.
 //!
-//! Promises: a step touches a bounded number of rows; where it stopped is in the state, so that any leader goes on from there; a
-//! step that is proposed twice does the next part, never the same one. Who begins a chore writes its row with [`begin`] and is
-//! done; the leader proposes the steps.
+//! Each step touches a bounded number of rows, and stores where it stopped, so any leader can continue. A
+//! step that is proposed twice does the next part, and never the same one again. A handler only creates the
+//! job, with [`begin`]. The leader proposes the steps.
 
 use quorate_format::v1;
 use quorate_types::limits::CHORE_STEP_MAX;
@@ -16,7 +16,7 @@ use crate::txn::Txn;
 const CHORES: Table<(ChoreKind, (CollectionId, u64)), After> = Table::new(TableTag::Chore);
 
 codes! {
-    /// What is done in steps.
+    /// The kind of a background job.
     ChoreKind {
         AdoptCollections = 1 => "channels for collections from before feature level 5",
         AdoptSessions = 2 => "work for sessions from before feature level 5",
@@ -42,18 +42,18 @@ impl FixedKey for ChoreKind {
     }
 }
 
-/// A chore by its key.
+/// Identifies a background job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Chore {
-    /// What is done.
+    /// The kind of job.
     pub kind: ChoreKind,
-    /// With which collection; 0 when it is about none.
+    /// The collection; 0 if the job is not about one.
     pub collection: CollectionId,
-    /// With which part of it: a partition, a replica, an index, or 0.
+    /// The partition, replica, index or last segment id that the job applies to, or 0.
     pub part: u64,
 }
 
-/// The id after which the next step goes on.
+/// The id after which the next step continues.
 struct After(u64);
 
 impl<K> Value<K> for After {
@@ -73,12 +73,12 @@ impl Chore {
     }
 }
 
-/// Begins a chore. One that is on its way begins again from the start.
+/// Starts a job. One that is already running restarts from the beginning.
 pub(crate) fn begin(txn: &mut Txn<'_>, chore: Chore) {
     CHORES.put(txn, chore.key(), &After(0));
 }
 
-/// Finds work for what was there before there was work.
+/// Starts the jobs that adopt collections and sessions from before the feature level of assignments.
 pub(crate) fn adopt(txn: &mut Txn<'_>) {
     for kind in [ChoreKind::AdoptCollections, ChoreKind::AdoptSessions] {
         let (collection, part) = (CollectionId(0), 0);
@@ -93,14 +93,14 @@ pub(crate) fn adopt(txn: &mut Txn<'_>) {
     }
 }
 
-/// Ends a chore before it is done. Nothing when there is none.
+/// Cancels a job, if it exists.
 pub(crate) fn end(txn: &mut Txn<'_>, chore: Chore) {
     if CHORES.has(txn, chore.key()) {
         CHORES.delete(txn, chore.key());
     }
 }
 
-/// Ends all chores of a kind that are about a collection.
+/// Cancels all jobs of a kind for a collection.
 pub(crate) fn end_all(txn: &mut Txn<'_>, kind: ChoreKind, collection: CollectionId) {
     let all: Vec<_> = all(txn)
         .filter(|chore| (chore.kind, chore.collection) == (kind, collection))
@@ -110,7 +110,7 @@ pub(crate) fn end_all(txn: &mut Txn<'_>, kind: ChoreKind, collection: Collection
     }
 }
 
-/// Does the next step; whether that was the last one, or there is no such chore.
+/// Runs the next step. Returns whether the job is finished, or does not exist.
 pub(crate) fn step(txn: &mut Txn<'_>, chore: Chore) -> bool {
     let Some(After(mut after)) = CHORES.get(txn, chore.key()) else {
         return true;
@@ -119,8 +119,8 @@ pub(crate) fn step(txn: &mut Txn<'_>, chore: Chore) -> bool {
         let next = match chore.kind {
             ChoreKind::AdoptCollections => data::adopt_next(txn, after),
             ChoreKind::AdoptSessions => session::adopt_next(txn, after),
-            ChoreKind::LoadReplicas => query::fit_next(txn, chore.collection, chore.part, after),
-            ChoreKind::ReleaseReplicas => query::empty_next(txn, chore.collection, chore.part, after),
+            ChoreKind::LoadReplicas => query::reconcile_next(txn, chore.collection, chore.part, after),
+            ChoreKind::ReleaseReplicas => query::release_next(txn, chore.collection, chore.part, after),
             ChoreKind::DropCollectionSegments => data::drop::drop_next(txn, chore.collection, None, after),
             ChoreKind::DropPartitionSegments => {
                 let partition = Some(PartitionId(chore.part));
@@ -129,7 +129,7 @@ pub(crate) fn step(txn: &mut Txn<'_>, chore: Chore) -> bool {
             ChoreKind::SealSegments => data::flush::seal_next(txn, chore.collection, chore.part, after),
             ChoreKind::FlushAll => data::flush::flush_next(txn, after),
             ChoreKind::BuildIndex => index::build_next(txn, chore.collection, IndexId(chore.part), after),
-            ChoreKind::ForgetIndex => index::forget_next(txn, chore.collection, IndexId(chore.part), after),
+            ChoreKind::ForgetIndex => index::remove_next(txn, chore.collection, IndexId(chore.part), after),
         };
         let Some(next) = next else {
             CHORES.delete(txn, chore.key());
@@ -141,12 +141,12 @@ pub(crate) fn step(txn: &mut Txn<'_>, chore: Chore) -> bool {
     false
 }
 
-/// Whether a row is a chore.
+/// Whether a row of this table is valid.
 pub(super) fn check(key: &[u8], value: &[u8]) -> bool {
     CHORES.decode(key, value).is_some()
 }
 
-/// All chores that are not done.
+/// All unfinished jobs.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = Chore> + use<'_, R> {
     rows.scan(CHORES.start(), None).map(|(key, _)| {
         let ((kind, (collection, part)), _) =

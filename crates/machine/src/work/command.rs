@@ -13,101 +13,101 @@ use crate::stored::{stored_enum, stored_required, stored_struct, stored_with};
 /// A change to which worker has which assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkCommand {
-    /// Gives works to workers. Each move that does not fit the state any more is refused by itself.
+    /// Assigns work items to workers. Each move that is out of date is rejected on its own.
     Assign {
-        /// In their order.
+        /// The moves, which are applied in order.
         moves: Vec<WorkMove>,
     },
-    /// The same for one work, by hand: the balancer leaves it there for a while.
+    /// Moves one work item at an operator's request. The balancer leaves it there for a while.
     Move(WorkMove),
-    /// What a worker says of what it was given.
+    /// Records a worker's reports on its assignments.
     Report {
-        /// Whose.
+        /// The worker's session.
         session: LeaseId,
-        /// Its epoch.
+        /// The session's epoch.
         epoch: Epoch,
-        /// In their order.
+        /// The reports, which are applied in order.
         reports: Vec<WorkReport>,
     },
-    /// Takes works back from a worker that is gone, some at a time.
+    /// Reclaims a batch of assignments from a worker whose session has ended.
     Reclaim {
-        /// Which.
+        /// The worker.
         worker: WorkerId,
     },
-    /// Empties a worker, or lets it take work again.
+    /// Starts or stops draining a worker.
     Drain {
-        /// Which.
+        /// The worker.
         worker: WorkerId,
-        /// Whether it is to be emptied.
+        /// True moves its assignments away, and false lets it accept work again.
         draining: bool,
     },
-    /// Does the next step of a chore.
+    /// Runs the next step of a background job.
     Step(Chore),
 }
 
-/// A work that is to change hands.
+/// A planned assignment of a work item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WorkMove {
-    /// What.
+    /// The work item.
     pub work: Work,
-    /// Who holds it, as the planner saw it.
+    /// The holder that the planner saw.
     pub from: Option<WorkerId>,
-    /// Who is to hold it.
+    /// The new holder.
     pub to: WorkerId,
 }
 
-/// What a worker says of one work.
+/// A worker's report on one assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkReport {
-    /// Of what.
+    /// The work item.
     pub work: Work,
-    /// What.
+    /// The reported status.
     pub said: Said,
 }
 
-/// See [`WorkReport`].
+/// The status that a worker reports for an assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Said {
-    /// It holds it.
+    /// The worker holds the item.
     Held {
-        /// As it was in this generation.
+        /// The generation that it has loaded.
         generation: u32,
     },
-    /// It has let go of it.
+    /// The worker has released the item.
     Released,
-    /// It could not take it, or lost it.
+    /// The worker could not load the item, or has lost it.
     Failed {
-        /// In words; what is too long is cut.
+        /// The error message, which is truncated if it is too long.
         why: String,
     },
-    /// It has built an index.
+    /// The worker has built an index.
     Built(BuiltIndex),
 }
 
-/// What came out of an index task.
+/// The output of an index task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BuiltIndex {
-    /// Its files, in the order in which they are read.
+    /// The files, in the order in which they are read.
     pub files: Vec<String>,
-    /// Their size.
+    /// The total size of the files.
     pub bytes: u64,
 }
 
-/// What a [`WorkCommand`] came to.
+/// The result of a [`WorkCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkReply {
-    /// How many moves were made, and how many were not.
+    /// The numbers of moves that were applied and rejected.
     #[allow(missing_docs)]
     Assigned { done: u32, refused: u32 },
-    /// Which reports, by their place, came too late to count.
+    /// The indexes of the reports that were out of date and ignored.
     #[allow(missing_docs)]
     Reported { stale: Vec<u32> },
-    /// How many works were taken back, and whether there are more.
+    /// The number of assignments reclaimed, and whether more remain.
     #[allow(missing_docs)]
     Reclaimed { done: u32, more: bool },
-    /// There is such a worker, and it knows.
+    /// The worker's draining flag was set.
     Drained,
-    /// Whether the chore is done.
+    /// Whether the background job is finished.
     #[allow(missing_docs)]
     Stepped { done: bool },
 }

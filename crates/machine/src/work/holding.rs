@@ -1,67 +1,68 @@
-//! Who holds a work, as a value, and how it moves from one worker to the next.
+//! The assignment state of one work item, and its transitions.
 //!
-//! Promises: a work that only one may hold is with one worker at a time, and named for the next one only until the one before
-//! has let go; every other work stays with the one before until the next one says that it has it. Left out on purpose: rows, and
-//! whether a worker lives. Both are the callers' business.
+//! An exclusive item is assigned to one worker at a time, and the next worker waits until the holder has
+//! released it. Any other item stays with its holder until the next worker reports that it has loaded it. The
+//! callers store the rows, and check that workers are live.
 
 use quorate_types::LogTime;
 
 use crate::object_id::WorkerId;
 
-/// After its first failure a work rests this long, milliseconds; twice as long after each further one.
-const REST_MS: u64 = 250;
-/// It never rests longer than this, milliseconds.
-const REST_MS_MAX: u64 = 60_000;
+/// The delay before a work item is assigned again after its first failure. It doubles with each further
+/// failure.
+const BACKOFF_MS: u64 = 250;
+/// The maximum delay after a failure.
+const BACKOFF_MS_MAX: u64 = 60_000;
 
-/// See the module.
+/// The assignment state of a work item.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Holding {
-    /// The worker that it is given to.
+    /// The worker that it is assigned to.
     pub holder: Option<WorkerId>,
-    /// The worker that takes over.
+    /// The worker that it is moving to.
     pub next: Option<WorkerId>,
-    /// The worker that had it before, and has to let go of it still.
+    /// The previous holder, which has yet to release it.
     pub former: Option<WorkerId>,
-    /// Nobody is to hold it any more; it is gone once the last worker has let go.
+    /// Whether the item is no longer needed. It is deleted once its last worker has released it.
     pub retired: bool,
-    /// Rises when what is to be held has changed and must be loaded again.
+    /// Rises when the item's content has changed and must be reloaded.
     pub generation: u32,
-    /// What it takes of a worker, in the measure of its kind.
+    /// The load that it puts on a worker, in the unit of its kind.
     pub weight: u64,
-    /// Larger ones are placed first.
+    /// Items with a higher priority are placed first.
     pub priority: u32,
-    /// Log time since which it is free, or before which nobody is to take it.
+    /// The log time at which it became unassigned, or at which its backoff ends.
     pub free_at: LogTime,
-    /// How often in a row it failed.
+    /// The number of consecutive failures.
     pub failures: u32,
-    /// What the worker said of the last failure.
+    /// The worker's message for the last failure.
     pub failure: String,
-    /// Somebody moved it by hand: the balancer leaves it there until this log time.
+    /// After a manual move, the balancer leaves the item in place until this log time.
     pub stays_until: LogTime,
 }
 
-/// Why a move is not made.
+/// Why a move is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unmoved {
-    /// Somebody else holds it by now, it is on the move, or it is not wanted any more.
+pub(super) enum MoveError {
+    /// The item has another holder by now, is already moving, or is retired.
     Changed,
 }
 
 impl Holding {
-    /// Whether somebody is looked for.
+    /// Whether the item needs a worker.
     #[must_use]
     pub fn is_free(&self) -> bool {
         self.holder.is_none() && !self.retired
     }
 
-    /// Whether it is on its way from one worker to another.
+    /// Whether the item is moving from one worker to another.
     #[must_use]
     pub fn is_moving(&self) -> bool {
         self.next.is_some() || self.former.is_some()
     }
 
-    /// Nobody is to hold it, and nobody does.
-    pub(super) fn is_over(&self) -> bool {
+    /// Whether the item is retired and all workers have released it.
+    pub(super) fn can_be_deleted(&self) -> bool {
         self.retired && self.workers().next().is_none()
     }
 
@@ -69,7 +70,8 @@ impl Holding {
         [self.holder, self.next, self.former].into_iter().flatten()
     }
 
-    /// The workers that have it in their books, and whether each is to let go. One that only waits for its turn has not.
+    /// The workers that have an assignment for the item, and whether each must release it. A worker that
+    /// waits for an exclusive item has none.
     pub(super) fn assigned(&self, exclusive: bool) -> impl Iterator<Item = (WorkerId, bool)> + use<> {
         let holder = self
             .holder
@@ -82,18 +84,18 @@ impl Holding {
         [holder, next, former].into_iter().flatten()
     }
 
-    /// Gives it to `to`, if it is still with `from`. The balancer leaves it there until `stays_until`.
+    /// Assigns the item to `to`, if `from` still holds it. The balancer leaves it there until `stays_until`.
     pub(super) fn assign(
         &mut self,
         from: Option<WorkerId>,
         to: WorkerId,
         stays_until: LogTime,
-    ) -> Result<(), Unmoved> {
+    ) -> Result<(), MoveError> {
         if self.retired || self.is_moving() || self.holder != from || from == Some(to) {
-            return Err(Unmoved::Changed);
+            return Err(MoveError::Changed);
         }
         match from {
-            // The time tells nothing any more, and takes room in a million rows.
+            // `free_at` has no meaning now, and a zero saves space in millions of rows.
             None => (self.holder, self.free_at) = (Some(to), LogTime(0)),
             Some(_) => self.next = Some(to),
         }
@@ -101,7 +103,7 @@ impl Holding {
         Ok(())
     }
 
-    /// A worker has it. One that was to follow has followed.
+    /// Records that a worker holds the item. If the item was moving to that worker, it becomes the holder.
     pub(super) fn held(&mut self, exclusive: bool, worker: WorkerId) {
         if !exclusive && self.next == Some(worker) {
             self.former = self.holder.replace(worker);
@@ -110,15 +112,15 @@ impl Holding {
         (self.failures, self.failure) = (0, String::new());
     }
 
-    /// A worker has it no more: it has let go, or is gone. What nobody else has or waits for is free from now on, and what the
-    /// one before still has stays there.
+    /// Records that a worker has released the item, or is gone. If it was the holder, the next or the former
+    /// worker takes over, or else the item becomes unassigned.
     pub(super) fn left(&mut self, worker: WorkerId, now: LogTime) {
         if self.next.or(self.holder) == Some(worker) {
             self.stays_until = LogTime(0);
         }
-        for place in [&mut self.next, &mut self.former] {
-            if *place == Some(worker) {
-                *place = None;
+        for slot in [&mut self.next, &mut self.former] {
+            if *slot == Some(worker) {
+                *slot = None;
             }
         }
         if self.holder == Some(worker) {
@@ -129,16 +131,16 @@ impl Holding {
         }
     }
 
-    /// A worker could not take it, or lost it: it rests before the next one tries.
+    /// Records a failure. If the item becomes unassigned, it waits for a backoff before it is assigned again.
     pub(super) fn failed(&mut self, worker: WorkerId, failure: &str, now: LogTime) {
         self.failures = self.failures.saturating_add(1);
         failure.clone_into(&mut self.failure);
         let doublings = (self.failures - 1).min(16);
-        let rest_ms = (REST_MS << doublings).min(REST_MS_MAX);
-        self.left(worker, LogTime(now.0.saturating_add(rest_ms)));
+        let backoff_ms = (BACKOFF_MS << doublings).min(BACKOFF_MS_MAX);
+        self.left(worker, LogTime(now.0.saturating_add(backoff_ms)));
     }
 
-    /// Nobody is to hold it any more.
+    /// Marks the item as no longer needed.
     pub(super) fn retire(&mut self, exclusive: bool) {
         self.retired = true;
         if exclusive {
@@ -146,7 +148,7 @@ impl Holding {
         }
     }
 
-    /// Somebody is to hold it after all.
+    /// Cancels the retirement.
     pub(super) fn revive(&mut self, now: LogTime) {
         self.retired = false;
         if self.holder.is_none() {
@@ -172,20 +174,20 @@ mod tests {
 
     type Step = fn(&mut Holding);
 
-    /// The books as text: who has it, with a cross on whom it is taken from, and who waits.
-    fn books(holding: &Holding, exclusive: bool) -> String {
-        let mut words: Vec<_> = holding
+    /// Formats the assignments as text. An `x` marks a worker that must release the item.
+    fn format_assignments(holding: &Holding, exclusive: bool) -> String {
+        let mut parts: Vec<_> = holding
             .assigned(exclusive)
             .map(|(worker, release)| format!("{worker}{}", if release { "x" } else { "" }))
             .collect();
-        words.sort_unstable();
+        parts.sort_unstable();
         if holding.is_free() {
-            words.push(format!("free at {}", holding.free_at.0));
+            parts.push(format!("free at {}", holding.free_at.0));
         }
-        if holding.is_over() {
-            words.push("over".into());
+        if holding.can_be_deleted() {
+            parts.push("over".into());
         }
-        words.join(" ")
+        parts.join(" ")
     }
 
     fn give(from: Option<WorkerId>, to: WorkerId) -> impl Fn(&mut Holding) {
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_one_may_hold_is_never_with_two() {
+    fn exclusive_item_is_never_assigned_to_two_workers() {
         let cases: Vec<(&str, Vec<Step>, &str)> = vec![
             ("new", vec![], "free at 0"),
             ("given", vec![|h| give(None, A)(h)], "1"),
@@ -253,12 +255,12 @@ mod tests {
         for (name, steps, want) in cases {
             let mut holding = Holding::default();
             steps.iter().for_each(|step| step(&mut holding));
-            assert_eq!(books(&holding, true), want, "{name}");
+            assert_eq!(format_assignments(&holding, true), want, "{name}");
         }
     }
 
     #[test]
-    fn what_is_served_without_a_gap_stays_until_the_next_one_has_it() {
+    fn shared_item_stays_until_the_next_worker_holds_it() {
         let moving: [Step; 2] = [|h| give(None, A)(h), |h| give(Some(A), B)(h)];
         let cases: Vec<(&str, Vec<Step>, &str)> = vec![
             ("the next one loads", vec![], "1 2"),
@@ -292,16 +294,22 @@ mod tests {
         for (name, steps, want) in cases {
             let mut holding = Holding::default();
             moving.iter().chain(&steps).for_each(|step| step(&mut holding));
-            assert_eq!(books(&holding, false), want, "{name}");
+            assert_eq!(format_assignments(&holding, false), want, "{name}");
         }
     }
 
     #[test]
-    fn a_plan_made_on_an_old_view_is_refused() {
+    fn outdated_move_is_rejected() {
         let mut holding = Holding::default();
-        assert!(holding.assign(Some(A), B, LogTime(0)).is_err(), "nobody has it");
+        assert!(
+            holding.assign(Some(A), B, LogTime(0)).is_err(),
+            "it is unassigned"
+        );
         give(None, A)(&mut holding);
-        assert!(holding.assign(None, B, LogTime(0)).is_err(), "somebody has it");
+        assert!(
+            holding.assign(None, B, LogTime(0)).is_err(),
+            "it is already assigned"
+        );
         assert!(holding.assign(Some(A), A, LogTime(0)).is_err(), "to itself");
         give(Some(A), B)(&mut holding);
         assert!(holding.assign(Some(A), C, LogTime(0)).is_err(), "on the move");
@@ -310,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_work_that_was_moved_by_hand_stays_for_as_long_as_its_worker() {
+    fn manual_move_is_pinned_until_its_worker_leaves() {
         let cases: [(&str, Step, u64); 4] = [
             ("the one before lets go", |h| h.left(A, LogTime(1)), 7),
             ("the next one has it", |h| h.held(false, B), 7),
@@ -327,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn rests_are_bounded() {
+    fn backoff_is_bounded() {
         let mut holding = Holding::default();
         for _ in 0..100 {
             holding.failed(A, "", LogTime(0));

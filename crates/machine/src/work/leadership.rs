@@ -1,8 +1,8 @@
-//! Who leads shards, as watchers see it: what query nodes have said, a row each.
+//! Shard leaderships for watchers, derived from the assignments that query nodes have confirmed.
 //!
-//! Promises: a leadership is what one row says, so every replica makes the same events of the same history, also long after; those of
-//! a state are found through the shards' works, never by going through all that workers were given. Left out on purpose: whether the
-//! node lives. That is its session's row, whose end is an event of its own.
+//! Each leadership comes from one row, so every replica derives the same events from the same history, even
+//! much later. The current leaderships are found through the shards' work items, without scanning all
+//! assignments. Whether the node is live is recorded in its session, whose end is a separate event.
 
 use std::sync::Arc;
 
@@ -15,25 +15,25 @@ use crate::keyspace::{Keyspace, Row};
 use crate::object_id::{CollectionId, QueryReplicaId, WorkerId};
 use crate::table::FixedKey;
 
-/// A query node has said, in a session, that it leads a shard of a replica. It leads it while that session lives.
+/// A query node's report that it leads a shard of a replica. It is valid while the reporting session is live.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardLeadership {
-    /// Whose shard.
+    /// The collection.
     pub collection: CollectionId,
-    /// Which of the collection's replicas.
+    /// The replica.
     pub replica: QueryReplicaId,
-    /// The shard's place among the collection's, from 0.
+    /// The index of the shard in the collection, from 0.
     pub shard: u32,
     /// The node.
     pub worker: WorkerId,
-    /// The epoch of the session in which it said so.
+    /// The epoch of the reporting session.
     pub epoch: Epoch,
-    /// It is to let go of it: another one leads the shard by now, or nobody is to.
+    /// Whether the node must release the shard, because it has another leader or is no longer loaded.
     pub is_leaving: bool,
 }
 
-/// Whether a row of the assignments' table is about leading a shard.
-pub(crate) fn is_one(key: &[u8]) -> bool {
+/// Whether an assignment's key is for leading a shard.
+pub(crate) fn is_leadership_key(key: &[u8]) -> bool {
     work_of(key).is_some_and(|(_, work)| work.kind() == WorkKind::QueryChannel)
 }
 
@@ -42,7 +42,7 @@ fn work_of(key: &[u8]) -> Option<(WorkerId, Work)> {
     Some(assigned)
 }
 
-/// A row as the leadership that it is; `None` while the node has not said that it leads.
+/// Decodes a leadership from an assignment row. `None` until the node has reported that it leads.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
     let (worker, work) = work_of(key)?;
     let Work::QueryChannel {
@@ -64,7 +64,7 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<ShardLeadership> {
     })
 }
 
-/// The rows that may be leaderships, by shard. The iterator owns what it reads.
+/// The assignment rows that may be leaderships, ordered by shard. The iterator owns a clone of the keyspace.
 pub(crate) fn rows(rows: &Keyspace) -> impl Iterator<Item = (Bytes, Arc<Row>)> + Send + use<> {
     let works = rows.cursor(WORKS.prefix(WorkKind::QueryChannel));
     let rows = rows.clone();

@@ -1,16 +1,17 @@
-//! What workers are to hold, and who holds it: channels, segments, index tasks.
+//! Work items (channels, segments and index tasks), and their assignment to workers.
 //!
-//! Promises: a [`Work`] that only one may hold is given to the next worker after the one before has let go of it or is gone;
-//! one that is served without a gap is taken away after the next worker has it. What a worker says counts under its live
-//! epoch alone. Everything that a planner looks for is found by its key: what is free, what a worker was given, what a worker
-//! that is gone has left; so a takeover rebuilds nothing and nobody scans.
+//! An exclusive [`Work`] item goes to the next worker only after its holder has released it or is gone. Any
+//! other item is taken from its holder only after the next worker has loaded it, so it is served without a
+//! gap. A worker's report counts only under its live epoch. Unassigned items, each worker's assignments and
+//! those left by departed workers all have indexes, so the planner scans nothing else and a new leader
+//! rebuilds nothing.
 //!
-//! The domains say what there is to do ([`want`], [`change`], [`retire`]); a planner on the leader says who does it
-//! ([`assign`]); workers say what came of it ([`report`]). Left out on purpose: who is the best for a work. That is the planner's
-//! business; here stands what it may not do.
+//! The domains create and change work items ([`ensure`], [`change`], [`retire`]). The planner on the leader
+//! chooses their workers ([`assign`]), and this module only validates its moves. Workers report the outcome
+//! ([`report`]).
 //!
-//! Where things are: `holding` has the moves as a value, `board` keeps the rows of one move together, `worker` counts what
-//! each was given, `assign` and `report` decide commands.
+//! `holding` defines the state transitions, `board` maintains the derived rows, `worker` tracks each worker's
+//! load, and `assign` and `report` handle commands.
 
 mod assign;
 mod audit;
@@ -37,18 +38,18 @@ use crate::table::{FixedKey, Rows};
 use crate::txn::Txn;
 
 pub(crate) use audit::WorkAudit;
-pub(crate) use board::{change, retire, want};
+pub(crate) use board::{change, ensure, retire};
 pub use chore::{Chore, ChoreKind};
 pub use command::{BuiltIndex, Said, WorkCommand, WorkMove, WorkReply, WorkReport};
 pub use holding::Holding;
 pub use leadership::ShardLeadership;
 pub use news::WorkNews;
 pub use row::Assignment;
-pub(crate) use served::{Living, has_said, held_segments, replica_at, segments, segments_page};
+pub(crate) use served::{LiveEpochs, has_reported_held, held_segments, replica_at, segments, segments_page};
 pub use worker::{WorkLoad, WorkerState};
 
 codes! {
-    /// What a worker holds.
+    /// The kind of a work item.
     WorkKind {
         DataChannel = 1 => "data channel",
         QueryChannel = 2 => "query channel",
@@ -58,7 +59,7 @@ codes! {
 }
 
 impl WorkKind {
-    /// The workers that hold it.
+    /// The kind of worker that such items are assigned to.
     #[must_use]
     pub fn worker(self) -> WorkerKind {
         match self {
@@ -68,60 +69,61 @@ impl WorkKind {
         }
     }
 
-    /// Whether it is done once, and over then: that somebody holds it is no success yet.
+    /// Whether this is a task that runs to completion, so that holding it does not yet mean success.
     #[must_use]
     pub fn ends(self) -> bool {
         self == Self::IndexTask
     }
 
-    /// Whether two workers may never hold it at once, not even while it moves.
+    /// Whether two workers must never hold such an item at once, even while it moves.
     #[must_use]
     pub fn is_exclusive(self) -> bool {
         matches!(self, Self::DataChannel | Self::IndexTask)
     }
 }
 
-/// One thing that a worker holds.
+/// A work item: one thing that can be assigned to a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Work {
-    /// To write what comes through a shard's channel into segments.
+    /// Consuming a shard's channel, and writing its rows into segments.
     DataChannel {
-        /// Whose.
+        /// The collection.
         collection: CollectionId,
-        /// Its place among the collection's shards, from 0.
+        /// The index of the shard in the collection, from 0.
         shard: u32,
     },
-    /// To lead a shard of a replica: to serve what is not in flushed segments yet, and to know who has the rest.
+    /// Leading a shard of a replica: serving the rows that are not flushed yet, and knowing which nodes serve
+    /// the rest.
     QueryChannel {
-        /// Whose.
+        /// The collection.
         collection: CollectionId,
-        /// Which of the collection's replicas.
+        /// The replica.
         replica: QueryReplicaId,
-        /// Its place among the collection's shards, from 0.
+        /// The index of the shard in the collection, from 0.
         shard: u32,
     },
-    /// To serve a segment for a replica.
+    /// Serving a segment in a replica.
     QuerySegment {
-        /// Whose.
+        /// The collection.
         collection: CollectionId,
-        /// Which of the collection's replicas.
+        /// The replica.
         replica: QueryReplicaId,
-        /// Which.
+        /// The segment.
         segment: SegmentId,
     },
-    /// To build an index for a segment, once.
+    /// Building an index for a segment.
     IndexTask {
-        /// Whose.
+        /// The collection.
         collection: CollectionId,
-        /// What is indexed.
+        /// The segment.
         segment: SegmentId,
-        /// How.
+        /// The index.
         index: IndexId,
     },
 }
 
 impl Work {
-    /// What it is.
+    /// The kind of the item.
     #[must_use]
     pub fn kind(&self) -> WorkKind {
         match self {
@@ -132,14 +134,14 @@ impl Work {
         }
     }
 
-    /// The collection that it is about.
+    /// The collection of the item.
     #[must_use]
     pub fn collection(&self) -> CollectionId {
         self.parts().0
     }
 
-    /// Its three numbers, as keys, entries and the API have them: the collection, the scope (the replica that is served, the segment that is
-    /// indexed, or 0), and the part (the shard, the segment or the index).
+    /// The three numbers that identify the item in keys, log entries and the API: the collection, the scope
+    /// (the served replica, the indexed segment, or 0), and the part (the shard, the segment or the index).
     #[must_use]
     pub fn parts(&self) -> (CollectionId, u64, u64) {
         match *self {
@@ -162,7 +164,7 @@ impl Work {
         }
     }
 
-    /// Out of its kind and [`Self::parts`]; `None` when no work has such numbers.
+    /// The inverse of [`Self::parts`]. Returns `None` if the numbers are invalid for the kind.
     #[must_use]
     pub fn from_parts(kind: WorkKind, collection: CollectionId, scope: u64, part: u64) -> Option<Self> {
         Some(match kind {
@@ -231,7 +233,8 @@ impl FixedKey for WorkKind {
     }
 }
 
-/// Kind first, then the collection: all of a collection's works of a kind, or of one of its replicas, are a range.
+/// The kind and the collection come first, so the items of one kind in a collection, or in a replica, form a
+/// range.
 impl FixedKey for Work {
     fn write(self, out: &mut Vec<u8>) {
         let (collection, scope, part) = self.parts();
@@ -245,11 +248,11 @@ impl FixedKey for Work {
     }
 }
 
-/// Decides a command on who holds what.
+/// Executes a command on assignments.
 pub(crate) fn decide(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkReply, Refusal> {
     match command {
         WorkCommand::Assign { moves } => Ok(assign::assign(txn, moves)),
-        WorkCommand::Move(planned) => Ok(assign::by_hand(txn, planned)),
+        WorkCommand::Move(planned) => Ok(assign::move_manually(txn, planned)),
         WorkCommand::Report {
             session,
             epoch,
@@ -257,8 +260,8 @@ pub(crate) fn decide(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkRep
         } => report::report(txn, *session, *epoch, reports),
         WorkCommand::Reclaim { worker } => Ok(assign::reclaim(txn, *worker)),
         WorkCommand::Drain { worker, draining } => {
-            let is_there = worker::drain(txn, *worker, *draining);
-            is_there
+            let exists = worker::drain(txn, *worker, *draining);
+            exists
                 .then_some(WorkReply::Drained)
                 .ok_or(Refusal::WorkerNotFound { id: *worker })
         }
@@ -268,12 +271,12 @@ pub(crate) fn decide(txn: &mut Txn<'_>, command: &WorkCommand) -> Result<WorkRep
     }
 }
 
-/// Who holds a work; `None` when there is no such work.
+/// The assignment state of a work item; `None` if the item does not exist.
 pub(crate) fn holding(rows: &impl Rows, work: Work) -> Option<Holding> {
     row::WORKS.get(rows, work)
 }
 
-/// All works of a kind that are about a collection, by their numbers, with who holds each.
+/// All work items of a kind in a collection, in key order, each with its assignment state.
 pub(crate) fn of_collection<R: Rows>(
     rows: &R,
     kind: WorkKind,
@@ -282,7 +285,7 @@ pub(crate) fn of_collection<R: Rows>(
     scan(rows, row::WORKS.prefix((kind, collection)), None)
 }
 
-/// All works of a kind, with who holds each.
+/// All work items of a kind, each with its assignment state.
 pub(crate) fn of_kind<R: Rows>(
     rows: &R,
     kind: WorkKind,
@@ -290,7 +293,7 @@ pub(crate) fn of_kind<R: Rows>(
     scan(rows, row::WORKS.prefix(kind), None)
 }
 
-/// The same of one replica, or of one segment that is indexed: what [`Work::parts`] calls the scope.
+/// Like [`of_collection`], for one scope of [`Work::parts`]: a replica, or a segment that is being indexed.
 pub(crate) fn of_scope<R: Rows>(
     rows: &R,
     kind: WorkKind,
@@ -300,7 +303,7 @@ pub(crate) fn of_scope<R: Rows>(
     scan(rows, row::WORKS.prefix((kind, (collection, scope))), None)
 }
 
-/// The work that comes after one, of the same kind and about the same collection.
+/// The next work item of the same kind and collection.
 pub(crate) fn next_after(rows: &impl Rows, work: Work) -> Option<Work> {
     let prefix = row::WORKS.prefix((work.kind(), work.collection()));
     let mut later = scan(rows, prefix, Some(&row::WORKS.key(work)));
@@ -318,32 +321,32 @@ fn scan<'a, R: Rows>(
     })
 }
 
-/// A work that nobody holds, and its place in the queue of its kind.
+/// An unassigned work item, and its position in the queue of its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FreeWork {
-    /// Larger ones come first.
+    /// Items with a higher priority come first.
     pub priority: u32,
-    /// Log time since which it is free, or before which nobody is to take it.
+    /// The log time at which it became unassigned, or at which its backoff ends.
     pub free_at: LogTime,
-    /// What.
+    /// The work item.
     pub work: Work,
 }
 
-/// Works of a kind that nobody holds, in the order in which they are to be placed, after `after` if it is given. One that rests
-/// stands among them with the time until which it does.
+/// The unassigned work items of a kind in placement order, after `after`. Items in backoff are included, with
+/// a `free_at` in the future.
 pub(crate) fn free<R: Rows>(
     rows: &R,
     kind: WorkKind,
     after: Option<FreeWork>,
 ) -> impl Iterator<Item = FreeWork> + use<'_, R> {
-    let place = |free: FreeWork| ((u32::MAX - free.priority, free.free_at.0), free.work);
-    let after = after.map(|free| row::FREE.key((kind, place(free))));
+    let queue_key = |free: FreeWork| ((u32::MAX - free.priority, free.free_at.0), free.work);
+    let after = after.map(|free| row::FREE.key((kind, queue_key(free))));
     rows.scan(row::FREE.prefix(kind), after.as_deref())
         .map(|(key, _)| {
-            let ((_, ((turn, free_at), work)), _) =
-                <(WorkKind, (row::Turn, Work))>::read(&key[1..]).expect("a stored row decodes");
+            let ((_, ((inverted_priority, free_at), work)), _) =
+                <(WorkKind, (row::QueueOrder, Work))>::read(&key[1..]).expect("a stored row decodes");
             FreeWork {
-                priority: u32::MAX - turn,
+                priority: u32::MAX - inverted_priority,
                 free_at: LogTime(free_at),
                 work,
             }

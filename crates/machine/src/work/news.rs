@@ -1,8 +1,9 @@
-//! What a change means to the workers that are to hear of it.
+//! Determines which workers must be notified of a change.
 //!
-//! Promises: every change of what a worker is to do has its news; that it holds what it was given is none to itself. Whoever leads a
-//! shard, or is about to, hears of each segment of the shard whose [`Place`](crate::Place) may have changed; so one that is told
-//! all places once, and then those in the news, knows them all at each revision.
+//! Every change to what a worker should do produces an update for it, but its own confirmation of an
+//! assignment does not. A current or upcoming shard leader gets an update for each segment whose
+//! [`Place`](crate::Place) may have changed. So a leader that receives the full view once, and then these
+//! updates, knows the view at every revision.
 
 use quorate_types::Epoch;
 
@@ -14,73 +15,75 @@ use crate::keyspace::{Change, Row};
 use crate::object_id::{CollectionId, QueryReplicaId, SegmentId, WorkerId};
 use crate::table::{FixedKey, TableTag};
 
-/// See the module.
+/// An update that a worker must be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WorkNews {
-    /// It takes work from now on, or is being emptied, or no longer so.
+    /// The worker was added or removed, or started or stopped draining.
     Worker,
-    /// It is to take this, to take it anew, or to let go of it; or it has it no more.
+    /// The worker must load, reload or release this item, or no longer has it.
     Work(Work),
-    /// In a shard that it leads, a segment is perhaps searched elsewhere now.
+    /// In a shard that the worker leads, a segment may be searched elsewhere now.
     Segment(Work, SegmentId),
-    /// A node that serves segments of such a shard was started again, perhaps at another address.
+    /// A node that serves segments of such a shard has restarted, perhaps at another address.
     Node(Work, WorkerId),
 }
 
 impl Image {
-    /// The workers that are to hear of a change, and what of. The image includes the change, and perhaps later ones: whoever leads a
-    /// shard since then hears of all its segments anyway.
+    /// The workers that a change affects, each with its update. The image must include the change, and may
+    /// include later ones, because a worker that became a shard leader since then gets the full view anyway.
     #[must_use]
     pub fn work_news(&self, change: &Change) -> Vec<(WorkerId, WorkNews)> {
-        let mut news = Vec::new();
-        self.gather(change, &mut news);
-        news
+        let mut updates = Vec::new();
+        self.collect_updates(change, &mut updates);
+        updates
     }
 
-    /// `None` ends it early: nobody is to hear more.
-    fn gather(&self, change: &Change, news: &mut Vec<(WorkerId, WorkNews)>) -> Option<()> {
+    /// The return value only serves to exit early with `?`.
+    fn collect_updates(&self, change: &Change, updates: &mut Vec<(WorkerId, WorkNews)>) -> Option<()> {
         match TableTag::of(&change.key)? {
             TableTag::Assignment => {
-                let (was, is) = change.sides(|key, value| ASSIGNMENTS.decode(key, value));
-                let to_do = |given: &Assignment| (given.release, given.generation);
+                let (old, new) = change.decode_both(|key, value| ASSIGNMENTS.decode(key, value));
+                let desired = |assignment: &Assignment| (assignment.release, assignment.generation);
                 let ((worker, work), _) = <(WorkerId, Work)>::read(&change.key[1..])?;
-                if was.as_ref().map(to_do) != is.as_ref().map(to_do) {
-                    news.push((worker, WorkNews::Work(work)));
+                if old.as_ref().map(desired) != new.as_ref().map(desired) {
+                    updates.push((worker, WorkNews::Work(work)));
                 }
-                // That a worker has it no more comes with another holder of the work.
-                let has_said = |given: Assignment| given.held_epoch != Epoch(0);
-                if was.map(has_said) == Some(false) && is.map(has_said) == Some(true) {
-                    self.served(work, news);
+                // Only a first confirmation matters here. Losing an item also changes its holder, which is
+                // handled below.
+                let has_reported_held = |assignment: Assignment| assignment.held_epoch != Epoch(0);
+                if old.map(has_reported_held) == Some(false) && new.map(has_reported_held) == Some(true) {
+                    self.notify_shard_leaders(work, updates);
                 }
             }
             TableTag::Worker => {
-                let (was, is) = change.sides(worker::read);
+                let (old, new) = change.decode_both(worker::read);
                 let (id, _) = WorkerId::read(&change.key[1..])?;
-                if was.as_ref().map(|worker| worker.draining) != is.as_ref().map(|worker| worker.draining) {
-                    news.push((id, WorkNews::Worker));
+                if old.as_ref().map(|worker| worker.draining) != new.as_ref().map(|worker| worker.draining) {
+                    updates.push((id, WorkNews::Worker));
                 }
-                let (was, is) = (was?.session?, is?.session?);
-                if was != is {
-                    self.began_anew(id, news);
+                let (old, new) = (old?.session?, new?.session?);
+                if old != new {
+                    self.notify_of_restart(id, updates);
                 }
             }
             TableTag::Work => {
                 let (work, _) = Work::read(&change.key[1..])?;
                 if work.kind() == WorkKind::QuerySegment {
-                    let (was, is) = change.sides(|key, value| WORKS.decode(key, value));
+                    let (old, new) = change.decode_both(|key, value| WORKS.decode(key, value));
                     let is_wanted =
-                        |holding: &Option<Holding>| holding.as_ref().is_some_and(|it| !it.retired);
-                    let holder = |holding: &Option<Holding>| holding.as_ref().and_then(|it| it.holder);
-                    // Whoever is given what nobody had does not have it yet.
-                    let has_left = holder(&was).is_some() && holder(&was) != holder(&is);
-                    if has_left || is_wanted(&was) != is_wanted(&is) {
-                        self.served(work, news);
+                        |holding: &Option<Holding>| holding.as_ref().is_some_and(|state| !state.retired);
+                    let holder = |holding: &Option<Holding>| holding.as_ref().and_then(|state| state.holder);
+                    // Assigning an unassigned item changes no place, because the new holder has not loaded it
+                    // yet.
+                    let has_left = holder(&old).is_some() && holder(&old) != holder(&new);
+                    if has_left || is_wanted(&old) != is_wanted(&new) {
+                        self.notify_shard_leaders(work, updates);
                     }
                 }
             }
             TableTag::Arrival => {
-                let (was, is) = change.sides(query::waits);
-                if was != is {
+                let (old, new) = change.decode_both(query::waits);
+                if old != new {
                     type Place = (CollectionId, (QueryReplicaId, SegmentId));
                     let ((collection, (replica, segment)), _) = Place::read(&change.key[1..])?;
                     let work = Work::QuerySegment {
@@ -88,30 +91,31 @@ impl Image {
                         replica,
                         segment,
                     };
-                    self.served(work, news);
+                    self.notify_shard_leaders(work, updates);
                 }
             }
             TableTag::OpenSegment => {
                 let ((collection, segment), _) = <(CollectionId, SegmentId)>::read(&change.key[1..])?;
-                self.served_in_all_replicas(collection, segment, news);
+                self.notify_in_all_replicas(collection, segment, updates);
             }
-            // A view lists a segment before the load has created its assignment, so no other row need change with it.
+            // A view lists a segment before the load has created its assignment, so no other row need change
+            // with it.
             TableTag::DroppedSegment if change.after.is_some() => {
                 let ((_, (collection, segment)), _) =
                     <(u64, (CollectionId, SegmentId))>::read(&change.key[1..])?;
-                self.served_in_all_replicas(collection, segment, news);
+                self.notify_in_all_replicas(collection, segment, updates);
             }
             // Loading or releasing a partition changes the place of all its segments: resend the whole views.
             TableTag::Load => {
-                let (was, is) = change.sides(query::load::read);
-                let (was, is) = (was?, is?);
-                if was.partitions != is.partitions {
-                    for replica in &is.replicas {
+                let (old, new) = change.decode_both(query::load::read);
+                let (old, new) = (old?, new?);
+                if old.partitions != new.partitions {
+                    for replica in &new.replicas {
                         for (shard, _) in
-                            self.works_of_scope(WorkKind::QueryChannel, is.collection, replica.id.0)
+                            self.works_of_scope(WorkKind::QueryChannel, new.collection, replica.id.0)
                         {
                             let leaders = self.leaders(shard).into_iter();
-                            news.extend(leaders.map(|leader| (leader, WorkNews::Work(shard))));
+                            updates.extend(leaders.map(|leader| (leader, WorkNews::Work(shard))));
                         }
                     }
                 }
@@ -121,11 +125,11 @@ impl Image {
         Some(())
     }
 
-    fn served_in_all_replicas(
+    fn notify_in_all_replicas(
         &self,
         collection: CollectionId,
         segment: SegmentId,
-        news: &mut Vec<(WorkerId, WorkNews)>,
+        updates: &mut Vec<(WorkerId, WorkNews)>,
     ) {
         for replica in self.load(collection).into_iter().flat_map(|load| load.replicas) {
             let work = Work::QuerySegment {
@@ -133,16 +137,16 @@ impl Image {
                 replica: replica.id,
                 segment,
             };
-            self.served(work, news);
+            self.notify_shard_leaders(work, updates);
         }
     }
 
-    /// A segment's place in a replica may have changed.
-    fn served(&self, work: Work, news: &mut Vec<(WorkerId, WorkNews)>) {
+    /// Notifies the shard's leaders that a segment's place may have changed.
+    fn notify_shard_leaders(&self, work: Work, updates: &mut Vec<(WorkerId, WorkNews)>) {
         let (collection, replica, segment) = work.parts();
         let shards = match self.shard_of(work) {
             Some(shard) => vec![shard],
-            // It is forgotten by now: whoever knew it is to forget it, too.
+            // The segment is purged and its shard is unknown, so notify the leaders of all shards.
             None => {
                 let all = self.works_of_scope(WorkKind::QueryChannel, collection, replica);
                 all.map(|(shard, _)| shard).collect()
@@ -150,12 +154,12 @@ impl Image {
         };
         for shard in shards {
             let leaders = self.leaders(shard).into_iter();
-            news.extend(leaders.map(|leader| (leader, WorkNews::Segment(shard, SegmentId(segment)))));
+            updates.extend(leaders.map(|leader| (leader, WorkNews::Segment(shard, SegmentId(segment)))));
         }
     }
 
-    /// A worker has another session than before.
-    fn began_anew(&self, node: WorkerId, news: &mut Vec<(WorkerId, WorkNews)>) {
+    /// Notifies the leaders of the replicas that a restarted node serves.
+    fn notify_of_restart(&self, node: WorkerId, updates: &mut Vec<(WorkerId, WorkNews)>) {
         let (replica, segment) = (QueryReplicaId(u64::MAX), SegmentId(u64::MAX));
         let mut after = Work::QuerySegment {
             collection: CollectionId(0),
@@ -171,9 +175,9 @@ impl Image {
         {
             for (shard, _) in self.works_of_scope(WorkKind::QueryChannel, collection, served.0) {
                 let leaders = self.leaders(shard).into_iter();
-                news.extend(leaders.map(|leader| (leader, WorkNews::Node(shard, node))));
+                updates.extend(leaders.map(|leader| (leader, WorkNews::Node(shard, node))));
             }
-            // A worker serves one replica of a collection at most.
+            // Skip to the next collection, because a worker serves at most one replica of each.
             after = Work::QuerySegment {
                 collection,
                 replica,
@@ -184,8 +188,8 @@ impl Image {
 }
 
 impl Change {
-    /// A row before and after the change, as `read` understands it.
-    fn sides<T>(&self, read: impl Fn(&[u8], &[u8]) -> Option<T>) -> (Option<T>, Option<T>) {
+    /// Decodes the row before and after the change with `read`.
+    fn decode_both<T>(&self, read: impl Fn(&[u8], &[u8]) -> Option<T>) -> (Option<T>, Option<T>) {
         let side = |row: Option<&Row>| read(&self.key, &row?.value);
         (side(self.before.as_deref()), side(self.after.as_deref()))
     }
@@ -203,7 +207,7 @@ mod tests {
     use crate::work::{Said, WorkCommand, WorkKind, WorkMove, WorkReport};
 
     #[test]
-    fn a_worker_hears_what_it_is_to_do_and_not_that_it_does() {
+    fn worker_is_notified_of_assignments_but_not_of_its_confirmations() {
         let mut log = Log::new();
         let mut data_node = worker("d1");
         data_node.kind = WorkerKind::DataNode;
@@ -250,8 +254,8 @@ mod tests {
                 Command::Work(WorkCommand::Drain { worker, draining }),
                 vec![(worker, WorkNews::Worker)],
             ),
-            ("to be let go of", drop("c"), vec![about]),
-            ("let go", report(Said::Released), vec![about]),
+            ("to be released", drop("c"), vec![about]),
+            ("released", report(Said::Released), vec![about]),
         ];
         for (name, command, want) in steps {
             let from = log.machine.image().revision().next();
@@ -260,8 +264,8 @@ mod tests {
             let image = log.machine.image();
             let sets: Vec<_> = image.history(from).expect("it is kept").collect();
             let changes = sets.iter().flat_map(|set| &set.changes);
-            let news: Vec<_> = changes.flat_map(|change| image.work_news(change)).collect();
-            assert_eq!(news, want, "{name}");
+            let updates: Vec<_> = changes.flat_map(|change| image.work_news(change)).collect();
+            assert_eq!(updates, want, "{name}");
         }
     }
 }

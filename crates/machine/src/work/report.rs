@@ -1,7 +1,7 @@
-//! What workers say of the work that they were given.
+//! Applies the reports of workers on their assignments.
 //!
-//! Promises: a report counts when its session lives in its epoch, and when the worker still has the work; a late one changes
-//! nothing and is named in the answer. Saying a thing twice is saying it once.
+//! A report counts only if its session and epoch are live, and the worker still has the assignment. A stale
+//! report changes nothing, and is listed in the reply. Reports are idempotent.
 
 use quorate_types::Epoch;
 use quorate_types::limits::{FAILURE_BYTES_MAX, INDEX_FAILURES_MAX};
@@ -13,29 +13,32 @@ use crate::object_id::{LeaseId, WorkerId};
 use crate::refusal::Refusal;
 use crate::txn::Txn;
 
-/// Takes the reports of one session.
+/// Applies the reports of one session.
 pub(crate) fn report(
     txn: &mut Txn<'_>,
     session: LeaseId,
     epoch: Epoch,
     reports: &[WorkReport],
 ) -> Result<WorkReply, Refusal> {
-    let worker = session::speaking(txn, session, epoch)?.work_as;
-    let is_taken = |report: &WorkReport| {
+    let worker = session::require_live(txn, session, epoch)?.work_as;
+    let is_applied = |report: &WorkReport| {
         worker
-            .and_then(|worker| take(txn, worker, epoch, report))
+            .and_then(|worker| apply_report(txn, worker, epoch, report))
             .is_some()
     };
-    let mut taken = Vec::with_capacity(reports.len());
-    taken.extend(reports.iter().map(is_taken));
-    let stale = (0u32..).zip(taken).filter(|(_, taken)| !taken).map(|(at, _)| at);
+    let mut applied = Vec::with_capacity(reports.len());
+    applied.extend(reports.iter().map(is_applied));
+    let stale = (0u32..)
+        .zip(applied)
+        .filter(|(_, applied)| !applied)
+        .map(|(at, _)| at);
     Ok(WorkReply::Reported {
         stale: stale.collect(),
     })
 }
 
-/// `None` when the worker does not have the work any more.
-fn take(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) -> Option<()> {
+/// Applies one report. Returns `None` if it is stale.
+fn apply_report(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) -> Option<()> {
     let work = report.work;
     let mut assignment = ASSIGNMENTS.get(txn, (worker, work))?;
     let before = WORKS.get(txn, work)?;
@@ -58,16 +61,16 @@ fn take(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) 
             return Some(());
         }
         Said::Built(_) if !work.kind().ends() => return None,
-        Said::Built(built) if !index::can_be_kept(built) => {
+        Said::Built(built) if !index::is_within_limits(built) => {
             let why = "the worker named too many files, or names that are too long";
             fail(txn, worker, work, &before, why);
             return Some(());
         }
         Said::Built(built) => {
-            let taken = index::built(txn, work, built);
-            // Over it is in any case, also when nobody wants it any more.
+            let recorded = index::built(txn, work, built);
+            // The task ends even if its result is no longer needed.
             board::finish(txn, work);
-            return taken;
+            return recorded;
         }
     }
     board::put(txn, work, Some(&before), after);
@@ -77,13 +80,13 @@ fn take(txn: &mut Txn<'_>, worker: WorkerId, epoch: Epoch, report: &WorkReport) 
     Some(())
 }
 
-/// A work rests after a failure; one that ends is given up after too many.
+/// Records a failure, which starts a backoff. An index task is abandoned after too many failures.
 pub(super) fn fail(txn: &mut Txn<'_>, worker: WorkerId, work: Work, before: &Holding, why: &str) {
     let why = &why[..why.floor_char_boundary(FAILURE_BYTES_MAX)];
     let mut after = before.clone();
     after.failed(worker, why, txn.log_time);
-    let is_too_often = work.kind().ends() && after.failures >= INDEX_FAILURES_MAX;
-    if is_too_often && index::give_up(txn, work, why).is_some() {
+    let should_give_up = work.kind().ends() && after.failures >= INDEX_FAILURES_MAX;
+    if should_give_up && index::give_up(txn, work, why).is_some() {
         board::finish(txn, work);
     } else {
         board::put(txn, work, Some(before), after);

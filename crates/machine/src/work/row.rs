@@ -1,4 +1,4 @@
-//! The tables of works, and their rows.
+//! The tables of work items and assignments, and their stored form.
 
 use quorate_format::v1;
 use quorate_types::Epoch;
@@ -8,40 +8,41 @@ use crate::object_id::WorkerId;
 use crate::stored::stored_row;
 use crate::table::{Table, TableTag, Value};
 
-/// Who holds what.
+/// The assignment state of each work item.
 pub(super) const WORKS: Table<Work, Holding> = Table::new(TableTag::Work);
-/// What each worker was given.
+/// The assignments of each worker.
 pub(super) const ASSIGNMENTS: Table<(WorkerId, Work), Assignment> = Table::new(TableTag::Assignment);
-/// What nobody holds: first the kind, then what is placed first.
-pub(super) const FREE: Table<(WorkKind, (Turn, Work)), ()> = Table::new(TableTag::FreeWork);
+/// The unassigned work items, by kind and in placement order.
+pub(super) const FREE: Table<(WorkKind, (QueueOrder, Work)), ()> = Table::new(TableTag::FreeWork);
 
-/// When it is a free work's turn: the priority, turned around so that larger ones come first, and the log time.
-pub(super) type Turn = (u32, u64);
+/// The order of an unassigned item: its priority, inverted so that higher ones come first, and its `free_at`.
+pub(super) type QueueOrder = (u32, u64);
 
-/// What a worker was given, and has said of it.
+/// A work item that is assigned to a worker, with the worker's last confirmation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Assignment {
-    /// What.
+    /// The work item.
     pub work: Work,
-    /// It is to let go of it.
+    /// Whether the worker must release it.
     pub release: bool,
-    /// What it is to hold now.
+    /// The generation that the worker should hold.
     pub generation: u32,
-    /// The epoch under which it last said that it holds it; 0: never. Of an earlier epoch: it was started again since.
+    /// The epoch in which the worker last confirmed that it holds the item; 0 if it never has. An old epoch
+    /// means that the worker has restarted since.
     pub held_epoch: Epoch,
-    /// The generation that it said it holds.
+    /// The generation that the worker confirmed.
     pub held_generation: u32,
 }
 
 impl Assignment {
-    /// Whether the worker has it as it is to be, under its live epoch.
+    /// Whether the worker has confirmed the current generation in `epoch`, its live epoch.
     #[must_use]
     pub fn is_held(&self, epoch: Epoch) -> bool {
         self.held_epoch == epoch && self.held_generation == self.generation
     }
 }
 
-pub(super) fn free_key(work: Work, holding: &Holding) -> (WorkKind, (Turn, Work)) {
+pub(super) fn free_key(work: Work, holding: &Holding) -> (WorkKind, (QueueOrder, Work)) {
     (
         work.kind(),
         ((u32::MAX - holding.priority, holding.free_at.0), work),
@@ -59,7 +60,7 @@ stored_row! {
     key (WorkerId, Work) = (_, work) => [work];
 }
 
-/// A row that says all by being there.
+/// An empty value, for tables in which only the key matters.
 impl<K> Value<K> for () {
     fn encode(&self) -> Vec<u8> {
         Vec::new()

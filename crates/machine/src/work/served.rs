@@ -1,4 +1,4 @@
-//! Who serves what now: what workers said of their work, seen together with whether they live.
+//! Finds the workers that currently serve an item, from their confirmations and their live sessions.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,13 @@ use crate::page::{Page, PageRequest};
 use crate::refusal::Refusal;
 use crate::table::{FixedKey, Rows};
 
-/// The epochs in which workers live, each looked up once.
+/// A cache of the live epoch of each worker.
 #[derive(Default)]
-pub(crate) struct Living(BTreeMap<WorkerId, Option<Epoch>>);
+pub(crate) struct LiveEpochs(BTreeMap<WorkerId, Option<Epoch>>);
 
-impl Living {
-    /// The worker that has a work under its live epoch. One that loads a later generation still serves what it had.
+impl LiveEpochs {
+    /// The worker that has confirmed an item in its live epoch. A worker that is loading a newer generation
+    /// still serves the old one.
     pub(crate) fn server(&mut self, rows: &impl Rows, work: Work) -> Option<WorkerId> {
         let holding = WORKS.get(rows, work)?;
         let mut assigned = holding.assigned(work.kind().is_exclusive());
@@ -30,30 +31,31 @@ impl Living {
     }
 
     fn live(&mut self, rows: &impl Rows, worker: WorkerId) -> Option<Epoch> {
-        let look = || worker::session(rows, worker).map(|session| session.epoch);
-        *self.0.entry(worker).or_insert_with(look)
+        let look_up = || worker::session(rows, worker).map(|session| session.epoch);
+        *self.0.entry(worker).or_insert_with(look_up)
     }
 }
 
-/// Whether a worker has said that it has a work. It may be gone since, or have been started again and load it once more: whoever
-/// asks it finds out.
-pub(crate) fn has_said(rows: &impl Rows, worker: WorkerId, work: Work) -> bool {
+/// Whether a worker has ever confirmed an assignment. It may have died or restarted since, which a caller
+/// notices when it contacts the worker.
+pub(crate) fn has_reported_held(rows: &impl Rows, worker: WorkerId, work: Work) -> bool {
     let assignment = ASSIGNMENTS.get(rows, (worker, work));
     assignment.is_some_and(|assignment| assignment.held_epoch != Epoch(0))
 }
 
-/// The segments of a collection that live workers have, by replica, ascending: what [`Living::server`] finds for each, for all at
-/// once. It reads what the workers were given one after another, which takes a fraction of looking up each segment.
+/// The segments of a collection that live workers serve, sorted by replica and segment. This equals
+/// [`LiveEpochs::server`] for every segment, but scans the workers' assignments, which is much faster than a
+/// lookup for each.
 pub(crate) fn held_segments(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryReplicaId, SegmentId)> {
     let mut held = Vec::new();
     for worker in worker::all(rows) {
         let Some(session) = worker.session.and_then(|session| session::get(rows, session)) else {
             continue;
         };
-        let given = worker::assignments_of_kind(rows, worker.id, WorkKind::QuerySegment, Some(collection));
-        let has = given.filter(|given| given.held_epoch == session.epoch);
-        held.extend(has.map(|given| {
-            let (_, replica, segment) = given.work.parts();
+        let assigned = worker::assignments_of_kind(rows, worker.id, WorkKind::QuerySegment, Some(collection));
+        let confirmed = assigned.filter(|assigned| assigned.held_epoch == session.epoch);
+        held.extend(confirmed.map(|assigned| {
+            let (_, replica, segment) = assigned.work.parts();
             (QueryReplicaId(replica), SegmentId(segment))
         }));
     }
@@ -61,7 +63,7 @@ pub(crate) fn held_segments(rows: &impl Rows, collection: CollectionId) -> Vec<(
     held
 }
 
-/// The replica of a collection that a worker was given something of. There is one at most.
+/// The replica of a collection that a worker has assignments of. There is at most one.
 pub(crate) fn replica_at(
     rows: &impl Rows,
     worker: WorkerId,
@@ -76,7 +78,7 @@ pub(crate) fn replica_at(
         })
 }
 
-/// The segments that a replica serves or is to let go of, after `after`.
+/// The segments that a replica serves or is releasing, after `after`.
 pub(crate) fn segments<R: Rows>(
     rows: &R,
     collection: CollectionId,
@@ -94,18 +96,18 @@ pub(crate) fn segments<R: Rows>(
         .map(|(key, holding)| (SegmentId(read(&key).parts().2), holding))
 }
 
-/// A page of them.
+/// A page of [`segments`].
 pub(crate) fn segments_page<T>(
     rows: &impl Rows,
     collection: CollectionId,
     replica: QueryReplicaId,
     page: &PageRequest,
-    mut show: impl FnMut(Work, Holding) -> T,
+    mut convert: impl FnMut(Work, Holding) -> T,
 ) -> Result<Page<T>, Refusal> {
     let prefix = of_replica(collection, replica);
     let after = page.after(&prefix)?;
     let found = WORKS.scan(rows, prefix, after.as_deref());
-    page.collect(found.map(|(key, holding)| (key.to_vec(), show(read(&key), holding))))
+    page.collect(found.map(|(key, holding)| (key.to_vec(), convert(read(&key), holding))))
 }
 
 fn of_replica(collection: CollectionId, replica: QueryReplicaId) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Works from the planner's, the workers' and the sessions' side, on the channels that every collection has.
+//! Tests of assignments, using the data channels that every collection has.
 
 use quorate_types::Epoch;
 
@@ -9,7 +9,7 @@ use crate::fixture::{Log, create, create_with, drop, worker};
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::{Command, OpenSession, Outcome};
 
-/// Ids are given in the order of what is created: the default database has 1.
+/// Ids are allocated in order of creation, and the default database has 1.
 const A: WorkerId = WorkerId(2);
 const B: WorkerId = WorkerId(3);
 const BOOKS: CollectionId = CollectionId(4);
@@ -48,14 +48,14 @@ fn channel(shard: u32) -> Work {
     }
 }
 
-fn give(shard: u32, from: Option<WorkerId>, to: WorkerId) -> Command {
+fn assign_channel(shard: u32, from: Option<WorkerId>, to: WorkerId) -> Command {
     let work = channel(shard);
     Command::Work(WorkCommand::Assign {
         moves: vec![WorkMove { work, from, to }],
     })
 }
 
-fn say(session: u64, epoch: u64, shard: u32, said: Said) -> Command {
+fn send_report(session: u64, epoch: u64, shard: u32, said: Said) -> Command {
     let work = channel(shard);
     Command::Work(WorkCommand::Report {
         session: LeaseId(session),
@@ -78,7 +78,7 @@ fn reclaim(worker: WorkerId) -> Command {
     Command::Work(WorkCommand::Reclaim { worker })
 }
 
-fn words(outcome: &Outcome) -> String {
+fn format_outcome(outcome: &Outcome) -> String {
     match outcome {
         Ok(crate::Reply::Work(reply)) => format!("{reply:?}"),
         Ok(reply) => format!("{reply:?}"),
@@ -86,8 +86,8 @@ fn words(outcome: &Outcome) -> String {
     }
 }
 
-/// The first shard's channel as text: its holder, who takes over, and whether nobody has it.
-fn books(log: &Log) -> String {
+/// Formats the holder and the next worker of the first shard's channel.
+fn channel_state(log: &Log) -> String {
     let image = log.machine.image();
     let Some(holding) = image.holding(channel(0)) else {
         return "gone".into();
@@ -97,71 +97,71 @@ fn books(log: &Log) -> String {
 }
 
 #[test]
-fn channels_are_given_moved_and_taken_back() {
+fn channels_are_assigned_moved_and_reclaimed() {
     type Step = (&'static str, Command, &'static str, &'static str);
     let steps: Vec<Step> = vec![
         (
             "placed",
-            give(0, None, A),
+            assign_channel(0, None, A),
             "Assigned { done: 1, refused: 0 }",
             "2 then -",
         ),
         (
             "placed twice",
-            give(0, None, B),
+            assign_channel(0, None, B),
             "Assigned { done: 0, refused: 1 }",
             "2 then -",
         ),
         (
             "held",
-            say(2, 1, 0, held(0)),
+            send_report(2, 1, 0, held(0)),
             "Reported { stale: [] }",
             "2 then -",
         ),
         (
-            "said by another",
-            say(3, 2, 0, held(0)),
+            "reported by another worker",
+            send_report(3, 2, 0, held(0)),
             "Reported { stale: [0] }",
             "2 then -",
         ),
         (
-            "said under another epoch",
-            say(2, 9, 0, held(0)),
+            "reported under another epoch",
+            send_report(2, 9, 0, held(0)),
             "session 2 with epoch 9 has ended: it expired, was closed, or was replaced; open a new one",
             "2 then -",
         ),
         (
             "moved",
-            give(0, Some(A), B),
+            assign_channel(0, Some(A), B),
             "Assigned { done: 1, refused: 0 }",
             "2 then 3",
         ),
         (
             "moved again",
-            give(0, Some(A), B),
+            assign_channel(0, Some(A), B),
             "Assigned { done: 0, refused: 1 }",
             "2 then 3",
         ),
         (
             "the next one is too early",
-            say(3, 2, 0, held(0)),
+            send_report(3, 2, 0, held(0)),
             "Reported { stale: [0] }",
             "2 then 3",
         ),
         (
-            "let go",
-            say(2, 1, 0, Said::Released),
+            "released",
+            send_report(2, 1, 0, Said::Released),
             "Reported { stale: [] }",
             "3 then -",
         ),
         (
-            "let go twice",
-            say(2, 1, 0, Said::Released),
+            "released twice",
+            send_report(2, 1, 0, Said::Released),
             "Reported { stale: [0] }",
             "3 then -",
         ),
         (
-            "nobody is gone",
+            "reclaimed from a live worker",
             reclaim(B),
             "Reclaimed { done: 0, more: false }",
             "3 then -",
@@ -174,7 +174,7 @@ fn channels_are_given_moved_and_taken_back() {
         ),
         (
             "it gets nothing more",
-            give(1, None, B),
+            assign_channel(1, None, B),
             "Assigned { done: 0, refused: 1 }",
             "3 then -",
         ),
@@ -191,8 +191,8 @@ fn channels_are_given_moved_and_taken_back() {
             "- then -",
         ),
         (
-            "placed anew",
-            give(0, None, A),
+            "placed again",
+            assign_channel(0, None, A),
             "Assigned { done: 1, refused: 0 }",
             "2 then -",
         ),
@@ -203,16 +203,16 @@ fn channels_are_given_moved_and_taken_back() {
             "2 then -",
         ),
         (
-            "and let go",
-            say(2, 1, 0, Said::Released),
+            "released after the drop",
+            send_report(2, 1, 0, Said::Released),
             "Reported { stale: [] }",
             "gone",
         ),
     ];
     let mut log = begin();
-    for (name, command, reply, stands) in steps {
-        assert_eq!(words(&log.apply(&command)), reply, "{name}");
-        assert_eq!(books(&log), stands, "{name}");
+    for (name, command, reply, expected_state) in steps {
+        assert_eq!(format_outcome(&log.apply(&command)), reply, "{name}");
+        assert_eq!(channel_state(&log), expected_state, "{name}");
     }
     let image = log.machine.image();
     assert_eq!(image.workers().map(|worker| worker.id).collect::<Vec<_>>(), [A]);
@@ -220,43 +220,51 @@ fn channels_are_given_moved_and_taken_back() {
 }
 
 #[test]
-fn who_waits_for_a_channel_may_be_gone_before_it_is_free() {
+fn next_worker_may_leave_before_the_channel_is_released() {
     let mut log = begin();
-    for command in [give(0, None, A), give(0, Some(A), B), expire(3)] {
+    for command in [
+        assign_channel(0, None, A),
+        assign_channel(0, Some(A), B),
+        expire(3),
+    ] {
         log.apply(&command).expect("accepted");
     }
-    assert_eq!(books(&log), "2 then 3");
+    assert_eq!(channel_state(&log), "2 then 3");
     assert!(
         log.machine.image().worker(B).is_none(),
-        "it had nothing, and is forgotten"
+        "it had no assignments, so its row is deleted"
     );
-    let released = log.apply(&say(2, 1, 0, Said::Released));
-    assert_eq!(words(&released), "Reported { stale: [] }");
-    assert_eq!(books(&log), "- then -");
-    log.apply(&give(0, None, A)).expect("accepted");
-    assert_eq!(books(&log), "2 then -");
+    let released = log.apply(&send_report(2, 1, 0, Said::Released));
+    assert_eq!(format_outcome(&released), "Reported { stale: [] }");
+    assert_eq!(channel_state(&log), "- then -");
+    log.apply(&assign_channel(0, None, A)).expect("accepted");
+    assert_eq!(channel_state(&log), "2 then -");
 }
 
 #[test]
-fn a_worker_that_is_started_again_in_time_keeps_its_work_and_says_anew_that_it_holds_it() {
+fn restarted_worker_keeps_its_assignments_and_must_confirm_them_again() {
     let mut log = begin();
-    for command in [give(0, None, A), say(2, 1, 0, held(0)), data_node("a")] {
+    for command in [
+        assign_channel(0, None, A),
+        send_report(2, 1, 0, held(0)),
+        data_node("a"),
+    ] {
         log.apply(&command).expect("accepted");
     }
     let image = log.machine.image();
-    let again = image.worker(A).expect("is there");
+    let restarted = image.worker(A).expect("is there");
     let session = image
-        .session(again.session.expect("a live one"))
+        .session(restarted.session.expect("a live one"))
         .expect("is there");
     assert_eq!((session.work_as, session.epoch), (Some(A), Epoch(3)));
     let assignment = image.assignments(A).next().expect("still its own");
     assert!(assignment.is_held(Epoch(1)) && !assignment.is_held(session.epoch));
-    let late = log.apply(&say(2, 1, 0, held(0)));
-    assert!(late.is_err(), "the one before is fenced");
+    let late = log.apply(&send_report(2, 1, 0, held(0)));
+    assert!(late.is_err(), "the old session is fenced");
 }
 
 #[test]
-fn a_worker_takes_its_kind_of_work_and_none_while_it_is_emptied() {
+fn worker_accepts_only_its_kind_of_work_and_none_while_draining() {
     let drain = |worker, draining| Command::Work(WorkCommand::Drain { worker, draining });
     let mut log = begin();
     let query_node = log.apply(&open(WorkerKind::QueryNode, "q")).expect("opened");
@@ -266,25 +274,33 @@ fn a_worker_takes_its_kind_of_work_and_none_while_it_is_emptied() {
     let refused = "Assigned { done: 0, refused: 1 }";
     let given = "Assigned { done: 1, refused: 0 }";
     let cases = [
-        ("of another kind", give(0, None, WorkerId(session.0)), refused),
-        ("nobody", give(0, None, WorkerId(99)), refused),
-        ("drain", drain(A, true), "Drained"),
-        ("while it is emptied", give(0, None, A), refused),
-        ("resume", drain(A, false), "Drained"),
-        ("afterwards", give(0, None, A), given),
         (
-            "drain nobody",
+            "of another kind",
+            assign_channel(0, None, WorkerId(session.0)),
+            refused,
+        ),
+        (
+            "an unknown worker",
+            assign_channel(0, None, WorkerId(99)),
+            refused,
+        ),
+        ("drain", drain(A, true), "Drained"),
+        ("while it is draining", assign_channel(0, None, A), refused),
+        ("resume", drain(A, false), "Drained"),
+        ("afterwards", assign_channel(0, None, A), given),
+        (
+            "drain an unknown worker",
             drain(WorkerId(99), true),
             "there is no worker 99 that accepts assignments; its session may have ended",
         ),
     ];
     for (name, command, want) in cases {
-        assert_eq!(words(&log.apply(&command)), want, "{name}");
+        assert_eq!(format_outcome(&log.apply(&command)), want, "{name}");
     }
 }
 
 #[test]
-fn what_was_there_before_the_feature_level_gets_its_work_in_steps() {
+fn objects_from_before_the_feature_level_are_adopted_in_steps() {
     let mut log = Log::new();
     for command in [data_node("a"), open(WorkerKind::Proxy, "p")] {
         log.apply(&command).expect("accepted");
@@ -300,7 +316,7 @@ fn what_was_there_before_the_feature_level_gets_its_work_in_steps() {
     let mut steps = Vec::new();
     for chore in chores {
         loop {
-            let reply = words(&log.apply(&Command::Work(WorkCommand::Step(chore))));
+            let reply = format_outcome(&log.apply(&Command::Work(WorkCommand::Step(chore))));
             let is_done = reply == "Stepped { done: true }";
             steps.push(reply);
             if is_done {
@@ -316,7 +332,7 @@ fn what_was_there_before_the_feature_level_gets_its_work_in_steps() {
 }
 
 #[test]
-fn a_worker_that_leaves_much_is_reclaimed_in_pieces() {
+fn many_assignments_are_reclaimed_in_batches() {
     let mut log = begin();
     let shards = 16;
     for number in 0..40 {
@@ -333,7 +349,7 @@ fn a_worker_that_leaves_much_is_reclaimed_in_pieces() {
     log.apply(&Command::Work(WorkCommand::Assign { moves }))
         .expect("given");
     log.apply(&expire(2)).expect("gone");
-    let replies = [(); 3].map(|()| words(&log.apply(&reclaim(A))));
+    let replies = [(); 3].map(|()| format_outcome(&log.apply(&reclaim(A))));
     assert_eq!(
         replies,
         [

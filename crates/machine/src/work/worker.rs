@@ -1,7 +1,7 @@
-//! The workers that take work, and how much each was given.
+//! The workers that accept assignments, and their loads.
 //!
-//! Promises: a worker that is started again while its session lives keeps its id, and with it what it was given; one whose
-//! session has ended stays in the table until everything it was given is taken back.
+//! A worker that restarts while its session is live keeps its id, and so its assignments. A worker whose
+//! session has ended stays in the table until all its assignments are reclaimed.
 
 use quorate_format::v1;
 
@@ -16,34 +16,34 @@ use crate::txn::Txn;
 
 const WORKERS: Table<WorkerId, WorkerState> = Table::new(TableTag::Worker);
 
-/// A worker that takes work.
+/// A worker that accepts assignments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerState {
-    /// Its id.
+    /// The worker id.
     pub id: WorkerId,
-    /// Its live session; `None`: it is gone, and what it was given is to be placed anew.
+    /// The live session. `None` means that the worker is gone, and its assignments must be reclaimed.
     pub session: Option<LeaseId>,
-    /// What it does.
+    /// The kind of worker.
     pub kind: WorkerKind,
-    /// It is to be emptied and gets nothing more.
+    /// Whether its assignments are being moved away. It gets no new ones.
     pub draining: bool,
-    /// What it was given, by kind; none that is nothing.
+    /// Its load, for each kind of which it has assignments.
     pub loads: Vec<WorkLoad>,
 }
 
-/// How much of a kind a worker was given.
+/// A worker's load of one kind of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WorkLoad {
-    /// Of what.
+    /// The kind of work.
     pub kind: WorkKind,
-    /// How many.
+    /// The number of assignments.
     pub count: u64,
     /// The sum of their weights.
     pub weight: u64,
 }
 
 impl WorkerState {
-    /// How much of a kind it was given.
+    /// The worker's load of one kind.
     #[must_use]
     pub fn load(&self, kind: WorkKind) -> WorkLoad {
         let none = WorkLoad {
@@ -58,13 +58,13 @@ impl WorkerState {
             .unwrap_or(none)
     }
 
-    /// Whether it may be given something.
+    /// Whether the worker can get new assignments of this kind.
     #[must_use]
     pub fn takes(&self, kind: WorkKind) -> bool {
         self.session.is_some() && !self.draining && self.kind == kind.worker()
     }
 
-    fn is_forgotten(&self) -> bool {
+    fn can_be_deleted(&self) -> bool {
         self.session.is_none() && self.loads.is_empty()
     }
 
@@ -94,14 +94,14 @@ stored_struct! {
 }
 
 fn put(txn: &mut Txn<'_>, worker: &WorkerState) {
-    if worker.is_forgotten() {
+    if worker.can_be_deleted() {
         WORKERS.delete(txn, worker.id);
     } else {
         WORKERS.put(txn, worker.id, worker);
     }
 }
 
-/// A worker's session began; it may be the second one of the same worker, which is no longer drained then.
+/// Records a worker's new session. A worker that has restarted keeps its load, and stops draining.
 pub(crate) fn join(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
     let loads = get(txn, id).map_or_else(Vec::new, |worker| worker.loads);
     let worker = WorkerState {
@@ -114,7 +114,7 @@ pub(crate) fn join(txn: &mut Txn<'_>, id: WorkerId, session: &Session) {
     put(txn, &worker);
 }
 
-/// A worker's session ended, and no other of the same worker took its place.
+/// Records that a worker's session has ended without a successor.
 pub(crate) fn leave(txn: &mut Txn<'_>, id: WorkerId) {
     if let Some(mut worker) = get(txn, id) {
         worker.session = None;
@@ -122,7 +122,7 @@ pub(crate) fn leave(txn: &mut Txn<'_>, id: WorkerId) {
     }
 }
 
-/// Empties a worker, or lets it take work again; whether there is such a worker.
+/// Starts or stops draining a worker. Returns whether it has a live session.
 pub(super) fn drain(txn: &mut Txn<'_>, id: WorkerId, draining: bool) -> bool {
     let Some(mut worker) = get(txn, id).filter(|worker| worker.session.is_some()) else {
         return false;
@@ -132,21 +132,20 @@ pub(super) fn drain(txn: &mut Txn<'_>, id: WorkerId, draining: bool) -> bool {
     true
 }
 
-/// A worker was given something.
-pub(super) fn gave(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
+/// Adds an assignment to a worker's load.
+pub(super) fn add_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
     let mut worker = get(txn, id).expect("work is given to a worker in the table");
     worker.change(kind, |count, sum| (count + 1, sum.saturating_add(weight)));
     put(txn, &worker);
 }
 
-/// Something was taken from a worker.
-pub(super) fn took(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
+/// Removes an assignment from a worker's load.
+pub(super) fn subtract_load(txn: &mut Txn<'_>, id: WorkerId, kind: WorkKind, weight: u64) {
     let mut worker = get(txn, id).expect("a worker stays in the table while it has work");
     worker.change(kind, |count, sum| (count - 1, sum.saturating_sub(weight)));
     put(txn, &worker);
 }
 
-/// A worker by its id.
 pub(crate) fn get(rows: &impl Rows, id: WorkerId) -> Option<WorkerState> {
     WORKERS.get(rows, id)
 }
@@ -156,24 +155,24 @@ pub(crate) fn session(rows: &impl Rows, id: WorkerId) -> Option<Session> {
     session::get(rows, get(rows, id)?.session?)
 }
 
-/// A row as the worker that it is.
+/// Decodes a row of the workers table.
 pub(super) fn read(key: &[u8], value: &[u8]) -> Option<WorkerState> {
     WORKERS.decode(key, value)
 }
 
-/// All workers by id: those that are there, and those that have left something.
+/// All workers in id order, including departed ones that still have assignments.
 pub(crate) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = WorkerState> + use<'_, R> {
     WORKERS
         .scan(rows, WORKERS.start(), None)
         .map(|(_, worker)| worker)
 }
 
-/// What a worker was told and has said of a work; `None` when it does not have it.
+/// A worker's assignment of one work item, if it has one.
 pub(crate) fn assignment(rows: &impl Rows, id: WorkerId, work: Work) -> Option<row::Assignment> {
     row::ASSIGNMENTS.get(rows, (id, work))
 }
 
-/// What a worker was given, by work.
+/// A worker's assignments, ordered by work item.
 pub(crate) fn assignments<R: Rows>(
     rows: &R,
     id: WorkerId,
@@ -184,7 +183,7 @@ pub(crate) fn assignments<R: Rows>(
         .map(|(_, assignment)| assignment)
 }
 
-/// The same after `after`.
+/// A worker's assignments after `after`.
 pub(crate) fn assignments_after<R: Rows>(
     rows: &R,
     id: WorkerId,
@@ -197,7 +196,7 @@ pub(crate) fn assignments_after<R: Rows>(
         .map(|(_, assignment)| assignment)
 }
 
-/// What a worker was given of a kind, or of that about one collection, by work.
+/// A worker's assignments of one kind, optionally in one collection, ordered by work item.
 pub(crate) fn assignments_of_kind<R: Rows>(
     rows: &R,
     id: WorkerId,
@@ -212,12 +211,12 @@ pub(crate) fn assignments_of_kind<R: Rows>(
     table.scan(rows, prefix, None).map(|(_, assignment)| assignment)
 }
 
-/// Workers by id, in pages.
+/// Lists workers in id order.
 pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<WorkerState>, Refusal> {
     page.read(WORKERS, rows, WORKERS.start(), |worker| worker)
 }
 
-/// What a worker was given, by work, in pages.
+/// Lists a worker's assignments, ordered by work item.
 pub(crate) fn list_assignments(
     rows: &impl Rows,
     id: WorkerId,

@@ -1,11 +1,11 @@
-//! Old logs and old snapshots, which every build must read to the very same state.
+//! Old logs and snapshots, from which every build must reach exactly the same state.
 //!
-//! `v1.log` holds entries as replicas of feature level 1 wrote them, each with the digest that the state has after it;
-//! `v1.snapshot` the records of a snapshot taken at its end; and so on for each level. They were recorded once and are never changed: when a line
-//! fails, this build would diverge from the replicas beside it in the middle of a rolling upgrade. New behaviour gets a new
-//! feature level and a new file.
+//! `v1.log` holds entries as replicas of feature level 1 wrote them, each with the digest of the state after
+//! it. `v1.snapshot` holds the records of a snapshot taken at its end. Each level has such a pair. The files
+//! are recorded once and never changed: a failure means that this build would diverge from older replicas
+//! during a rolling upgrade. New behaviour needs a new feature level and new files.
 //!
-//! Record the files of a new level with `RECORD_GOLDEN=1`; files that are there are not overwritten.
+//! Record the files of a new level with `RECORD_GOLDEN=1`. Existing files are not overwritten.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -40,7 +40,7 @@ fn lines(name: &str) -> Vec<String> {
     lines.map(str::to_owned).collect()
 }
 
-/// The machine at the end of a level's log; every line's digest is checked on the way.
+/// Replays the log of a level, and checks the digest after every entry.
 fn replay(level: u32) -> Machine {
     let mut machine = Machine::genesis();
     for (index, line) in lines(&format!("v{level}.log")).iter().enumerate() {

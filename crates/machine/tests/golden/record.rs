@@ -17,7 +17,7 @@ use quorate_types::{ClientId, Index, NodeId};
 use super::{hex, path};
 use crate::laws::generate::{Step, entries, log};
 
-/// Writes the files that are missing, when it is asked to.
+/// Writes the missing files, if `RECORD_GOLDEN` is set.
 pub(crate) fn once() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -45,7 +45,7 @@ fn record(level: u32) {
     fs::write(path(&format!("v{level}.snapshot")), text).unwrap();
 }
 
-/// A collection with every type of field, then random logs one after the other.
+/// A collection with every type of field, followed by random logs.
 fn steps() -> Vec<Step> {
     let mut steps = vec![Step {
         stamp_ms: 1_700_000_000_000,
@@ -56,7 +56,7 @@ fn steps() -> Vec<Step> {
     while steps.len() < 400 {
         steps.extend(log().new_tree(&mut runner).unwrap().current());
     }
-    // Before random commands can turn authentication on.
+    // These go first, before random commands can enable authentication.
     steps.splice(
         1..1,
         results_around_the_bound()
@@ -67,7 +67,7 @@ fn steps() -> Vec<Step> {
     steps
 }
 
-/// Results just below and just above what is cached whole.
+/// Results just below and just above the limit for caching them whole.
 fn results_around_the_bound() -> Vec<Step> {
     let (client, key) = (ClientId(9), Bytes::from("bound"));
     let txn = |success| {
@@ -116,7 +116,7 @@ fn results_around_the_bound() -> Vec<Step> {
     commands.map(step).into()
 }
 
-/// Writes under each alarm, a pending member's life, a bcrypt hash and a first token secret.
+/// Writes under each alarm, changes to pending members, a bcrypt hash and a first token secret.
 fn operations() -> Vec<Step> {
     let alarm = |kind, active| Command::SetKvAlarm {
         alarm: KvAlarm { kind, member: 1 },
@@ -169,7 +169,7 @@ fn operations() -> Vec<Step> {
     commands.into_iter().zip(4..).map(step).collect()
 }
 
-/// Grants, turns, a preemption, a transfer, a revocation, an expiry and a change of cluster.
+/// Grants, reservations, a preemption, a transfer, a revocation, an expiry and a change of cluster.
 fn role_election() -> Vec<Step> {
     const START_MS: u64 = 1_700_000_000_000;
     let id = |name: &str| Bytes::from(name.repeat(16));
@@ -238,7 +238,7 @@ fn role_election() -> Vec<Step> {
 
 fn every_type() -> Command {
     let mut fields: Vec<_> = DataType::ALL.iter().copied().map(field).collect();
-    // One more than a collection may have.
+    // A collection may have at most four vector fields.
     fields.retain(|field| {
         field.data_type != DataType::BFloat16Vector && field.data_type != DataType::Int8Vector
     });

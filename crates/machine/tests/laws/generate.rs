@@ -1,4 +1,4 @@
-//! Random logs.
+//! Generates random logs.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -15,9 +15,9 @@ use quorate_machine::{
 };
 use quorate_types::{ClientId, Epoch, LogTime, NodeId};
 
-use super::generate_kv::{by_somebody, kv_auth_command, kv_command, kv_lease_command};
+use super::generate_kv::{authenticated_command, kv_auth_command, kv_command, kv_lease_command};
 
-/// One entry to be.
+/// The contents of one log entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Step {
     pub(crate) stamp_ms: u64,
@@ -30,7 +30,7 @@ pub(crate) fn entries(log: &[Step]) -> Vec<Bytes> {
     log.iter().map(encode).collect()
 }
 
-/// A log whose clients register first, behind the raising of the feature level or not.
+/// A log that usually starts by raising the feature level, and then registers its clients.
 pub(crate) fn log() -> impl Strategy<Value = Vec<Step>> {
     let register = |client| Step {
         stamp_ms: 1,
@@ -51,9 +51,9 @@ pub(crate) fn log() -> impl Strategy<Value = Vec<Step>> {
     })
 }
 
-/// An entry, without what a log begins with.
+/// One random entry.
 pub(crate) fn step() -> impl Strategy<Value = Step> {
-    // Now and then so late that promises of room are over.
+    // Sometimes the timestamp is late enough for segment reservations to expire.
     let stamp = prop_oneof![9 => 0u64..50, 1 => 0u64..9_000];
     (stamp, prop::option::weighted(0.4, request()), command()).prop_map(|(stamp_ms, request, command)| Step {
         stamp_ms,
@@ -74,7 +74,7 @@ fn database() -> impl Strategy<Value = String> {
     prop::sample::select(vec!["", "", "default", "db", "nowhere"]).prop_map_into()
 }
 
-/// Of collections and aliases alike, so that they meet.
+/// Collections and aliases draw from the same names, so that they conflict.
 fn name() -> impl Strategy<Value = String> {
     prop::sample::select(vec!["a", "b", "c", "d", "not valid"]).prop_map_into()
 }
@@ -117,7 +117,7 @@ fn command() -> impl Strategy<Value = Command> {
         5 => kv_command(),
         3 => kv_lease_command(),
         3 => kv_auth_command(),
-        2 => by_somebody(),
+        2 => authenticated_command(),
         5 => work_command().prop_map(Command::Work),
         5 => query_command().prop_map(Command::Query),
         8 => data_command().prop_map(Command::Data),

@@ -60,7 +60,7 @@ pub(super) fn kv_auth_command() -> impl Strategy<Value = Command> {
     kv_auth_change().prop_map(Command::KvAuth)
 }
 
-pub(super) fn by_somebody() -> impl Strategy<Value = Command> {
+pub(super) fn authenticated_command() -> impl Strategy<Value = Command> {
     let command = prop_oneof![
         4 => kv_command(),
         2 => kv_lease_command(),
@@ -123,7 +123,7 @@ fn kv_compare() -> impl Strategy<Value = KvCompare> {
     })
 }
 
-/// Mostly none; a negative one stands for "as it is".
+/// Usually no lease. A negative value means `ignore_lease`.
 fn kv_lease() -> impl Strategy<Value = i64> {
     prop::sample::select(vec![0, 0, 0, 0, 1, 2, -1])
 }

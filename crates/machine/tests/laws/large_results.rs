@@ -1,4 +1,5 @@
-//! Transactions with large results: what is cached is bounded, the rest can be rebuilt, and every state can be written to a snapshot.
+//! Tests of transactions with large results: the cached result is bounded, the rest can be rebuilt, and every
+//! state can be written to a snapshot.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -14,7 +15,7 @@ use super::{config, records, restore};
 
 /// The last level that caches whole results.
 const WHOLE_RESULTS: u32 = 7;
-/// A bounded result with the counts and revisions of its operations.
+/// An upper bound on a cached result, including the counts and revisions of its operations.
 const CACHED_BYTES_MAX: usize = 70_000;
 const CLIENT: ClientId = ClientId(1);
 
@@ -56,7 +57,7 @@ impl Session {
         self.apply(command, Some(self.entries))
     }
 
-    /// Returns the records, each of which a snapshot file accepts.
+    /// Checks that the state survives a snapshot whose records all fit in a file, and returns the records.
     fn survives_a_snapshot(&self) -> Vec<Bytes> {
         let image = self.machine.image();
         let records = records(&image);

@@ -1,5 +1,5 @@
-//! Laws that hold for every log, tried on random ones. The logs draw names, ids and clients from small pools, so that
-//! commands meet what earlier ones left.
+//! Property tests over random logs. The logs draw names, ids and clients from small pools, so that commands
+//! affect the objects that earlier ones created.
 
 pub(crate) mod generate;
 mod generate_kv;
@@ -21,7 +21,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use quorate_machine::{Applied, Image, KvRange, Machine};
 use quorate_types::Index;
-use rows::{rows, user_rows};
+use rows::{kv_rows, rows};
 
 fn apply(machine: &mut Machine, index: usize, entry: &Bytes) -> Applied {
     machine.apply(Index(index as u64), entry).unwrap()
@@ -44,9 +44,9 @@ fn restore(records: Vec<Bytes>) -> Result<Machine, String> {
     Machine::restore(records).map_err(|error| error.to_string())
 }
 
-/// The laws would hold trivially for logs in which nothing happens.
+/// The properties would hold trivially for logs in which nothing happens.
 #[test]
-fn random_logs_have_every_command_accepted_and_most_refused() {
+fn random_logs_have_every_command_accepted_and_most_rejected() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
     for _ in 0..1_000 {
@@ -63,7 +63,7 @@ fn random_logs_have_every_command_accepted_and_most_refused() {
     assert_eq!((accepted, seen.len() - accepted >= 17), (35, true), "{seen:?}");
 }
 
-/// A log that breaks a law becomes a test with a name; it is not kept as a seed.
+/// Seeds of failures are not stored. Turn a failing log into a named test instead.
 fn config() -> ProptestConfig {
     ProptestConfig {
         failure_persistence: None,
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn every_state_fits_together(log in log()) {
+    fn every_state_passes_the_audit(log in log()) {
         let mut machine = Machine::genesis();
         for (index, entry) in entries(&log).iter().enumerate() {
             apply(&mut machine, index, entry);
@@ -113,7 +113,7 @@ proptest! {
     }
 
     #[test]
-    fn a_refusal_moves_only_position_log_time_and_its_own_answer(log in log()) {
+    fn rejection_changes_only_position_log_time_and_the_result_cache(log in log()) {
         let mut machine = Machine::genesis();
         for (index, entry) in entries(&log).iter().enumerate() {
             let before = machine.image();
@@ -125,13 +125,13 @@ proptest! {
             }
             prop_assert_eq!(&applied.change_set, &None);
             prop_assert_eq!(rows(&before), rows(&after));
-            prop_assert_eq!(user_rows(&before), user_rows(&after));
+            prop_assert_eq!(kv_rows(&before), kv_rows(&after));
             prop_assert_eq!(before.revision(), after.revision());
             prop_assert_eq!(before.kv_revision(), after.kv_revision());
             prop_assert_eq!(before.kv_compacted(), after.kv_compacted());
             prop_assert_eq!(before.feature_level(), after.feature_level());
             let (mut counts, now) = (before.counts(), after.counts());
-            // Remembering may forget others: those that the request acknowledged.
+            // Caching the rejection may discard the results that the request acknowledged.
             counts.answers = now.answers;
             prop_assert_eq!(counts, now);
         }
@@ -177,21 +177,22 @@ proptest! {
                 prop_assert_eq!(&since[..], &sets[from..]);
             }
         }
-        // What a compaction has forgotten just now is not in a snapshot.
+        // Of the compacted revisions, a snapshot has only the last. Revision 1 has no changes.
         let floor = restored.image().kv_history_floor();
+        prop_assert!(floor.0 <= machine.image().kv_compacted().0.max(2));
         let kv_sets = |machine: &Machine| machine.image().kv_history(floor).unwrap().collect::<Vec<_>>();
         prop_assert_eq!(kv_sets(&restored), kv_sets(&machine));
     }
 
     #[test]
-    fn a_numbered_entry_that_comes_again_at_once_changes_no_row_and_gets_its_answer(log in log()) {
+    fn duplicate_request_changes_no_row_and_gets_the_same_result(log in log()) {
         let mut machine = Machine::genesis();
         let mut index = 0;
         for (step, entry) in log.iter().zip(entries(&log)) {
             let first = apply(&mut machine, index, &entry);
             index += 1;
             let before = machine.image();
-            // Unless the entry evicted its own client, which no leader proposes.
+            // Skip an entry that evicted its own client, which no leader proposes.
             if step.request.is_none_or(|request| !before.is_registered(request.client)) {
                 continue;
             }
@@ -199,12 +200,12 @@ proptest! {
             index += 1;
             prop_assert_eq!(again.outcome, first.outcome);
             prop_assert_eq!(rows(&before), rows(&machine.image()));
-            prop_assert_eq!(user_rows(&before), user_rows(&machine.image()));
+            prop_assert_eq!(kv_rows(&before), kv_rows(&machine.image()));
         }
     }
 
     #[test]
-    fn every_kept_revision_of_etcds_keys_reads_as_it_stood(log in log()) {
+    fn every_uncompacted_revision_of_the_etcd_keys_can_be_read(log in log()) {
         let everything = |revision| KvRange {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -212,19 +213,19 @@ proptest! {
             ..KvRange::default()
         };
         let mut machine = Machine::genesis();
-        let mut stood = BTreeMap::new();
+        let mut rows_by_revision = BTreeMap::new();
         for (index, entry) in entries(&log).iter().enumerate() {
             apply(&mut machine, index, entry);
             let image = machine.image();
             let rows = image.kv_range(&everything(0)).unwrap();
-            prop_assert_eq!(rows.count as usize, user_rows(&image).len());
-            // One revision, one state.
-            let before = stood.insert(image.kv_revision().0, rows.clone());
+            prop_assert_eq!(rows.count as usize, kv_rows(&image).len());
+            // The rows change only when the revision does.
+            let before = rows_by_revision.insert(image.kv_revision().0, rows.clone());
             prop_assert!(before.is_none_or(|before| before == rows));
         }
         let restored = restore(records(&machine.image())).unwrap();
         for image in [machine.image(), restored.image()] {
-            for (revision, want) in stood.range(image.kv_compacted().0..) {
+            for (revision, want) in rows_by_revision.range(image.kv_compacted().0..) {
                 prop_assert_eq!(&image.kv_range(&everything(*revision)).unwrap(), want, "at {}", revision);
             }
             for revision in 1..image.kv_compacted().0 {
@@ -258,19 +259,19 @@ proptest! {
     }
 
     #[test]
-    fn etcds_keys_are_what_a_naive_model_says(
+    fn etcd_keys_match_a_naive_model(
         commands in prop::collection::vec(prop_oneof![4 => kv_command(), 1 => kv_lease_command()], 1..60),
     ) {
         prop_assert_eq!(naive::keys(&commands), Ok(()));
     }
 
     #[test]
-    fn the_catalog_is_what_a_naive_model_says(commands in prop::collection::vec(catalog_command(), 1..80)) {
+    fn catalog_matches_a_naive_model(commands in prop::collection::vec(catalog_command(), 1..80)) {
         prop_assert_eq!(naive::catalog(&commands), Ok(()));
     }
 
     #[test]
-    fn a_snapshot_that_is_cut_reordered_or_damaged_is_refused(
+    fn truncated_reordered_or_corrupt_snapshot_is_rejected(
         log in log(),
         at in any::<prop::sample::Index>(),
         byte in any::<prop::sample::Index>(),

@@ -1,4 +1,4 @@
-//! The machine beside models that are too simple to be wrong: the same commands, and what differs in words.
+//! Runs the same commands on the machine and on a simple model, and describes the first difference.
 
 use bytes::Bytes;
 use quorate_machine::{Command, FEATURE_LEVEL_MAX, KvRange, Machine};
@@ -7,7 +7,7 @@ use quorate_types::Index;
 use super::naive_catalog::NaiveCatalog;
 use super::naive_kv::NaiveKv;
 
-/// A machine that takes every command.
+/// A machine at the highest feature level, with its next log index.
 struct Log(Machine, u64);
 
 impl Log {
@@ -26,7 +26,7 @@ impl Log {
     }
 }
 
-/// etcd's transactions, compactions and leases; others are left out.
+/// Compares etcd transactions, compactions and leases, and skips other commands.
 pub(crate) fn keys(commands: &[Command]) -> Result<(), String> {
     let (mut log, mut naive) = (Log::new(), NaiveKv::new());
     for command in commands {
@@ -53,7 +53,7 @@ pub(crate) fn keys(commands: &[Command]) -> Result<(), String> {
     Ok(())
 }
 
-/// Commands of [`super::naive_catalog::catalog_command`].
+/// Compares the commands of [`super::naive_catalog::catalog_command`].
 pub(crate) fn catalog(commands: &[Command]) -> Result<(), String> {
     let (mut log, mut naive) = (Log::new(), NaiveCatalog::new());
     for command in commands {

@@ -1,7 +1,7 @@
-//! The catalog as simply as it can be said: names in maps, and whether a command is accepted.
+//! A minimal model of the catalog: maps of names, and whether each command is accepted.
 //!
-//! Milvus's rules of names, aliases and partitions, without ids, schemas, channels and limits. It shares nothing with the machine but
-//! the types of commands.
+//! It has Milvus' rules for names, aliases and partitions, without ids, schemas, channels or limits. It
+//! shares only the command types with the machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,14 @@ use quorate_machine::{
     Schema,
 };
 
-/// See the module.
+/// The databases by name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct NaiveCatalog(BTreeMap<String, Database>);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Database {
     collections: BTreeMap<String, Collection>,
-    /// To the names of their collections.
+    /// The collection name of each alias.
     aliases: BTreeMap<String, String>,
 }
 
@@ -44,11 +44,11 @@ impl Database {
     }
 
     fn has_aliases(&self, collection: &str) -> bool {
-        self.aliases.values().any(|of| of == collection)
+        self.aliases.values().any(|target| target == collection)
     }
 }
 
-/// What random names are drawn from has one that is none, and the empty one.
+/// The only invalid names in the random pool are the empty one and one with a space.
 fn is_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(' ')
 }
@@ -71,7 +71,7 @@ impl NaiveCatalog {
         Self(BTreeMap::from([("default".to_owned(), Database::default())]))
     }
 
-    /// Does it, and says whether it is accepted.
+    /// Applies a command, and returns whether it was accepted.
     pub(crate) fn run(&mut self, command: &Command) -> bool {
         self.accept(command).is_some()
     }
@@ -124,11 +124,11 @@ impl NaiveCatalog {
                 alias,
             }) => {
                 let database = self.alias(database, collection, alias)?;
-                let of = database
+                let target = database
                     .aliases
                     .entry(alias.clone())
                     .or_insert_with(|| collection.clone());
-                (of == collection).then_some(())?;
+                (target == collection).then_some(())?;
             }
             Command::AlterAlias(AlterAlias {
                 database,
@@ -157,11 +157,11 @@ impl NaiveCatalog {
         if !is_name(&command.name) || database.aliases.contains_key(&command.name) {
             return None;
         }
-        let there = database.collections.entry(command.name.clone());
-        let there = there.or_insert_with(|| wanted.clone());
-        // Partitions that were added by hand do not make it another one.
-        let is_same = (there.shards, there.is_keyed) == (wanted.shards, is_keyed)
-            && (!is_keyed || there.partitions == wanted.partitions);
+        let stored = database.collections.entry(command.name.clone());
+        let stored = stored.or_insert_with(|| wanted.clone());
+        // Manually added partitions do not make it a different collection.
+        let is_same = (stored.shards, stored.is_keyed) == (wanted.shards, is_keyed)
+            && (!is_keyed || stored.partitions == wanted.partitions);
         is_same.then_some(())
     }
 
@@ -192,8 +192,8 @@ impl NaiveCatalog {
             return None;
         }
         source.collections.remove(name);
-        for of in source.aliases.values_mut().filter(|of| *of == name) {
-            of.clone_from(new_name);
+        for aliased in source.aliases.values_mut().filter(|aliased| *aliased == name) {
+            aliased.clone_from(new_name);
         }
         self.0
             .get_mut(&to)?
@@ -202,14 +202,14 @@ impl NaiveCatalog {
         Some(())
     }
 
-    /// The database, when an alias may be what it is asked to be there.
+    /// Returns the database, if `alias` may point at `collection` in it.
     fn alias(&mut self, database: &str, collection: &str, alias: &str) -> Option<&mut Database> {
         let database = self.database(database)?;
         let is_good = is_name(alias) && !database.collections.contains_key(alias);
         (is_good && database.own(collection).is_some()).then_some(database)
     }
 
-    /// The same of a state of the machine.
+    /// Builds the model from a state of the machine.
     pub(crate) fn of(image: &Image) -> Self {
         let all = PageRequest {
             rows: 1_000,
@@ -221,15 +221,15 @@ impl NaiveCatalog {
                 .list_collections(&database.name, &all)
                 .expect("a page")
                 .items;
-            let mut shown = Database::default();
+            let mut model = Database::default();
             for collection in collections {
                 let partitions = image.list_partitions(&database.name, &collection.name, &all);
                 let partitions = partitions.expect("a page").items.into_iter();
                 let aliases = collection.aliases.iter().cloned();
-                shown
+                model
                     .aliases
                     .extend(aliases.map(|alias| (alias, collection.name.clone())));
-                shown.collections.insert(
+                model.collections.insert(
                     collection.name,
                     Collection {
                         shards: collection.shards.len() as u32,
@@ -238,13 +238,13 @@ impl NaiveCatalog {
                     },
                 );
             }
-            (database.name, shown)
+            (database.name, model)
         });
         Self(databases.collect())
     }
 }
 
-/// Commands on few names, so that they meet.
+/// Commands on few names, so that they conflict.
 pub(crate) fn catalog_command() -> impl Strategy<Value = Command> {
     let database =
         || prop::sample::select(vec!["", "", "default", "db", "nowhere"]).prop_map_into::<String>();

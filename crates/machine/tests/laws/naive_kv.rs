@@ -1,6 +1,6 @@
-//! etcd's keys as simply as they can be said: after each revision, a map of all of them.
+//! A minimal model of the etcd store: a full copy of the keys for each revision.
 //!
-//! What it costs does not matter here, and it shares nothing with the machine but the types of questions and answers.
+//! It ignores efficiency, and shares only the request and response types with the machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use quorate_types::Revision;
 
 type Keys = BTreeMap<Bytes, Row>;
 
-/// See the module.
+/// The keys at every revision, and the leases.
 pub(crate) struct NaiveKv {
     /// The keys after revision 1, 2, ...
     after: Vec<Keys>,
@@ -35,12 +35,12 @@ impl NaiveKv {
         self.after.len() as u64
     }
 
-    /// The present keys.
+    /// The current keys.
     pub(crate) fn keys(&self) -> Vec<KeyRow> {
         self.after.last().map(rows).unwrap_or_default()
     }
 
-    /// What etcd would answer; `None` when the command is none of those that are modelled.
+    /// The outcome that etcd would return; `None` for a command that is not modelled.
     pub(crate) fn run(&mut self, command: &Command) -> Option<Outcome> {
         Some(match command {
             Command::Kv(txn) => self.txn(txn),
@@ -90,13 +90,13 @@ impl NaiveKv {
     fn txn(&mut self, txn: &KvTxn) -> Outcome {
         let before = self.after[self.after.len() - 1].clone();
         self.check(&before, txn)?;
-        let mut going_on = GoingOn {
+        let mut open = OpenTxn {
             keys: before.clone(),
             has_written: false,
         };
-        let result = self.branch(&before, &mut going_on, txn);
-        if going_on.has_written {
-            self.after.push(going_on.keys);
+        let result = self.branch(&before, &mut open, txn);
+        if open.has_written {
+            self.after.push(open.keys);
         }
         Ok(Reply::Kv(KvReply {
             rows_omitted: false,
@@ -105,9 +105,9 @@ impl NaiveKv {
         }))
     }
 
-    /// Everything on the branches that are taken is judged by what was there before.
+    /// Validates the operations of the chosen branches against the state before the transaction.
     fn check(&self, before: &Keys, txn: &KvTxn) -> Result<(), Refusal> {
-        for op in taken(before, txn).1 {
+        for op in chosen_branch(before, txn).1 {
             match op {
                 KvOp::Txn(nested) => self.check(before, nested)?,
                 KvOp::Range(KvRange { revision, .. }) => {
@@ -134,18 +134,18 @@ impl NaiveKv {
         Ok(())
     }
 
-    fn branch(&self, before: &Keys, going_on: &mut GoingOn, txn: &KvTxn) -> KvTxnResult {
-        let (succeeded, ops) = taken(before, txn);
+    fn branch(&self, before: &Keys, open: &mut OpenTxn, txn: &KvTxn) -> KvTxnResult {
+        let (succeeded, ops) = chosen_branch(before, txn);
         let next = Revision(self.revision() + 1);
         let mut results = Vec::new();
         for op in ops {
             let kind = match op {
-                KvOp::Txn(nested) => KvResultKind::Txn(self.branch(before, going_on, nested)),
-                KvOp::Put(put) => going_on.put(put, next),
-                KvOp::Delete(delete) => going_on.delete(delete),
+                KvOp::Txn(nested) => KvResultKind::Txn(self.branch(before, open, nested)),
+                KvOp::Put(put) => open.put(put, next),
+                KvOp::Delete(delete) => open.delete(delete),
                 KvOp::Range(range) => {
                     let keys = match range.revision {
-                        0 => &going_on.keys,
+                        0 => &open.keys,
                         revision => &self.after[revision as usize - 1],
                     };
                     let rows = rows(&within(keys, &range.key, &range.range_end));
@@ -157,7 +157,7 @@ impl NaiveKv {
                 }
             };
             results.push(KvResult {
-                revision: if going_on.has_written {
+                revision: if open.has_written {
                     next
                 } else {
                     Revision(self.revision())
@@ -169,13 +169,13 @@ impl NaiveKv {
     }
 }
 
-/// What a transaction has done so far.
-struct GoingOn {
+/// The keys as a running transaction has changed them so far.
+struct OpenTxn {
     keys: Keys,
     has_written: bool,
 }
 
-impl GoingOn {
+impl OpenTxn {
     fn put(&mut self, put: &KvPut, next: Revision) -> KvResultKind {
         let old = self.keys.get(&put.key).cloned();
         let row = Row {
@@ -199,12 +199,16 @@ impl GoingOn {
     }
 
     fn delete(&mut self, delete: &KvDelete) -> KvResultKind {
-        let doomed = within(&self.keys, &delete.key, &delete.range_end);
-        self.keys.retain(|key, _| !doomed.contains_key(key));
-        self.has_written |= !doomed.is_empty();
+        let deleted_keys = within(&self.keys, &delete.key, &delete.range_end);
+        self.keys.retain(|key, _| !deleted_keys.contains_key(key));
+        self.has_written |= !deleted_keys.is_empty();
         KvResultKind::Delete {
-            deleted: doomed.len() as u64,
-            before: if delete.prev_kv { rows(&doomed) } else { vec![] },
+            deleted: deleted_keys.len() as u64,
+            before: if delete.prev_kv {
+                rows(&deleted_keys)
+            } else {
+                vec![]
+            },
         }
     }
 }
@@ -221,16 +225,16 @@ fn rows(keys: &Keys) -> Vec<KeyRow> {
 }
 
 fn within(keys: &Keys, key: &Bytes, end: &Bytes) -> Keys {
-    let is_in = |one: &Bytes| match &end[..] {
-        [] => one == key,
-        [0] => one >= key,
-        _ => one >= key && one < end,
+    let is_in = |candidate: &Bytes| match &end[..] {
+        [] => candidate == key,
+        [0] => candidate >= key,
+        _ => candidate >= key && candidate < end,
     };
-    let found = keys.iter().filter(|(one, _)| is_in(one));
+    let found = keys.iter().filter(|(candidate, _)| is_in(candidate));
     found.map(|(key, row)| (key.clone(), row.clone())).collect()
 }
 
-fn taken<'t>(before: &Keys, txn: &'t KvTxn) -> (bool, &'t [KvOp]) {
+fn chosen_branch<'t>(before: &Keys, txn: &'t KvTxn) -> (bool, &'t [KvOp]) {
     match txn.compares.iter().all(|compare| holds(before, compare)) {
         true => (true, &txn.success),
         false => (false, &txn.failure),
@@ -240,29 +244,29 @@ fn taken<'t>(before: &Keys, txn: &'t KvTxn) -> (bool, &'t [KvOp]) {
 fn holds(before: &Keys, compare: &KvCompare) -> bool {
     let found = within(before, &compare.key, &compare.range_end);
     if found.is_empty() {
-        let than = match &compare.operand {
+        let other = match &compare.operand {
             KvOperand::Value(_) => return false,
-            KvOperand::Version(than)
-            | KvOperand::Create(than)
-            | KvOperand::Mod(than)
-            | KvOperand::Lease(than) => *than,
+            KvOperand::Version(other)
+            | KvOperand::Create(other)
+            | KvOperand::Mod(other)
+            | KvOperand::Lease(other) => *other,
         };
-        return is(compare.relation, &0, &than);
+        return satisfies(compare.relation, &0, &other);
     }
     found.values().all(|row| match &compare.operand {
-        KvOperand::Value(than) => is(compare.relation, &row.value, than),
-        KvOperand::Version(than) => is(compare.relation, &(row.version as i64), than),
-        KvOperand::Create(than) => is(compare.relation, &(row.create_revision.0 as i64), than),
-        KvOperand::Mod(than) => is(compare.relation, &(row.mod_revision.0 as i64), than),
-        KvOperand::Lease(than) => is(compare.relation, &row.lease, than),
+        KvOperand::Value(other) => satisfies(compare.relation, &row.value, other),
+        KvOperand::Version(other) => satisfies(compare.relation, &(row.version as i64), other),
+        KvOperand::Create(other) => satisfies(compare.relation, &(row.create_revision.0 as i64), other),
+        KvOperand::Mod(other) => satisfies(compare.relation, &(row.mod_revision.0 as i64), other),
+        KvOperand::Lease(other) => satisfies(compare.relation, &row.lease, other),
     })
 }
 
-fn is<T: Ord>(relation: KvRelation, one: &T, than: &T) -> bool {
+fn satisfies<T: Ord>(relation: KvRelation, one: &T, other: &T) -> bool {
     match relation {
-        KvRelation::Equal => one == than,
-        KvRelation::NotEqual => one != than,
-        KvRelation::Greater => one > than,
-        KvRelation::Less => one < than,
+        KvRelation::Equal => one == other,
+        KvRelation::NotEqual => one != other,
+        KvRelation::Greater => one > other,
+        KvRelation::Less => one < other,
     }
 }

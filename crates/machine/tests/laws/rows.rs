@@ -1,4 +1,4 @@
-//! All rows of an image's keyspaces, as its snapshot has them.
+//! Reads all rows of an image's keyspaces from its snapshot.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(crate) fn rows(image: &Image) -> BTreeMap<Bytes, Row> {
 }
 
 /// etcd's keys.
-pub(crate) fn user_rows(image: &Image) -> BTreeMap<Bytes, Row> {
+pub(crate) fn kv_rows(image: &Image) -> BTreeMap<Bytes, Row> {
     of_keyspace(image, 2)
 }
 

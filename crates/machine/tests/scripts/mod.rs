@@ -1,11 +1,12 @@
-//! Stories as golden scripts: commands in; answers, events and refusals out, compared with what the file says.
+//! Golden scripts: runs commands, and compares their results and events with the script file.
 //!
-//! A script (`scripts/**/*.script`) is a transcript. A line that starts with `> ` is a command, `#` starts a comment; all
-//! other lines up to the next command are what the machine said. `REWRITE_SCRIPTS=1 cargo test -p quorate-machine --test
-//! machine scripts` writes down what it says now: read the difference before you commit it.
+//! A script (`scripts/**/*.script`) is a transcript. A line that starts with `> ` is a command, and `#`
+//! starts a comment. The other lines up to the next command are its expected output. `REWRITE_SCRIPTS=1 cargo
+//! test -p quorate-machine --test machine scripts` records the current output. Review the diff before you
+//! commit it.
 //!
-//! A command is a word, positional arguments, and `key=value` arguments. In front of it may stand `at <ms>` (the
-//! proposer's clock) and `as <client>#<sequence>/<floor>` (a numbered request). What there is stands in `run.rs`.
+//! A command is a name, positional arguments and `key=value` arguments. It may be prefixed with `at <ms>`
+//! (the proposer's clock) and `as <client>#<sequence>/<floor>` (a request id). `run.rs` lists the commands.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -17,7 +18,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use parse::Call;
-use run::Story;
+use run::Runner;
 
 fn scripts(dir: &Path, found: &mut Vec<PathBuf>) {
     let mut entries: Vec<_> = fs::read_dir(dir)
@@ -34,16 +35,16 @@ fn scripts(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The script with what the machine says now.
+/// Returns the script with the machine's current output.
 fn play(script: &str) -> String {
-    let mut story = Story::new();
+    let mut runner = Runner::new();
     let mut out = String::new();
     for line in script.lines() {
         if let Some(command) = line.strip_prefix("> ") {
             out.push_str(line);
             out.push('\n');
-            for said in story.run(&Call::parse(command)) {
-                out.push_str(said.trim_end());
+            for output in runner.run(&Call::parse(command)) {
+                out.push_str(output.trim_end());
                 out.push('\n');
             }
         } else if line.is_empty() || line.starts_with('#') {
@@ -55,7 +56,7 @@ fn play(script: &str) -> String {
 }
 
 #[test]
-fn stories_are_told_as_they_are_written() {
+fn scripts_match_their_recorded_output() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
     let mut found = Vec::new();
     scripts(&root, &mut found);
@@ -68,10 +69,10 @@ fn stories_are_told_as_they_are_written() {
         if rewrite {
             fs::write(&path, played).unwrap();
         } else if played != script {
-            let differs = |(said, written): &(&str, &str)| said != written;
+            let differs = |(actual, expected): &(&str, &str)| actual != expected;
             let first = played.lines().zip(script.lines()).find(differs);
             wrong.push(format!(
-                "{}: says {first:?} where the file has the second",
+                "{}: the first difference, as (actual, expected), is {first:?}",
                 path.display()
             ));
         }

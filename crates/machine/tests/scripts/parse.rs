@@ -1,4 +1,4 @@
-//! A line of a script to a call.
+//! Parses a line of a script into a call.
 
 use std::collections::BTreeMap;
 
@@ -34,12 +34,12 @@ impl Call {
     }
 
     /// A positional argument; empty when it is missing.
-    pub(crate) fn arg(&self, place: usize) -> String {
-        self.positional.get(place).cloned().unwrap_or_default()
+    pub(crate) fn arg(&self, index: usize) -> String {
+        self.positional.get(index).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn number(&self, place: usize) -> u64 {
-        self.arg(place).parse().unwrap()
+    pub(crate) fn number(&self, index: usize) -> u64 {
+        self.arg(index).parse().unwrap()
     }
 
     /// A named argument; empty when it is missing.
@@ -68,7 +68,7 @@ impl Call {
         list(&self.text(key)).map(str::to_owned).collect()
     }
 
-    /// `schema=id:int64:primary,vector:float_vector[8]`, which is also what stands for a missing one.
+    /// `schema=id:int64:primary,vector:float_vector[8]`, which is also the default.
     pub(crate) fn schema(&self) -> Schema {
         let text = match self.text("schema").as_str() {
             "" => "id:int64:primary,vector:float_vector[8]".to_owned(),

@@ -1,4 +1,4 @@
-//! What the calls of a script do.
+//! Executes the calls of a script.
 
 use quorate_machine::{
     AllocId, AlterAlias, AlterCollection, AlterDatabase, CloseSession, Command, CreateAlias,
@@ -11,17 +11,17 @@ use quorate_types::{Epoch, Index, Revision};
 use super::parse::{Call, client_id};
 use super::show;
 
-/// A machine in the middle of a script.
-pub(crate) struct Story {
+/// The machine that a script runs on.
+pub(crate) struct Runner {
     machine: Machine,
     next: u64,
-    /// The proposer's clock; every entry moves it.
+    /// The proposer's clock, which advances with every entry.
     clock_ms: u64,
     /// The token of the last page.
     token: String,
 }
 
-impl Story {
+impl Runner {
     pub(crate) fn new() -> Self {
         Self {
             machine: Machine::genesis(),
@@ -44,11 +44,11 @@ impl Story {
         let applied = self.machine.apply(Index(self.next), &entry).unwrap();
         self.next += 1;
         self.machine.image().audit().unwrap();
-        let mut said = vec![show::outcome(&applied)];
+        let mut lines = vec![show::outcome(&applied)];
         if let Some(set) = &applied.change_set {
-            said.extend(show::changes(set));
+            lines.extend(show::changes(set));
         }
-        said
+        lines
     }
 
     fn command(&self, call: &Call) -> Option<Command> {
@@ -163,20 +163,20 @@ impl Story {
             "has-partition" => one(image
                 .has_partition(&database, &call.arg(0), &call.arg(1))
                 .map(|has| has.to_string())),
-            "list-databases" => self.page(image.list_databases(&self.wanted(call)), show::database),
+            "list-databases" => self.page(image.list_databases(&self.page_request(call)), show::database),
             "list-collections" => self.page(
-                image.list_collections(&database, &self.wanted(call)),
+                image.list_collections(&database, &self.page_request(call)),
                 |collection| format!("collection {} {}", collection.id, collection.name),
             ),
             "list-partitions" => {
-                let page = image.list_partitions(&database, &call.arg(0), &self.wanted(call));
+                let page = image.list_partitions(&database, &call.arg(0), &self.page_request(call));
                 self.page(page, show::partition)
             }
             "list-aliases" => {
-                let page = image.list_aliases(&database, &call.arg(0), &self.wanted(call));
+                let page = image.list_aliases(&database, &call.arg(0), &self.page_request(call));
                 self.page(page, show::alias)
             }
-            "list-sessions" => self.page(image.list_sessions(None, &self.wanted(call)), show::session),
+            "list-sessions" => self.page(image.list_sessions(None, &self.page_request(call)), show::session),
             "is-live" => {
                 let (session, epoch) = (LeaseId(call.number(0)), Epoch(call.number(1)));
                 vec![format!("= {}", image.session_is_live(session, epoch))]
@@ -195,7 +195,7 @@ impl Story {
         }
     }
 
-    fn wanted(&self, call: &Call) -> PageRequest {
+    fn page_request(&self, call: &Call) -> PageRequest {
         let token = match call.text("token").as_str() {
             "$last" => self.token.clone(),
             other => other.to_owned(),
@@ -225,7 +225,7 @@ impl Story {
 
 fn one(read: Result<String, Refusal>) -> Vec<String> {
     vec![match read {
-        Ok(said) => format!("= {said}"),
+        Ok(text) => format!("= {text}"),
         Err(refusal) => format!("! {refusal}"),
     }]
 }

@@ -1,4 +1,4 @@
-//! Answers, objects and events in words.
+//! Formats outcomes, objects and events as text.
 
 use quorate_machine::{
     Alias, Applied, Change, ChangeSet, Collection, Database, Partition, Reply, Resource, Session, Shard,
@@ -23,21 +23,21 @@ fn channels(shards: &[Shard]) -> String {
     channels.join(" ")
 }
 
-/// The events of a revision; more than six are cut short.
+/// The events of a revision, truncated after six.
 pub(crate) fn changes(set: &ChangeSet) -> Vec<String> {
     const EVENTS_MAX: usize = 6;
     let events: Vec<_> = set.changes.iter().filter_map(event).collect();
     let more = events.len().saturating_sub(EVENTS_MAX);
     let revision = set.revision;
-    let mut said: Vec<_> = events
+    let mut lines: Vec<_> = events
         .into_iter()
         .take(EVENTS_MAX)
         .map(|event| format!("  @{revision} {event}"))
         .collect();
     if more > 0 {
-        said.push(format!("  @{revision} and {more} more"));
+        lines.push(format!("  @{revision} and {more} more"));
     }
-    said
+    lines
 }
 
 fn event(change: &Change) -> Option<String> {
@@ -46,7 +46,7 @@ fn event(change: &Change) -> Option<String> {
         (None, Some(after)) => format!("+ {}", resource(&after)),
         (Some(_), Some(after)) => format!("~ {}", resource(&after)),
         (Some(before), None) => format!("- {}", resource(&before)),
-        // Another part of the row.
+        // The change affects only a part of the row that is not a resource.
         (None, None) => return None,
     })
 }
@@ -76,7 +76,7 @@ pub(crate) fn collection(collection: &Collection) -> String {
         .iter()
         .map(|field| format!("{}:{}:{}", field.id, field.name, field.data_type))
         .collect();
-    let mut said = format!(
+    let mut text = format!(
         "collection {} {} in {} ({}), partitions {}",
         collection.id,
         collection.name,
@@ -85,15 +85,15 @@ pub(crate) fn collection(collection: &Collection) -> String {
         collection.partitions
     );
     if !collection.aliases.is_empty() {
-        said += &format!(", aliases {}", collection.aliases.join(" "));
+        text += &format!(", aliases {}", collection.aliases.join(" "));
     }
     if !collection.properties.is_empty() {
-        said += &format!(", properties {:?}", collection.properties);
+        text += &format!(", properties {:?}", collection.properties);
     }
     if !collection.description.is_empty() {
-        said += &format!(", {:?}", collection.description);
+        text += &format!(", {:?}", collection.description);
     }
-    said
+    text
 }
 
 pub(crate) fn partition(partition: &Partition) -> String {
@@ -117,7 +117,7 @@ pub(crate) fn session(session: &Session) -> String {
         worker,
         opened_at,
         ttl_ms,
-        // Scripts are about the levels before there was work.
+        // Scripts use the feature levels before assignments.
         work_as: _,
     } = session;
     format!(

@@ -8,27 +8,27 @@ use quorate_machine::{
 use super::phrases::name;
 use crate::context::Context;
 
-/// Why there is no such work.
+/// Explains why an assignment does not exist.
 pub(super) fn absent(context: &Context<'_>, work: Work) -> Vec<String> {
     let why = match work {
         Work::QuerySegment {
             collection,
             replica,
             segment,
-        } => return unloaded(context, collection, replica, segment),
+        } => return why_not_loaded(context, collection, replica, segment),
         Work::IndexTask {
             collection,
             segment,
             index,
-        } => return vec![unbuilt(context, collection, segment, index)],
+        } => return vec![why_not_built(context, collection, segment, index)],
         Work::DataChannel { .. } => "the collection has no such shard",
         Work::QueryChannel { .. } => "the collection has no such replica or shard, or is not loaded",
     };
     vec![format!("There is no such assignment: {why}.")]
 }
 
-/// Why no query node is to load a segment.
-fn unloaded(
+/// Explains why a segment is not assigned to a query node.
+fn why_not_loaded(
     context: &Context<'_>,
     collection: CollectionId,
     replica: QueryReplicaId,
@@ -45,13 +45,13 @@ fn unloaded(
         SegmentState::Sealed => {
             format!(
                 "The segment is sealed and is waiting for {} to flush it.",
-                writer(context, &segment)
+                flushing_node(context, &segment)
             )
         }
         SegmentState::Flushing => {
             format!(
                 "The segment is being flushed and is waiting for {} to finish.",
-                writer(context, &segment)
+                flushing_node(context, &segment)
             )
         }
         SegmentState::Flushed => "The segment is flushed.".to_owned(),
@@ -64,8 +64,8 @@ fn unloaded(
     sentences
 }
 
-/// Who writes down what is left of an open segment.
-fn writer(context: &Context<'_>, segment: &Segment) -> String {
+/// Names the data node that must flush an open segment.
+fn flushing_node(context: &Context<'_>, segment: &Segment) -> String {
     let (collection, shard) = (segment.collection, segment.shard);
     let holding = context.image.holding(Work::DataChannel { collection, shard });
     let holder = holding.and_then(|holding| holding.holder);
@@ -75,7 +75,7 @@ fn writer(context: &Context<'_>, segment: &Segment) -> String {
     }
 }
 
-/// Who serves a segment that no query node is to load, or why nobody does.
+/// Explains which node serves a segment that is not assigned to a query node, or why none does.
 fn served(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId) -> Vec<String> {
     let (collection, shard) = (segment.collection, segment.shard);
     let unserved = |what: &str, how: &str| {
@@ -100,19 +100,19 @@ fn served(context: &Context<'_>, segment: &Segment, replica: QueryReplicaId) -> 
     };
     vec![
         "Query nodes load it after the flush.".to_owned(),
-        led(context, shard),
+        shard_leader_sentence(context, shard),
     ]
 }
 
-/// Who has a segment's rows because they came through its shard's channel.
-fn led(context: &Context<'_>, shard: Work) -> String {
+/// Names the shard leader, which serves a segment's rows because it received them through the channel.
+fn shard_leader_sentence(context: &Context<'_>, shard: Work) -> String {
     let (collection, replica, number) = shard.parts();
     let load = context.image.load(collection);
     let leaders = load.map_or_else(Vec::new, |load| context.image.shard_leaders(&load));
-    let leads = leaders
+    let shard_leader = leaders
         .into_iter()
         .find(|leader| leader.replica.0 == replica && u64::from(leader.shard) == number);
-    match leads.map(|leader| leader.node.worker) {
+    match shard_leader.map(|leader| leader.node.worker) {
         Some(worker) => format!(
             "Meanwhile its shard leader, {} {}, serves its rows.",
             worker.kind, worker.name
@@ -121,8 +121,8 @@ fn led(context: &Context<'_>, shard: Work) -> String {
     }
 }
 
-/// Who serves a segment until a query node has loaded it, or for what it is served itself; `None` when there is nothing to say, and for
-/// other works.
+/// Explains how a segment's rows are served until a query node has loaded it, or why a compacted segment is
+/// still served. Returns `None` if there is nothing to add, and for other kinds of assignment.
 pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
     let Work::QuerySegment {
         collection, segment, ..
@@ -139,15 +139,20 @@ pub(super) fn meanwhile(context: &Context<'_>, work: Work) -> Option<String> {
     }
     let seen = context.image.shard_segment(shard, segment);
     match seen.map(|seen| seen.place) {
-        Some(Place::Leader) => Some(led(context, shard)),
+        Some(Place::Leader) => Some(shard_leader_sentence(context, shard)),
         Some(Place::Nobody) => Some("Meanwhile searches miss its rows.".to_owned()),
         Some(Place::Growing | Place::Node(_)) => None,
         None => Some("Meanwhile the segments that it was compacted from are served.".to_owned()),
     }
 }
 
-/// Why nobody is to build an index for a segment.
-fn unbuilt(context: &Context<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) -> String {
+/// Explains why there is no task to build an index for a segment.
+fn why_not_built(
+    context: &Context<'_>,
+    collection: CollectionId,
+    segment: SegmentId,
+    index: IndexId,
+) -> String {
     let results = context.image.index_results(collection, segment);
     let result = results.into_iter().find(|result| result.index == index);
     match result.map(|result| result.outcome) {

@@ -11,48 +11,48 @@ mod tests;
 use quorate_machine::{Assignment, Holding, Image, Work, WorkKind, WorkerId};
 use quorate_types::{Epoch, LogTime};
 
-use crate::balance::is_worth;
+use crate::balance::is_worth_moving;
 use crate::context::Context;
 use crate::limits::Limits;
 use crate::selection::Obstacle;
 use crate::state::PlannerState;
-use phrases::{name, nobody_can, seconds};
+use phrases::{name, no_eligible_worker, seconds};
 
-/// Where a work stands.
+/// The state of an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// There is no such work; the sentences say why, and what would change it.
+    /// The assignment does not exist. The sentences say why, and what would change that.
     Absent,
-    /// Somebody is looked for.
+    /// It is waiting for a worker.
     Free,
-    /// It failed, and nobody is looked for yet.
+    /// It failed, and is waiting for its retry delay to pass.
     Resting,
-    /// A worker was given it and does not hold it yet.
+    /// It is assigned to a worker that does not hold it yet.
     Given,
     /// A worker holds it.
     Held,
-    /// It is on its way from one worker to another.
+    /// It is moving from one worker to another.
     Moving,
-    /// Nobody is to hold it any more, and somebody does still.
+    /// It is no longer needed, but a worker has not released it yet.
     Leaving,
 }
 
 /// The state of one assignment, and the reasons for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    /// What.
+    /// The assignment.
     pub work: Work,
-    /// Where it stands.
+    /// Its state.
     pub standing: Standing,
-    /// The worker that it is given to.
+    /// The worker that it is assigned to.
     pub holder: Option<WorkerId>,
     /// The worker that takes over.
     pub next: Option<WorkerId>,
-    /// Whole sentences: first how it is, then why, then what comes next.
+    /// Complete sentences: the state, then the reason, then what happens next.
     pub sentences: Vec<String>,
 }
 
-/// Explains works, each by itself. `now` is as in [`plan`](crate::plan).
+/// Explains each assignment independently. `now` is as in [`plan`](crate::plan).
 #[must_use]
 pub fn explain(image: &Image, now: LogTime, works: &[Work]) -> Vec<Explanation> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
@@ -63,22 +63,23 @@ pub fn explain(image: &Image, now: LogTime, works: &[Work]) -> Vec<Explanation> 
         .collect()
 }
 
-/// Why the machine does not give a work to a worker, as far as the worker is the reason.
+/// Explains why the state machine would reject moving an assignment to a worker, if that worker is the
+/// reason.
 #[must_use]
 pub fn objection(image: &Image, now: LogTime, work: Work, to: WorkerId) -> Option<String> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let context = Context::new(image, now, &mut state, &limits);
-    let Some(at) = context.pool.find(to) else {
+    let Some(index) = context.pool.find(to) else {
         return Some(format!("Worker {to} is gone."));
     };
     let kind = work.kind().worker();
-    let worker = &context.pool.live[at];
+    let worker = &context.pool.live[index];
     if worker.kind != kind {
         return Some(format!(
             "This assignment needs {}; {} is {}.",
-            phrases::one(kind),
+            phrases::with_article(kind),
             worker.profile.name,
-            phrases::one(worker.kind)
+            phrases::with_article(worker.kind)
         ));
     }
     let obstacle = match work {
@@ -112,7 +113,7 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
         None => free(context, work, &holding),
         Some(holder) => match holding.next.filter(|_| context.pool.find(holder).is_some()) {
             Some(next) => (Standing::Moving, moving(context, work, &holding, (holder, next))),
-            None => given(context, work, &holding, holder),
+            None => assigned(context, work, &holding, holder),
         },
     };
     if !holding.retired
@@ -130,7 +131,7 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
         next: holding.next,
         sentences: sentences
             .iter()
-            .map(|sentence| phrases::capital(sentence))
+            .map(|sentence| phrases::capitalize(sentence))
             .collect(),
     }
 }
@@ -150,8 +151,8 @@ fn leaving(context: &Context<'_>, holding: &Holding) -> Vec<String> {
 }
 
 fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (Standing, Vec<String>) {
-    // Its rows may well be served, by its shard's leader.
-    let nobody = match work.kind() {
+    // A segment's rows may still be served, by its shard leader.
+    let unheld = match work.kind() {
         WorkKind::QuerySegment => "No query node has loaded the segment",
         WorkKind::DataChannel | WorkKind::QueryChannel | WorkKind::IndexTask => {
             "No worker holds this assignment"
@@ -159,30 +160,30 @@ fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (Standing, 
     };
     if holding.free_at > context.now {
         let left_ms = holding.free_at.0 - context.now.0;
-        let cooldowns = format!("{nobody}; it will be retried in {}.", seconds(left_ms));
-        return (Standing::Resting, vec![cooldowns]);
+        let sentence = format!("{unheld}; it will be retried in {}.", seconds(left_ms));
+        return (Standing::Resting, vec![sentence]);
     }
     let next = match context.choose(work, holding.failures) {
-        Some(at) => format!(
+        Some(index) => format!(
             "It is queued for placement; {} would get it now.",
-            name(context, context.pool.live[at].id)
+            name(context, context.pool.live[index].id)
         ),
-        None => nobody_can(&obstacles(context, work, None), work.kind().worker()),
+        None => no_eligible_worker(&obstacles(context, work, None), work.kind().worker()),
     };
-    (Standing::Free, vec![format!("{nobody}."), next])
+    (Standing::Free, vec![format!("{unheld}."), next])
 }
 
-/// Why each worker of the right kind, but for one, does not get a work.
-fn obstacles(context: &mut Context<'_>, work: Work, but: Option<WorkerId>) -> Vec<(Obstacle, String)> {
-    let shares = context.shares_for(work);
+/// Explains why each worker of the right kind, other than `except`, cannot take an assignment.
+fn obstacles(context: &mut Context<'_>, work: Work, except: Option<WorkerId>) -> Vec<(Obstacle, String)> {
+    let split = context.split_for(work);
     let kind = work.kind().worker();
     let live = context.pool.live.iter().enumerate();
-    let others = live.filter(|(_, worker)| worker.kind == kind && Some(worker.id) != but);
-    let hindered = others.filter_map(|(at, worker)| {
-        let obstacle = context.obstacle(at, work, &shares)?;
+    let others = live.filter(|(_, worker)| worker.kind == kind && Some(worker.id) != except);
+    let ineligible = others.filter_map(|(index, worker)| {
+        let obstacle = context.obstacle(index, work, &split)?;
         Some((obstacle, worker.profile.name.clone()))
     });
-    hindered.collect()
+    ineligible.collect()
 }
 
 fn moving(
@@ -200,7 +201,7 @@ fn moving(
     let is_draining = context
         .pool
         .find(holder)
-        .is_some_and(|at| context.pool.live[at].draining);
+        .is_some_and(|index| context.pool.live[index].draining);
     let why = if is_draining {
         format!("It is moving because {from} is draining.")
     } else if holding.stays_until > context.now {
@@ -211,14 +212,14 @@ fn moving(
     vec![format!("The assignment is moving from {from} to {to}."), how, why]
 }
 
-fn given(
+fn assigned(
     context: &mut Context<'_>,
     work: Work,
     holding: &Holding,
     holder: WorkerId,
 ) -> (Standing, Vec<String>) {
     let worker = name(context, holder);
-    let Some(at) = context.pool.find(holder) else {
+    let Some(index) = context.pool.find(holder) else {
         let gone = format!("It was assigned to {worker}; it will be reassigned.");
         return (Standing::Given, vec![gone]);
     };
@@ -236,7 +237,7 @@ fn given(
         let former = name(context, former);
         sentences.push(format!("{former} held it before and has not released it yet."));
     }
-    sentences.push(stays(context, work, holding, at));
+    sentences.push(why_it_stays(context, work, holding, index));
     let standing = if is_held { Standing::Held } else { Standing::Given };
     (standing, sentences)
 }
@@ -253,15 +254,15 @@ fn held(worker: &str, assignment: Assignment, epoch: Epoch) -> String {
     }
 }
 
-/// Why it is not on its way to another worker.
-fn stays(context: &mut Context<'_>, work: Work, holding: &Holding, at: usize) -> String {
+/// Explains why an assignment is not moving to another worker.
+fn why_it_stays(context: &mut Context<'_>, work: Work, holding: &Holding, index: usize) -> String {
     let kind = work.kind();
-    let worker = &context.pool.live[at];
+    let worker = &context.pool.live[index];
     let (id, worker, draining) = (worker.id, name(context, worker.id), worker.draining);
     if kind == WorkKind::IndexTask {
         return "It stays there until the index is built.".to_owned();
     }
-    let to = context.choose(work, 0).filter(|to| *to != at);
+    let to = context.choose(work, 0).filter(|to| *to != index);
     match to {
         Some(to) if draining => {
             let to = name(context, context.pool.live[to].id);
@@ -273,12 +274,12 @@ fn stays(context: &mut Context<'_>, work: Work, holding: &Holding, at: usize) ->
             let obstacles = obstacles(context, work, Some(id));
             format!(
                 "{worker} is draining, but keeps the assignment for now. {}",
-                nobody_can(&obstacles, kind.worker())
+                no_eligible_worker(&obstacles, kind.worker())
             )
         }
         _ if holding.stays_until > context.now => phrases::moved_here(holding.stays_until.0 - context.now.0),
         Some(_) if context.image.balance().paused => "It stays there because balancing is paused.".to_owned(),
-        Some(to) if is_worth(context, work, at, to, holding.weight) => {
+        Some(to) if is_worth_moving(context, work, index, to, holding.weight) => {
             let to = name(context, context.pool.live[to].id);
             format!(
                 "{to} has over 10% less load, so this or another assignment of {worker} will move there, \

@@ -5,14 +5,14 @@ use quorate_machine::{Holding, WorkerId, WorkerKind};
 use crate::context::Context;
 use crate::selection::Obstacle;
 
-/// Names that a list has at most.
+/// The most names in a list.
 const NAMED_MAX: usize = 3;
 
-/// A worker's kind and name; one that is gone has none any more.
+/// A worker's kind and name, or its id if it is gone.
 pub(super) fn name(context: &Context<'_>, id: WorkerId) -> String {
     match context.pool.find(id) {
-        Some(at) => {
-            let worker = &context.pool.live[at];
+        Some(index) => {
+            let worker = &context.pool.live[index];
             format!("{} {}", worker.kind, worker.profile.name)
         }
         None => format!("worker {id}, which is gone"),
@@ -20,13 +20,13 @@ pub(super) fn name(context: &Context<'_>, id: WorkerId) -> String {
 }
 
 /// `a data node`, `an index node`.
-pub(super) fn one(kind: WorkerKind) -> String {
+pub(super) fn with_article(kind: WorkerKind) -> String {
     let article = if kind == WorkerKind::IndexNode { "an" } else { "a" };
     format!("{article} {kind}")
 }
 
-/// The same with a capital at its beginning.
-pub(super) fn capital(sentence: &str) -> String {
+/// Capitalizes the first letter.
+pub(super) fn capitalize(sentence: &str) -> String {
     let mut rest = sentence.chars();
     let first = rest.next().map(|first| first.to_ascii_uppercase());
     first.into_iter().chain(rest).collect()
@@ -45,18 +45,18 @@ pub(super) fn list(names: &[String]) -> String {
     }
 }
 
-/// A time, rounded.
+/// Formats a duration in seconds, rounded down to a tenth.
 pub(super) fn seconds(ms: u64) -> String {
     format!("{}.{} s", ms / 1_000, ms % 1_000 / 100)
 }
 
-/// Why the balancer leaves a work alone for so long.
+/// Explains why the balancer leaves an assignment alone for another `ms`.
 pub(super) fn moved_here(ms: u64) -> String {
     let minutes = ms.div_ceil(60_000);
     format!("It stays there for another {minutes} min because it was moved there manually.")
 }
 
-/// What its last failure was.
+/// Describes an assignment's failures.
 pub(super) fn failed(holding: &Holding) -> String {
     let times = match holding.failures {
         1 => "once".to_owned(),
@@ -65,9 +65,10 @@ pub(super) fn failed(holding: &Holding) -> String {
     format!("It failed {times}; last error: {:?}.", holding.failure)
 }
 
-/// Why nobody gets a work. `obstacles` names the workers of the kind that it needs, each with what is in its way.
-pub(super) fn nobody_can(obstacles: &[(Obstacle, String)], kind: WorkerKind) -> String {
-    let kind = one(kind);
+/// Explains why no worker can take an assignment. `obstacles` lists the workers of the required kind, each
+/// with its obstacle.
+pub(super) fn no_eligible_worker(obstacles: &[(Obstacle, String)], kind: WorkerKind) -> String {
+    let kind = with_article(kind);
     if obstacles.is_empty() {
         return format!("It is waiting for {kind}, and none is available.");
     }
@@ -75,8 +76,8 @@ pub(super) fn nobody_can(obstacles: &[(Obstacle, String)], kind: WorkerKind) -> 
     kinds.sort_unstable();
     kinds.dedup();
     let reason = |obstacle: &Obstacle| {
-        let hindered = obstacles.iter().filter(|(other, _)| other == obstacle);
-        let names: Vec<_> = hindered.map(|(_, name)| name.clone()).collect();
+        let affected = obstacles.iter().filter(|(other, _)| other == obstacle);
+        let names: Vec<_> = affected.map(|(_, name)| name.clone()).collect();
         because(*obstacle, &list(&names), names.len() == 1)
     };
     let reasons: Vec<_> = kinds.iter().map(reason).collect();
@@ -86,7 +87,7 @@ pub(super) fn nobody_can(obstacles: &[(Obstacle, String)], kind: WorkerKind) -> 
     )
 }
 
-/// What is in one worker's way, as a sentence.
+/// Describes one worker's obstacle as a sentence.
 pub(super) fn because_of(obstacle: Obstacle, name: &str) -> String {
     format!("{}.", because(obstacle, name, true))
 }
@@ -106,8 +107,10 @@ fn because(obstacle: Obstacle, names: &str, is_one: bool) -> String {
                  replica"
             )
         }
-        Obstacle::IsFor(replica) => format!("{names} {is} reserved for replica {replica} of the collection"),
+        Obstacle::ReservedFor(replica) => {
+            format!("{names} {is} reserved for replica {replica} of the collection")
+        }
         Obstacle::Group => format!("{names} {is} in another resource group"),
-        Obstacle::Later => format!("{names} {has} not been considered yet"),
+        Obstacle::Deferred => format!("{names} {has} not been considered yet"),
     }
 }

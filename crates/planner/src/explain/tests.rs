@@ -7,17 +7,18 @@ use quorate_machine::{Command, QueryCommand, Said, Work, WorkCommand, WorkMove, 
 use super::*;
 use crate::fixture::World;
 
-fn said(world: &World, work: Work) -> String {
+fn explanation(world: &World, work: Work) -> String {
     let explained = explain(&world.image(), world.now(), &[work]).remove(0);
     format!("{:?}: {}", explained.standing, explained.sentences.join(" "))
 }
 
-/// A world with these workers and a collection of one shard, its data channel, and the query channels of its replicas.
+/// Returns a world with these workers and a collection of one shard, that shard's data channel, and the query
+/// channel of each replica.
 fn world(workers: &[&str], replicas: u32) -> (World, Work, Vec<Work>) {
     let mut world = World::new();
     workers.iter().for_each(|name| world.join(name, "", &[]));
     let collection = world.create("a", 1);
-    let mut led = Vec::new();
+    let mut query_channels = Vec::new();
     if replicas > 0 {
         world.load("a", replicas, &[]);
         let load = world.image().load(collection).expect("it is loaded");
@@ -26,43 +27,43 @@ fn world(workers: &[&str], replicas: u32) -> (World, Work, Vec<Work>) {
             replica: replica.id,
             shard: 0,
         };
-        led = load.replicas.into_iter().map(channel).collect();
+        query_channels = load.replicas.into_iter().map(channel).collect();
     }
-    (world, Work::DataChannel { collection, shard: 0 }, led)
+    (world, Work::DataChannel { collection, shard: 0 }, query_channels)
 }
 
 #[test]
-fn a_channel_from_its_beginning_to_its_end() {
+fn a_channel_is_explained_at_each_stage_of_its_life() {
     let (mut world, work, _) = world(&[], 0);
-    let mut say = |step: &mut dyn FnMut(&mut World), want: &str| {
+    let mut check = |step: &mut dyn FnMut(&mut World), want: &str| {
         step(&mut world);
-        assert_eq!(said(&world, work), want);
+        assert_eq!(explanation(&world, work), want);
     };
-    say(
+    check(
         &mut |_| (),
         "Free: No worker holds this assignment. It is waiting for a data node, and none is available.",
     );
-    say(
+    check(
         &mut |world| world.join("d1", "", &[]),
         "Free: No worker holds this assignment. It is queued for placement; data node d1 would get it \
          now.",
     );
-    say(
+    check(
         &mut |world| assert_eq!(world.run(), 1),
         "Given: It is assigned to data node d1, which has not confirmed it yet. It stays there: no \
          eligible worker has a load low enough to justify a move.",
     );
-    say(
+    check(
         &mut |world| world.report(),
         "Held: Data node d1 holds it. It stays there: no eligible worker has a load low enough to \
          justify a move.",
     );
-    say(
+    check(
         &mut |world| world.join("d1", "", &[]),
         "Given: Data node d1 held it before restarting and has not confirmed it again yet. It stays \
          there: no eligible worker has a load low enough to justify a move.",
     );
-    say(
+    check(
         &mut |world| {
             world.report();
             world.drain("d1");
@@ -70,7 +71,7 @@ fn a_channel_from_its_beginning_to_its_end() {
         "Held: Data node d1 holds it. Data node d1 is draining, but keeps the assignment for now. It is \
          waiting for a data node, and none is available.",
     );
-    say(
+    check(
         &mut |world| {
             world.join("d2", "", &[]);
             world.run();
@@ -81,21 +82,24 @@ fn a_channel_from_its_beginning_to_its_end() {
     world.leave("d1");
     let gone = world.ids["d1"];
     assert_eq!(
-        said(&world, work),
+        explanation(&world, work),
         format!("Given: It was assigned to worker {gone}, which is gone; it will be reassigned.")
     );
 }
 
 #[test]
-fn a_replica_that_finds_nobody() {
-    let (mut world, _, led) = world(&["q1"], 2);
+fn a_replica_without_an_eligible_worker_is_explained() {
+    let (mut world, _, query_channels) = world(&["q1"], 2);
     world.settle();
-    let waiting = led.iter().find(|work| world.holder(**work).is_none());
+    let waiting = query_channels.iter().find(|work| world.holder(**work).is_none());
     let waiting = *waiting.expect("one worker cannot serve both");
-    let serving = led.iter().find(|work| **work != waiting).expect("the other one");
+    let serving = query_channels
+        .iter()
+        .find(|work| **work != waiting)
+        .expect("the other one");
     let (_, replica, _) = serving.parts();
     assert_eq!(
-        said(&world, waiting),
+        explanation(&world, waiting),
         format!(
             "Free: No worker holds this assignment. It is waiting for a query node that can take it: q1 \
              serves replica {replica} of the collection, and a worker can serve only one replica."
@@ -110,7 +114,7 @@ fn a_replica_that_finds_nobody() {
 }
 
 #[test]
-fn what_the_balancer_waits_for() {
+fn a_pending_or_paused_balancer_move_is_explained() {
     let mut world = World::new();
     world.join("d1", "", &[]);
     let mut works: Vec<_> = (0..4)
@@ -136,23 +140,23 @@ fn what_the_balancer_waits_for() {
 }
 
 #[test]
-fn what_was_moved_by_hand_says_so() {
+fn a_manual_move_is_explained() {
     let (mut world, work, _) = world(&["d1"], 0);
     world.settle();
     world.join("d2", "", &[]);
     let (from, to) = (Some(world.ids["d1"]), world.ids["d2"]);
     world.apply(&Command::Work(WorkCommand::Move(WorkMove { work, from, to })));
-    assert!(said(&world, work).ends_with("It was moved manually."));
+    assert!(explanation(&world, work).ends_with("It was moved manually."));
     world.report();
     world.report();
     assert_eq!(
-        said(&world, work),
+        explanation(&world, work),
         "Held: Data node d2 holds it. It stays there for another 60 min because it was moved there \
          manually."
     );
 }
 
-/// The worker could not take a work.
+/// Reports that the worker failed to take an assignment.
 fn fail(world: &mut World, worker: &str, work: Work) {
     let session = world.session(world.ids[worker]);
     let why = "no room".to_owned();
@@ -168,12 +172,12 @@ fn fail(world: &mut World, worker: &str, work: Work) {
 }
 
 #[test]
-fn what_failed_says_how() {
+fn a_failure_is_explained_with_its_error() {
     let (mut world, work, _) = world(&["d1"], 0);
     world.run();
     fail(&mut world, "d1", work);
     assert_eq!(
-        said(&world, work),
+        explanation(&world, work),
         "Resting: No worker holds this assignment; it will be retried in 0.2 s. It failed once; last \
          error: \"no room\"."
     );

@@ -1,4 +1,5 @@
-//! Calls every RPC without credentials while authentication is on. An RPC that the table does not list fails the test.
+//! Calls every RPC without credentials while authentication is on. An RPC that the table does not list fails
+//! the test.
 
 use std::collections::BTreeSet;
 
@@ -222,7 +223,7 @@ async fn check_all(cluster: &Cluster, is_open: impl Fn(Access) -> bool) {
     let channel = cluster.channel(0);
     for (path, access) in listed() {
         let result = soon(call(channel.clone(), &path, access)).await;
-        let is_right = match &result {
+        let is_expected = match &result {
             Ok(()) => is_open(access),
             Err(status) if access == Access::Etcd => status.message().ends_with("user name is empty"),
             Err(status) if is_open(access) => !matches!(
@@ -234,7 +235,7 @@ async fn check_all(cluster: &Cluster, is_open: impl Fn(Access) -> bool) {
                     && trailer(status, "quorate-outcome") == Some("not-executed")
             }
         };
-        assert!(is_right, "{path} ({access:?}): {result:?}");
+        assert!(is_expected, "{path} ({access:?}): {result:?}");
     }
 }
 

@@ -55,7 +55,7 @@ async fn round_trip(client: Client) {
         })
     ));
 
-    // Everything goes again.
+    // Drop everything again.
     let root = client.root();
     let drop = |name: &str| v1::DropCollectionRequest {
         name: n(name),
@@ -354,7 +354,7 @@ async fn a_listing_of_many_is_paged_and_a_page_of_huge_rows_ends_early() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let root = client.root();
-    // Each field carries a quarter of a megabyte, each collection above one.
+    // Each field holds a quarter of a megabyte, so each collection holds more than one megabyte.
     let huge: BTreeMap<String, String> = (0..64)
         .map(|key| (format!("k{key}"), "v".repeat(4_096)))
         .collect();
@@ -400,24 +400,24 @@ async fn a_listing_of_many_is_paged_and_a_page_of_huge_rows_ends_early() {
         rows: 1_001,
         token: String::new(),
     });
-    let refused = root
+    let rejected = root
         .list_collections(v1::ListCollectionsRequest {
             database: n(""),
             page,
         })
         .await;
-    assert_eq!(reason(refused), v1::Reason::InvalidParameter);
+    assert_eq!(reason(rejected), v1::Reason::InvalidParameter);
     let page = Some(v1::Page {
         rows: 1,
         token: n("made up"),
     });
-    let refused = root
+    let rejected = root
         .list_collections(v1::ListCollectionsRequest {
             database: n(""),
             page,
         })
         .await;
-    assert_eq!(reason(refused), v1::Reason::InvalidParameter);
+    assert_eq!(reason(rejected), v1::Reason::InvalidParameter);
     client.close().await;
     cluster.stop().await;
 }

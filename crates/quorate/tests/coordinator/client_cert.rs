@@ -1,4 +1,5 @@
-//! The common name of a client certificate as its user, on the etcd API, its JSON gateway and the coordinator API.
+//! The common name of a client certificate as its user, on the etcd API, its JSON gateway and the coordinator
+//! API.
 
 use std::sync::Arc;
 
@@ -16,18 +17,18 @@ use tonic::{Code, Request};
 
 use crate::cluster::{Cluster, LONG, database, soon};
 use crate::login::{PASSWORD, assert_denied, enable_auth_at, with_token};
-use crate::tls::House;
+use crate::tls::TestCa;
 
 /// One replica with TLS and the users `root` and `worker`.
 struct Secured {
     cluster: Cluster,
-    replicas: House,
-    clients: House,
+    replicas: TestCa,
+    clients: TestCa,
 }
 
 impl Secured {
     async fn start(has_client_ca: bool, configure: fn(usize, Builder) -> Builder) -> Self {
-        let (replicas, clients) = (House::new("replicas"), House::new("clients"));
+        let (replicas, clients) = (TestCa::new("replicas"), TestCa::new("clients"));
         let client_ca = has_client_ca.then(|| clients.paths("any"));
         let cluster = Cluster::launch(1, Some(replicas.replica(client_ca.as_ref())), configure).await;
         cluster.settled().await;

@@ -1,4 +1,4 @@
-//! Groups of coordinators on this machine, and raw channels to them.
+//! Test clusters of coordinators in this process, and raw channels to them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,10 +17,10 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// Nothing here takes this long; a test that hangs should say so.
+/// No step takes this long, so a test that hangs fails instead.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
-/// TCP, with ports that were reserved by binding them: whoever lists a port also gets it.
+/// TCP with ports that are reserved by binding them, so that a listed port is still free for its replica.
 #[derive(Default)]
 pub(crate) struct Reserved(Mutex<BTreeMap<String, Listener>>);
 
@@ -62,7 +62,7 @@ impl Network for Reserved {
     }
 }
 
-/// A group over memory.
+/// A cluster whose replicas use in-memory stores.
 pub(crate) struct Cluster {
     pub(crate) listed: Vec<Listed>,
     pub(crate) disks: Vec<MemoryDisk>,
@@ -73,17 +73,17 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A group that is ready.
+    /// Starts a cluster and waits until it is ready.
     pub(crate) async fn start(size: usize) -> Self {
         Self::start_with(size, None).await
     }
 
-    /// A group that is ready, with or without TLS.
+    /// Like [`Self::start`], with or without TLS.
     pub(crate) async fn start_with(size: usize, tls: Option<TlsFiles>) -> Self {
         Self::launch(size, tls, |_, builder| builder).await
     }
 
-    /// A cluster that is ready, with further settings for each replica.
+    /// Like [`Self::start`], with further settings for each replica.
     pub(crate) async fn configured(size: usize, configure: fn(usize, Builder) -> Builder) -> Self {
         Self::launch(size, None, configure).await
     }
@@ -134,7 +134,7 @@ impl Cluster {
         }
     }
 
-    /// Starts one more, which joins as a learner; gives its number.
+    /// Starts one more replica, which joins as a learner. Returns its number.
     pub(crate) async fn join(&mut self) -> usize {
         let number = self.list_one_more().await;
         self.start_joining(number).await;
@@ -160,12 +160,12 @@ impl Cluster {
         self.running[number] = Some(coordinator);
     }
 
-    /// Puts a coordinator that was started elsewhere in its place.
+    /// Adds a coordinator that was started elsewhere, as replica `number`.
     pub(crate) fn put(&mut self, number: usize, coordinator: Coordinator) {
         self.running[number] = Some(coordinator);
     }
 
-    /// Takes a coordinator out of the group.
+    /// Removes a coordinator without stopping it.
     pub(crate) fn take(&mut self, number: usize) -> Coordinator {
         self.running[number].take().unwrap()
     }
@@ -184,7 +184,8 @@ impl Cluster {
         self.running[number].as_ref().unwrap()
     }
 
-    /// Once the leader writes nothing of its own accord any more: all have raised the feature level and done what came with it.
+    /// Waits until the leader makes no more writes of its own: every replica has raised the feature level and
+    /// finished the background jobs that this started.
     pub(crate) async fn settled(&self) {
         let is_raised = |coordinator: &Coordinator| {
             let stale = coordinator.replica().read_stale();
@@ -196,7 +197,7 @@ impl Cluster {
         until("the feature level is raised", all).await;
     }
 
-    /// The number of the replica that serves as the leader, once there is one and all that run know it.
+    /// Waits until all running replicas know the serving leader, and returns its number.
     pub(crate) async fn leader(&self) -> usize {
         let agreed = || {
             let serving = |coordinator: &Coordinator| coordinator.replica().leadership().borrow().serving;
@@ -212,10 +213,10 @@ impl Cluster {
             };
             self.running().all(knows).then_some(leader)
         };
-        until("everybody knows the leader", || async { agreed() }).await
+        until("every replica knows the leader", || async { agreed() }).await
     }
 
-    /// The number of a replica that follows.
+    /// The number of a running follower.
     pub(crate) async fn follower(&self) -> usize {
         let leader = self.leader().await;
         (0..self.running.len())
@@ -235,7 +236,7 @@ impl Cluster {
         channel(&self.listed[number].client_address)
     }
 
-    /// Hands leadership to another replica; gives its number.
+    /// Transfers leadership to another replica, and returns its number.
     pub(crate) async fn transfer(&self) -> usize {
         let to = self.follower().await;
         let deadline = tokio::time::Instant::now() + LONG;
@@ -265,31 +266,31 @@ pub(crate) fn channel(address: &str) -> Channel {
         .connect_lazy()
 }
 
-/// Asks until there is an answer.
-pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
-    let asking = async {
+/// Polls `check` until it returns a value.
+pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut check: impl FnMut() -> F) -> T {
+    let polling = async {
         loop {
-            if let Some(answer) = ask().await {
-                return answer;
+            if let Some(value) = check().await {
+                return value;
             }
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(LONG, asking)
+    timeout(LONG, polling)
         .await
         .unwrap_or_else(|_| panic!("waited too long until {what}"))
 }
 
-/// What must happen soon.
-pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(LONG, what).await.expect("it happens soon")
+/// Awaits a future, and panics after [`LONG`].
+pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
+    timeout(LONG, future).await.expect("the future completes in time")
 }
 
 pub(crate) fn trailer<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
     status.metadata().get(name)?.to_str().ok()
 }
 
-/// The field that a malformed request is refused for.
+/// The field for which a malformed request was rejected.
 pub(crate) fn malformed_field(status: &Status) -> String {
     use v1::error_detail::Kind;
     assert_eq!(status.code(), tonic::Code::InvalidArgument, "{status:?}");

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, LONG, collection, soon, until};
 use crate::http::get;
-use crate::tls::House;
+use crate::tls::TestCa;
 
 async fn document(address: &str) -> Value {
     let page = get(address, "/console.json").await;
@@ -22,9 +22,12 @@ async fn document(address: &str) -> Value {
     serde_json::from_str(&page.body).unwrap()
 }
 
-async fn document_when(at: &Coordinator, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+async fn document_when(at: &Coordinator, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     let address = at.http_address().unwrap();
-    until(what, || async { Some(document(address).await).filter(&is_it) }).await
+    until(what, || async {
+        Some(document(address).await).filter(&is_wanted)
+    })
+    .await
 }
 
 fn list(value: &Value) -> &[Value] {
@@ -92,7 +95,7 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
 
     // Only the new leader knows the phases, and only `other` gets requests.
     let address = cluster.at(viewer).http_address().unwrap();
-    let shown = until("the reports of the peers arrive", || async {
+    let view = until("the reports of the peers arrive", || async {
         let put = PutRequest {
             key: "k".into(),
             ..Default::default()
@@ -100,47 +103,44 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
         soon(KvClient::new(cluster.channel(other)).put(put))
             .await
             .unwrap();
-        let shown = document(address).await;
+        let view = document(address).await;
         let is_busy = |sample: &Value| sample[1].as_f64() > Some(0.0) && sample[4].is_u64();
-        let has_load = list(&member(&shown, other)["samples"]).iter().any(is_busy);
-        (has_load && all_report(&shown)).then_some(shown)
+        let has_load = list(&member(&view, other)["samples"]).iter().any(is_busy);
+        (has_load && all_report(&view)).then_some(view)
     })
     .await;
-    assert_eq!(shown["served_by"], cluster.node(viewer));
-    assert_eq!(
-        (&shown["voters"], &shown["working_voters"]),
-        (&json!(3), &json!(3))
-    );
+    assert_eq!(view["served_by"], cluster.node(viewer));
+    assert_eq!((&view["voters"], &view["working_voters"]), (&json!(3), &json!(3)));
     assert!(
-        list(&member(&shown, viewer)["samples"])
+        list(&member(&view, viewer)["samples"])
             .iter()
             .all(|sample| sample[1] == 0.0)
     );
-    assert_eq!(list(&member(&shown, other)["report"]["links"]).len(), 2);
-    let mut changes = list(&shown["leader_changes"]).iter();
+    assert_eq!(list(&member(&view, other)["report"]["links"]).len(), 2);
+    let mut changes = list(&view["leader_changes"]).iter();
     let transfer = changes.find(|change| change["reason"] == "transfer").unwrap();
     assert_eq!(transfer["leader"], format!("r{leader}"));
     assert_eq!(list(&transfer["phases"]).last().unwrap()["until"], "first_commit");
 
     cluster.stop_one(leader).await;
-    let is_replaced = |shown: &Value| shown["leader"].is_u64() && shown["leader"] != node;
-    let shown = document_when(cluster.at(viewer), "another replica leads", is_replaced).await;
-    assert_eq!(member(&shown, leader)["contact"], "unreachable");
+    let is_replaced = |view: &Value| view["leader"].is_u64() && view["leader"] != node;
+    let view = document_when(cluster.at(viewer), "another replica leads", is_replaced).await;
+    assert_eq!(member(&view, leader)["contact"], "unreachable");
     assert!(
-        warns(&shown, &format!("r{leader} is unreachable")),
+        warns(&view, &format!("r{leader} is unreachable")),
         "{}",
-        shown["warnings"]
+        view["warnings"]
     );
 
     cluster.stop_one(other).await;
-    let shown = document_when(cluster.at(viewer), "nobody leads", |shown| {
-        shown["leader"].is_null()
+    let view = document_when(cluster.at(viewer), "there is no leader", |view| {
+        view["leader"].is_null()
     })
     .await;
-    assert!(warns(&shown, "no working leader"), "{}", shown["warnings"]);
-    assert_eq!(shown["working_voters"], 1);
+    assert!(warns(&view, "no working leader"), "{}", view["warnings"]);
+    assert_eq!(view["working_voters"], 1);
     assert!(
-        !list(&member(&shown, other)["samples"]).is_empty(),
+        !list(&member(&view, other)["samples"]).is_empty(),
         "its graphs stay"
     );
     cluster.stop().await;
@@ -152,10 +152,10 @@ async fn a_replica_that_has_not_joined_says_what_it_waits_for() {
     let number = cluster.list_one_more().await;
     cluster.stop_one(0).await;
     cluster.start_joining(number).await;
-    let shown = document(cluster.at(number).http_address().unwrap()).await;
-    assert_eq!(member(&shown, number)["role"], "forming");
-    assert!(shown["data"].is_null() && shown["leader"].is_null(), "{shown}");
-    assert!(warns(&shown, "r1 is not part of a cluster yet"), "{shown}");
+    let view = document(cluster.at(number).http_address().unwrap()).await;
+    assert_eq!(member(&view, number)["role"], "forming");
+    assert!(view["data"].is_null() && view["leader"].is_null(), "{view}");
+    assert!(warns(&view, "r1 is not part of a cluster yet"), "{view}");
     cluster.stop().await;
 }
 
@@ -190,11 +190,11 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
     let campaign = client.roles().campaign("secret-role", "secret-candidate");
     let _candidate = campaign.start().await.unwrap();
 
-    let is_complete = |shown: &Value| {
-        let worker = &shown["workers"]["rows"][0];
+    let is_complete = |view: &Value| {
+        let worker = &view["workers"]["rows"][0];
         worker["holds"][0].is_object()
             && worker["connected"] == true
-            && shown["roles"]["rows"][0]["holder"].is_object()
+            && view["roles"]["rows"][0]["holder"].is_object()
     };
     let open = document_when(cluster.at(1), "the work and the role are held", is_complete).await;
     let (worker, role) = (&open["workers"]["rows"][0], &open["roles"]["rows"][0]);
@@ -221,25 +221,25 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
         assert_eq!(metrics.contains("secret"), has_names, "{metrics}");
         assert!(metrics.contains("quorate_roles_vacant 0"), "{metrics}");
     }
-    for shown in [open, closed] {
+    for view in [open, closed] {
         assert_eq!(
-            (&shown["data"]["keys"], &shown["data"]["leases"]),
+            (&view["data"]["keys"], &view["data"]["leases"]),
             (&json!(1), &json!(1))
         );
-        assert_eq!(shown["workers"]["rows"][0]["holds"][0]["kind"], "data channel");
-        assert!(!shown.to_string().contains("private"), "{shown}");
+        assert_eq!(view["workers"]["rows"][0]["holds"][0]["kind"], "data channel");
+        assert!(!view.to_string().contains("private"), "{view}");
     }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reports_travel_over_tls_and_client_certificates_hide_names() {
-    let (replicas, clients) = (House::new("replicas"), House::new("clients"));
+    let (replicas, clients) = (TestCa::new("replicas"), TestCa::new("clients"));
     let files = replicas.replica(Some(&clients.paths("any")));
     let cluster = Cluster::start_with(3, Some(files)).await;
-    let shown = document_when(cluster.at(0), "all replicas report", all_report).await;
+    let view = document_when(cluster.at(0), "all replicas report", all_report).await;
     assert_eq!(
-        (list(&shown["members"]).len(), &shown["names_hidden"]),
+        (list(&view["members"]).len(), &view["names_hidden"]),
         (3, &json!(true))
     );
     cluster.stop().await;
@@ -261,10 +261,10 @@ async fn the_cost_grows_neither_with_workers_nor_with_browsers() {
         let address = address.to_owned();
         browsers.spawn(async move { [document(&address).await, document(&address).await] });
     }
-    let shown = browsers.join_all().await.concat();
-    let built: BTreeSet<_> = shown.iter().map(|shown| shown["now_unix_ms"].as_u64()).collect();
+    let view = browsers.join_all().await.concat();
+    let built: BTreeSet<_> = view.iter().map(|view| view["now_unix_ms"].as_u64()).collect();
     assert!(built.len() as u64 <= began.elapsed().as_secs() + 1, "{built:?}");
-    assert_eq!(shown[0]["workers"]["total"], 60);
-    assert_eq!(list(&shown[0]["workers"]["rows"]).len(), 50);
+    assert_eq!(view[0]["workers"]["total"], 60);
+    assert_eq!(list(&view[0]["workers"]["rows"]).len(), 50);
     cluster.stop().await;
 }

@@ -1,4 +1,4 @@
-//! etcd's clients, at every replica.
+//! The etcd API, at every replica.
 
 use futures_util::{StreamExt, stream};
 use quorate_api::etcdserverpb::compare::TargetUnion;
@@ -37,12 +37,12 @@ fn clients(cluster: &Cluster, size: usize) -> Vec<KvClient<Channel>> {
         .collect()
 }
 
-fn header(answer: Option<ResponseHeader>) -> ResponseHeader {
-    answer.expect("every answer has a head")
+fn header(response: Option<ResponseHeader>) -> ResponseHeader {
+    response.expect("every response has a header")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_put_at_one_replica_is_read_at_all() {
+async fn a_put_at_one_replica_is_read_at_all_replicas() {
     let cluster = Cluster::start(3).await;
     let mut clients = clients(&cluster, 3);
     let mut last = 1;
@@ -63,7 +63,7 @@ async fn what_is_put_at_one_replica_is_read_at_all() {
             assert_eq!((head.revision, head.cluster_id), (last, written.cluster_id));
         }
     }
-    // Who wrote here reads it here, be it without asking anybody.
+    // A client reads its own write at the same replica, even with a serializable read.
     let follower = cluster.follower().await;
     soon(clients[follower].put(put("mine", "1"))).await.unwrap();
     let stale = RangeRequest {
@@ -76,7 +76,7 @@ async fn what_is_put_at_one_replica_is_read_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_taken_once_whoever_is_asked() {
+async fn a_lock_is_taken_once_whichever_replicas_get_the_requests() {
     let cluster = Cluster::start(3).await;
     let clients = clients(&cluster, 3);
     let take = |owner: usize| {
@@ -103,10 +103,10 @@ async fn a_lock_is_taken_once_whoever_is_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn errors_are_told_in_etcds_words_on_the_wire() {
+async fn errors_have_etcds_codes_and_messages() {
     let cluster = Cluster::start(1).await;
     let mut client = clients(&cluster, 1).remove(0);
-    let told = |status: tonic::Status| (status.code(), status.message().to_owned());
+    let code_and_message = |status: tonic::Status| (status.code(), status.message().to_owned());
     let cases = [
         (
             put("", "v"),
@@ -129,7 +129,7 @@ async fn errors_are_told_in_etcds_words_on_the_wire() {
     ];
     for (request, code, text) in cases {
         let status = client.put(request).await.expect_err("refused");
-        assert_eq!(told(status), (code, text.to_owned()));
+        assert_eq!(code_and_message(status), (code, text.to_owned()));
     }
     let future = RangeRequest {
         revision: 1_000_000,
@@ -137,9 +137,9 @@ async fn errors_are_told_in_etcds_words_on_the_wire() {
     };
     let status = client.range(future).await.expect_err("refused");
     let text = "etcdserver: mvcc: required revision is a future revision";
-    assert_eq!(told(status), (Code::OutOfRange, text.to_owned()));
+    assert_eq!(code_and_message(status), (Code::OutOfRange, text.to_owned()));
 
-    // Beyond what is read at all, and deeper than messages may nest: nobody is harmed.
+    // A message above the size limit, and one that is nested too deeply, are rejected without harm.
     let status = client
         .put(put("k", vec![0; 3_000_000]))
         .await

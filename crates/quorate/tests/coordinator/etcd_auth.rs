@@ -1,4 +1,5 @@
-//! etcd's users, at every replica: what is decided at one counts at all others at once, and outlives a leader.
+//! etcd's users at every replica: a change made at one applies at all others at once, and survives a leader
+//! change.
 
 use quorate_api::authpb::Permission;
 use quorate_api::authpb::permission::Type;
@@ -54,8 +55,8 @@ impl Clients {
             name: name.to_owned(),
             password: password.to_owned(),
         };
-        let answer = soon(self.auth[at].authenticate(request)).await?;
-        Ok(answer.into_inner().token)
+        let response = soon(self.auth[at].authenticate(request)).await?;
+        Ok(response.into_inner().token)
     }
 
     async fn put(&mut self, at: usize, token: &str) -> Result<(), Code> {
@@ -63,8 +64,8 @@ impl Clients {
             key: "k".into(),
             ..PutRequest::default()
         };
-        let answer = soon(self.kv[at].put(with(token, request))).await;
-        answer.map(drop).map_err(|status| status.code())
+        let response = soon(self.kv[at].put(with(token, request))).await;
+        response.map(drop).map_err(|status| status.code())
     }
 
     async fn get(&mut self, at: usize, token: &str, serializable: bool) -> Result<(), Code> {
@@ -73,11 +74,12 @@ impl Clients {
             serializable,
             ..RangeRequest::default()
         };
-        let answer = soon(self.kv[at].range(with(token, request))).await;
-        answer.map(drop).map_err(|status| status.code())
+        let response = soon(self.kv[at].range(with(token, request))).await;
+        response.map(drop).map_err(|status| status.code())
     }
 
-    /// What every replica says to a token's write, read and old read.
+    /// Checks the result of a write, a linearizable read and a serializable read with this token at every
+    /// replica.
     async fn everywhere(&mut self, token: &str, want: Result<(), Code>) {
         for at in 0..self.kv.len() {
             assert_eq!(self.put(at, token).await, want, "put at {at}");
@@ -87,7 +89,7 @@ impl Clients {
     }
 }
 
-/// Users root and one; one may read and write k.
+/// Enables authentication with the users `root` and `one`; `one` may read and write the key `k`.
 async fn enabled(cluster: &Cluster, size: usize) -> Clients {
     cluster.settled().await;
     let mut clients = Clients::of(cluster, size);
@@ -113,7 +115,7 @@ async fn enabled(cluster: &Cluster, size: usize) -> Clients {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_decided_at_one_replica_counts_at_all() {
+async fn auth_changes_at_one_replica_apply_at_all_replicas() {
     let cluster = Cluster::start(3).await;
     let mut clients = enabled(&cluster, 3).await;
     for at in 0..3 {
@@ -162,7 +164,7 @@ async fn what_is_decided_at_one_replica_counts_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_outlives_the_replica_that_gave_it() {
+async fn a_token_outlives_the_replica_that_issued_it() {
     let mut cluster = Cluster::start(3).await;
     let mut clients = enabled(&cluster, 3).await;
     let leader = cluster.leader().await;

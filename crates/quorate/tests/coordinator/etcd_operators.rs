@@ -1,4 +1,4 @@
-//! What etcd's operators ask, at every replica: members, figures, hashes, snapshots, changes of the leader.
+//! etcd's operator calls at every replica: members, status, hashes, snapshots and leadership transfer.
 
 use std::collections::BTreeSet;
 
@@ -52,12 +52,12 @@ async fn write(cluster: &Cluster, keys: usize) {
     }
 }
 
-fn told(status: &Status) -> (Code, &str) {
+fn code_and_message(status: &Status) -> (Code, &str) {
     (status.code(), status.message())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_and_figures_are_the_same_at_every_replica() {
+async fn members_status_and_hashes_agree_at_every_replica() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     write(&cluster, 5).await;
@@ -137,20 +137,20 @@ async fn a_snapshot_of_a_follower_is_a_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lead_moves_on_the_leaders_word_alone() {
+async fn only_the_leader_accepts_move_leader() {
     let cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let mut operators = Operators::of(&cluster, 3);
     let request = MoveLeaderRequest {
         target_id: cluster.node(follower),
     };
-    let refused = soon(operators.maintenance[follower].move_leader(request)).await;
+    let rejected = soon(operators.maintenance[follower].move_leader(request)).await;
     let not_leader = (Code::FailedPrecondition, "etcdserver: not leader");
-    assert_eq!(told(&refused.unwrap_err()), not_leader);
-    let nobody = MoveLeaderRequest { target_id: 77 };
-    let refused = soon(operators.maintenance[leader].move_leader(nobody)).await;
+    assert_eq!(code_and_message(&rejected.unwrap_err()), not_leader);
+    let unknown_target = MoveLeaderRequest { target_id: 77 };
+    let rejected = soon(operators.maintenance[leader].move_leader(unknown_target)).await;
     let bad = (Code::FailedPrecondition, "etcdserver: bad leader transferee");
-    assert_eq!(told(&refused.unwrap_err()), bad);
+    assert_eq!(code_and_message(&rejected.unwrap_err()), bad);
     soon(operators.maintenance[leader].move_leader(request))
         .await
         .unwrap();
@@ -162,7 +162,7 @@ async fn the_lead_moves_on_the_leaders_word_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_is_added_and_promoted_on_a_followers_word() {
+async fn a_learner_is_added_and_promoted_through_a_follower() {
     let mut cluster = Cluster::start(3).await;
     let members = ClusterClient::new(cluster.channel(cluster.follower().await));
     let number = cluster.join().await;
@@ -188,10 +188,10 @@ async fn a_learner_is_added_and_promoted_on_a_followers_word() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_removed_on_a_followers_word() {
+async fn a_leader_is_removed_through_a_follower() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
-    until("everybody is connected", || async {
+    until("all replicas are connected", || async {
         let mut peers = cluster.running().flat_map(|one| one.replica().status().peers);
         peers.all(|peer| peer.linked).then_some(())
     })
@@ -204,7 +204,7 @@ async fn a_leader_is_removed_on_a_followers_word() {
         Code::FailedPrecondition,
         "etcdserver: can only promote a learner member",
     );
-    assert_eq!(told(&voter.unwrap_err()), not_learner);
+    assert_eq!(code_and_message(&voter.unwrap_err()), not_learner);
 
     let removed = soon(operators.members[follower].member_remove(MemberRemoveRequest { id })).await;
     let left = removed.unwrap().into_inner().members;
@@ -216,7 +216,7 @@ async fn a_leader_is_removed_on_a_followers_word() {
     assert_eq!(ids, others);
     let again = soon(operators.members[follower].member_remove(MemberRemoveRequest { id })).await;
     assert_eq!(
-        told(&again.unwrap_err()),
+        code_and_message(&again.unwrap_err()),
         (Code::NotFound, "etcdserver: member not found")
     );
     soon(cluster.at(leader).fault()).await;

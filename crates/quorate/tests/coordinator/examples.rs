@@ -1,4 +1,4 @@
-//! The examples do what they say: programs that embed Quorate, run as a user would run them.
+//! Runs the example programs that embed Quorate, as a user would.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Nothing here takes this long; a test that hangs should say so.
+/// No step takes this long, so a test that hangs fails instead.
 const LONG: Duration = Duration::from_secs(60);
 
 /// Cargo builds a package's examples before its tests, beside them.
@@ -50,7 +50,7 @@ impl Running {
         Self { child, lines }
     }
 
-    /// The next line that has `part`.
+    /// Waits for the next line that contains `part`.
     async fn until(&mut self, part: &str) -> String {
         let mut seen = Vec::new();
         let found = async {
@@ -60,9 +60,9 @@ impl Running {
                 }
                 seen.push(line);
             }
-            panic!("it ended without saying {part:?}; it said {seen:#?}");
+            panic!("the program ended without printing {part:?}; it printed {seen:#?}");
         };
-        timeout(LONG, found).await.expect("it says so in time")
+        timeout(LONG, found).await.expect("the line is printed in time")
     }
 
     fn signal(&self, signal: Signal) {
@@ -75,8 +75,8 @@ impl Running {
     }
 }
 
-/// The fencing number at the end of a line, or before a comma.
-fn fencing_number(line: &str) -> u64 {
+/// The fencing token at the end of a line, or before a comma.
+fn fencing_token(line: &str) -> u64 {
     let number = line.split("fencing token ").nth(1).unwrap();
     number.split(',').next().unwrap().parse().unwrap()
 }
@@ -90,7 +90,7 @@ async fn three_in_one_hands_its_leaders_work_over() {
     program.until("stopping ").await;
     let second = program.until("fencing token").await;
     assert!(
-        fencing_number(&second) > fencing_number(&first),
+        fencing_token(&second) > fencing_token(&first),
         "{first}, then {second}"
     );
     assert_ne!(first.split(' ').next(), second.split(' ').next());
@@ -117,7 +117,7 @@ async fn one_per_process_survives_the_death_of_its_leader() {
             .map(|program| Box::pin(program.until("fencing token")));
         timeout(LONG, futures_util::future::select_all(working))
             .await
-            .expect("somebody leads")
+            .expect("one replica leads")
     };
     let leader = usize::from(line.as_bytes()["process-".len()] - b'0');
     let mut dead = programs.remove(leader);
@@ -131,10 +131,7 @@ async fn one_per_process_survives_the_death_of_its_leader() {
             .await
             .expect("another takes over")
     };
-    assert!(
-        fencing_number(&next) > fencing_number(&line),
-        "{line}, then {next}"
-    );
+    assert!(fencing_token(&next) > fencing_token(&line), "{line}, then {next}");
     for program in &mut programs {
         program.signal(Signal::INT);
         assert_eq!(program.ended().await, Some(0));

@@ -1,4 +1,5 @@
-//! etcd's HTTP API on the client port, and the metrics. The differential test compares the gateway with etcd's.
+//! etcd's HTTP API on the client port, and the metrics. The differential test compares the gateway with
+//! etcd's.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, soon, until};
-use crate::http::{ask, get};
+use crate::http::{get, send_request};
 
 /// HTTP/1.0, so that a stream is not chunked.
 async fn post_with(address: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
     let length = body.len();
     let request = format!("POST /v3/{path} HTTP/1.0\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
-    let page = ask(address, &request).await;
+    let page = send_request(address, &request).await;
     (page.code, serde_json::from_str(&page.body).expect(&page.body))
 }
 

@@ -22,12 +22,12 @@ fn named(service: &str) -> HealthCheckRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn health_says_what_readiness_is() {
+async fn health_follows_readiness() {
     let mut cluster = Cluster::start(3).await;
     let mut health = HealthClient::new(cluster.channel(0));
     for service in ["", "quorate.v1.Root", "quorate.v1.Writes"] {
-        let answer = health.check(named(service)).await.unwrap().into_inner();
-        assert_eq!(answer.status(), ServingStatus::Serving, "{service:?}");
+        let response = health.check(named(service)).await.unwrap().into_inner();
+        assert_eq!(response.status(), ServingStatus::Serving, "{service:?}");
     }
     let unknown = health.check(named("quorate.v2.Root")).await.expect_err("unknown");
     assert_eq!(unknown.code(), Code::NotFound);
@@ -35,7 +35,7 @@ async fn health_says_what_readiness_is() {
     let first = soon(watched.message()).await.unwrap().unwrap();
     assert_eq!(first.status(), ServingStatus::ServiceUnknown);
 
-    // Without a majority nobody leads, so nobody is ready.
+    // Without a majority there is no leader, so no replica is ready.
     let mut watched = health.watch(named("")).await.unwrap().into_inner();
     assert_eq!(
         soon(watched.message()).await.unwrap().unwrap().status(),
@@ -47,23 +47,23 @@ async fn health_says_what_readiness_is() {
         soon(watched.message()).await.unwrap().unwrap().status(),
         ServingStatus::NotServing
     );
-    let answer = health.check(named("")).await.unwrap().into_inner();
-    assert_eq!(answer.status(), ServingStatus::NotServing);
+    let response = health.check(named("")).await.unwrap().into_inner();
+    assert_eq!(response.status(), ServingStatus::NotServing);
     cluster.stop().await;
 }
 
-async fn reflect(cluster: &Cluster, question: MessageRequest) -> ServerReflectionResponse {
+async fn reflect(cluster: &Cluster, query: MessageRequest) -> ServerReflectionResponse {
     let mut client = ServerReflectionClient::new(cluster.channel(0));
     let request = ServerReflectionRequest {
         host: String::new(),
-        message_request: Some(question),
+        message_request: Some(query),
     };
-    let mut answers = client
+    let mut responses = client
         .server_reflection_info(stream::iter([request]))
         .await
         .unwrap()
         .into_inner();
-    soon(answers.message()).await.unwrap().unwrap()
+    soon(responses.message()).await.unwrap().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,10 +94,10 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
     assert!(names.contains("grpc.health.v1.Health"));
     let mut health = HealthClient::new(cluster.channel(0));
     for name in names.iter().filter(|name| !name.starts_with("grpc.")) {
-        let answer = health.check(named(name)).await;
+        let response = health.check(named(name)).await;
         assert!(
-            answer.is_ok(),
-            "{name} is served, and its health is unknown: {answer:?}"
+            response.is_ok(),
+            "{name} is served, and its health is unknown: {response:?}"
         );
     }
 
@@ -111,9 +111,9 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
         if !have.insert(name.clone()) {
             continue;
         }
-        let answer = reflect(&cluster, MessageRequest::FileByFilename(name.clone())).await;
-        let Some(MessageResponse::FileDescriptorResponse(files)) = answer.message_response else {
-            panic!("{name} is missing: {answer:?}");
+        let response = reflect(&cluster, MessageRequest::FileByFilename(name.clone())).await;
+        let Some(MessageResponse::FileDescriptorResponse(files)) = response.message_response else {
+            panic!("{name} is missing: {response:?}");
         };
         for bytes in files.file_descriptor_proto {
             let file = prost_types::FileDescriptorProto::decode(bytes.as_slice()).unwrap();
@@ -125,13 +125,13 @@ async fn reflection_lists_all_services_and_describes_them_whole() {
         "{have:?}"
     );
     let symbol = MessageRequest::FileContainingSymbol("quorate.v1.ErrorDetail".to_owned());
-    let answer = reflect(&cluster, symbol).await;
+    let response = reflect(&cluster, symbol).await;
     assert!(
         matches!(
-            answer.message_response,
+            response.message_response,
             Some(MessageResponse::FileDescriptorResponse(_))
         ),
-        "{answer:?}"
+        "{response:?}"
     );
     cluster.stop().await;
 }

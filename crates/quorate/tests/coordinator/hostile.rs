@@ -1,4 +1,4 @@
-//! What strangers, broken clients and enemies send. Nothing of it may harm anybody else.
+//! Garbage, malformed requests and abusive clients. None of it may affect other clients.
 
 use std::time::Duration;
 
@@ -12,21 +12,21 @@ use tonic::{Code, Status};
 use crate::cluster::{Cluster, channel, collection, database, malformed_field, schema, soon, trailer};
 use crate::http;
 
-pub(crate) async fn still_answers(cluster: &Cluster, name: &str) {
+pub(crate) async fn assert_still_serving(cluster: &Cluster, name: &str) {
     let client = cluster.client();
     client.root().create_database(database(name)).await.unwrap();
     client.close().await;
 }
 
-/// Sends bytes; gives what comes back before the other side closes or has been silent for a while.
+/// Sends bytes, and returns what arrives before the server closes the connection or five seconds pass.
 async fn send(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    // The other side may close in the middle of it.
+    // The server may close the connection during the write.
     let _ = stream.write_all(bytes).await;
     let _ = stream.shutdown().await;
-    let mut answer = Vec::new();
-    let _ = tokio::time::timeout(Duration::from_secs(5), stream.read_to_end(&mut answer)).await;
-    answer
+    let mut response = Vec::new();
+    let _ = tokio::time::timeout(Duration::from_secs(5), stream.read_to_end(&mut response)).await;
+    response
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,26 +63,26 @@ async fn garbage_on_every_port_harms_nothing() {
         let sent: Vec<_> = garbage.iter().map(|bytes| send(address, bytes)).collect();
         futures_util::future::join_all(sent).await;
     }
-    still_answers(&cluster, "after_garbage").await;
-    assert_eq!(cluster.leader().await, leader, "nobody took it for a death");
+    assert_still_serving(&cluster, "after_garbage").await;
+    assert_eq!(cluster.leader().await, leader, "the garbage caused no failover");
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn endless_and_silent_heads_are_cut_off() {
+async fn oversized_and_missing_request_headers_are_cut_off() {
     let cluster = Cluster::start(1).await;
     let http = cluster.at(0).http_address().unwrap().to_owned();
     let long = format!("GET / HTTP/1.1\r\nHost: x\r\nX: {}\r\n\r\n", "y".repeat(100_000));
-    let answer = send(&http, long.as_bytes()).await;
+    let response = send(&http, long.as_bytes()).await;
     assert!(
-        answer.is_empty() || answer.starts_with(b"HTTP/1.1 4"),
+        response.is_empty() || response.starts_with(b"HTTP/1.1 4"),
         "{:?}",
-        String::from_utf8_lossy(&answer)
+        String::from_utf8_lossy(&response)
     );
     let body = "POST /status.json HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n";
     assert!(send(&http, body.as_bytes()).await.starts_with(b"HTTP/1.1 405"));
 
-    // Silent ones hold their seats only for a while, and there are enough seats.
+    // Silent connections are closed after a while, and do not use up the connection limit.
     let mut silent = Vec::new();
     for _ in 0..100 {
         silent.push(TcpStream::connect(&http).await.unwrap());
@@ -93,7 +93,7 @@ async fn endless_and_silent_heads_are_cut_off() {
         );
     }
     assert_eq!(http::get(&http, "/livez").await.code, 200);
-    still_answers(&cluster, "beside_silence").await;
+    assert_still_serving(&cluster, "beside_silence").await;
     for mut stream in silent {
         let mut rest = Vec::new();
         soon(stream.read_to_end(&mut rest)).await.unwrap();
@@ -101,10 +101,10 @@ async fn endless_and_silent_heads_are_cut_off() {
     cluster.stop().await;
 }
 
-/// A unary call with a body of our own making.
+/// Makes a unary call with a raw body.
 async fn call_with(cluster: &Cluster, path: &str, frame: Vec<u8>) -> Status {
     let mut channel = cluster.channel(0);
-    let body = tonic::body::Body::new(Whole(Some(Bytes::from(frame))));
+    let body = tonic::body::Body::new(SingleFrame(Some(Bytes::from(frame))));
     let request = Request::builder()
         .method(Method::POST)
         .uri(PathAndQuery::try_from(path).unwrap().to_string())
@@ -118,10 +118,10 @@ async fn call_with(cluster: &Cluster, path: &str, frame: Vec<u8>) -> Status {
     Status::from_header_map(response.headers()).expect("an error at once")
 }
 
-/// A body of one piece.
-struct Whole(Option<Bytes>);
+/// A body of one frame.
+struct SingleFrame(Option<Bytes>);
 
-impl http_body::Body for Whole {
+impl http_body::Body for SingleFrame {
     type Data = Bytes;
     type Error = std::convert::Infallible;
 
@@ -139,7 +139,7 @@ fn framed(message: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bodies_that_are_no_message_are_malformed_and_nothing_was_executed() {
+async fn undecodable_bodies_are_malformed_and_not_executed() {
     let cluster = Cluster::start(1).await;
     let create = "/quorate.v1.Root/CreateDatabase";
     let cases: Vec<(&str, Vec<u8>)> = vec![
@@ -164,7 +164,7 @@ async fn bodies_that_are_no_message_are_malformed_and_nothing_was_executed() {
 
     // A field that this release does not know is skipped, as protobuf wants.
     let mut root = v1::root_client::RootClient::new(cluster.channel(0));
-    still_answers(&cluster, "after_bodies").await;
+    assert_still_serving(&cluster, "after_bodies").await;
     let listed = root
         .list_databases(v1::ListDatabasesRequest::default())
         .await
@@ -175,7 +175,7 @@ async fn bodies_that_are_no_message_are_malformed_and_nothing_was_executed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_large_is_refused_before_it_is_proposed() {
+async fn oversized_requests_are_rejected_before_they_are_proposed() {
     let cluster = Cluster::start(1).await;
     let mut root = v1::root_client::RootClient::new(cluster.channel(0));
     let status = root
@@ -193,7 +193,7 @@ async fn what_is_too_large_is_refused_before_it_is_proposed() {
         "{status:?}"
     );
 
-    // Each part within its limits, all together beyond the log's.
+    // Each part is within its limit, but together they exceed the limit of a log entry.
     let mut schema = schema();
     let properties = (0..64).map(|key| (format!("k{key}"), "v".repeat(4_096)));
     let properties: std::collections::BTreeMap<String, String> = properties.collect();
@@ -223,19 +223,19 @@ async fn what_is_too_large_is_refused_before_it_is_proposed() {
         tag: 1,
         write: Some(write),
     };
-    let mut answers = writes
+    let mut responses = writes
         .write(futures_util::stream::iter([write]))
         .await
         .unwrap()
         .into_inner();
-    let status = soon(answers.message()).await.expect_err("four megabytes");
+    let status = soon(responses.message()).await.expect_err("four megabytes");
     assert_eq!(malformed_field(&status), "request");
-    still_answers(&cluster, "after_size").await;
+    assert_still_serving(&cluster, "after_size").await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn values_of_the_future_and_of_nowhere_name_their_field() {
+async fn unknown_or_invalid_values_are_reported_with_their_field() {
     let cluster = Cluster::start(1).await;
     let mut root = v1::root_client::RootClient::new(cluster.channel(0));
     let with_field = |change: fn(&mut v1::Field)| {
@@ -286,7 +286,7 @@ async fn values_of_the_future_and_of_nowhere_name_their_field() {
     let request = v1::ListSessionsRequest { kind: -7, page: None };
     let status = sessions.list_sessions(request).await.expect_err("no kind");
     assert_eq!(malformed_field(&status), "kind");
-    // Names that are texts, and yet none: decided by the machine, for all replicas alike.
+    // Valid strings that are not valid names. The state machine rejects them, so all replicas agree.
     for name in ["", "1st", "a b", "a\0b", "../x", "é", "💥"] {
         let status = root.create_database(database(name)).await.expect_err("no name");
         let want = (Code::InvalidArgument, Some("INVALID_NAME"));
@@ -300,19 +300,19 @@ async fn values_of_the_future_and_of_nowhere_name_their_field() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_opens_thousands_of_streams_and_goes_harms_nobody() {
+async fn a_client_that_opens_thousands_of_streams_and_leaves_affects_no_other() {
     let cluster = Cluster::start(1).await;
-    let crowd = channel(&cluster.listed[0].client_address);
+    let connection = channel(&cluster.listed[0].client_address);
     let mut streams = Vec::new();
     for _ in 0..1_000 {
-        let mut group = v1::cluster_client::ClusterClient::new(crowd.clone());
-        let mut stream = group
+        let mut cluster_client = v1::cluster_client::ClusterClient::new(connection.clone());
+        let mut stream = cluster_client
             .watch_topology(v1::WatchTopologyRequest::default())
             .await
             .unwrap()
             .into_inner();
         soon(stream.message()).await.unwrap().unwrap();
-        let mut watch = v1::watch_client::WatchClient::new(crowd.clone());
+        let mut watch = v1::watch_client::WatchClient::new(connection.clone());
         streams.push((
             stream,
             watch
@@ -324,10 +324,10 @@ async fn a_client_that_opens_thousands_of_streams_and_goes_harms_nobody() {
     }
     let watchers = || cluster.at(0).replica().status().watchers;
     assert!(watchers() >= 1_000);
-    still_answers(&cluster, "in_a_crowd").await;
+    assert_still_serving(&cluster, "in_a_crowd").await;
     drop(streams);
-    drop(crowd);
-    crate::cluster::until("the watchers' seats are free again", || async {
+    drop(connection);
+    crate::cluster::until("the watchers are removed", || async {
         (watchers() < 10).then_some(())
     })
     .await;

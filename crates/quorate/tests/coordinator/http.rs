@@ -1,18 +1,18 @@
-//! The HTTP side, spoken to by hand.
+//! The HTTP endpoints, tested with raw requests.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, soon, until};
 
-/// An answer: its status line, its head, its body.
+/// An HTTP response: its status code, headers and body.
 pub(crate) struct Page {
     pub(crate) code: u16,
     pub(crate) head: String,
     pub(crate) body: String,
 }
 
-pub(crate) async fn ask(address: &str, request: &str) -> Page {
+pub(crate) async fn send_request(address: &str, request: &str) -> Page {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut text = String::new();
@@ -31,7 +31,7 @@ pub(crate) async fn ask(address: &str, request: &str) -> Page {
 }
 
 pub(crate) async fn get(address: &str, path: &str) -> Page {
-    ask(
+    send_request(
         address,
         &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"),
     )
@@ -39,7 +39,7 @@ pub(crate) async fn get(address: &str, path: &str) -> Page {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_path_answers_as_documented() {
+async fn every_path_responds_as_documented() {
     let cluster = Cluster::start(3).await;
     let address = cluster.at(0).http_address().unwrap();
     for path in ["/livez", "/healthz", "/readyz"] {
@@ -87,9 +87,9 @@ async fn every_path_answers_as_documented() {
         assert_eq!(get(address, path).await.code, 404, "{path}");
     }
     let post = "POST /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
-    assert_eq!(ask(address, post).await.code, 405);
+    assert_eq!(send_request(address, post).await.code, 405);
     let head = "HEAD /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    assert_eq!(ask(address, head).await.code, 200);
+    assert_eq!(send_request(address, head).await.code, 200);
     cluster.stop().await;
 }
 
@@ -122,8 +122,8 @@ async fn a_fault_ends_liveness_and_every_stream() {
 
     let cluster = Cluster::start(1).await;
     let address = cluster.at(0).http_address().unwrap().to_owned();
-    let mut group = v1::cluster_client::ClusterClient::new(cluster.channel(0));
-    let mut topology = group
+    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(0));
+    let mut topology = cluster_client
         .watch_topology(v1::WatchTopologyRequest::default())
         .await
         .unwrap()
@@ -157,12 +157,16 @@ async fn a_fault_ends_liveness_and_every_stream() {
         }
     };
     assert_eq!(last.compacted_below, 0);
-    let status = group
+    let status = cluster_client
         .watch_topology(v1::WatchTopologyRequest::default())
         .await
         .expect_err("it has stopped");
     assert_eq!(status.code(), tonic::Code::Unavailable);
-    let status = group.status(v1::StatusRequest {}).await.unwrap().into_inner();
+    let status = cluster_client
+        .status(v1::StatusRequest {})
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(
         (status.role(), status.fault.is_empty()),
         (v1::Role::Stopped, false)

@@ -35,7 +35,7 @@ async fn assert_rejected(cluster: &Cluster, number: usize) {
         "quorate member add {} --peer-address {}",
         listed.name, listed.peer_address
     );
-    until("it is told what root must run", || async {
+    until("the replica reports the command that root must run", || async {
         assert_eq!(replica.identity(), None);
         replica.waiting().borrow().contains(&command).then_some(())
     })

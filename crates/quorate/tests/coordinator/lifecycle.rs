@@ -53,7 +53,7 @@ async fn a_directory_outlives_its_process() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_keeps_a_coordinator_from_starting_is_told_in_one_line() {
+async fn startup_errors_are_one_line_and_leave_no_port_open() {
     let network = Arc::new(Reserved::default());
     let listed = network.listed("solo").await;
     let builder = || {
@@ -110,13 +110,13 @@ async fn what_keeps_a_coordinator_from_starting_is_told_in_one_line() {
 async fn a_rolling_restart_fails_no_call() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client();
-    let over = Arc::new(AtomicBool::new(false));
+    let is_done = Arc::new(AtomicBool::new(false));
     let callers: Vec<_> = (0..4)
         .map(|_| {
-            let (client, over) = (client.clone(), Arc::clone(&over));
+            let (client, is_done) = (client.clone(), Arc::clone(&is_done));
             tokio::spawn(async move {
                 let mut calls = 0_u32;
-                while !over.load(Ordering::Relaxed) {
+                while !is_done.load(Ordering::Relaxed) {
                     client.ids().allocate(1).await.expect("no write fails");
                     client
                         .root()
@@ -134,7 +134,7 @@ async fn a_rolling_restart_fails_no_call() {
         cluster.start_one(number).await;
         soon(cluster.at(number).ready()).await.unwrap();
     }
-    over.store(true, Ordering::Relaxed);
+    is_done.store(true, Ordering::Relaxed);
     for caller in callers {
         assert!(soon(caller).await.unwrap() > 0);
     }
@@ -170,7 +170,7 @@ async fn a_held_call_does_not_keep_a_replica_from_stopping() {
     for number in [0, 1] {
         cluster.stop_one(number).await;
     }
-    until("nobody leads", || async {
+    until("there is no leader", || async {
         cluster
             .at(2)
             .replica()
@@ -185,8 +185,8 @@ async fn a_held_call_does_not_keep_a_replica_from_stopping() {
     let mut request = Request::new(database("held"));
     request.set_timeout(LONG);
     let held = tokio::spawn(async move { root.create_database(request).await });
-    let mut group = v1::cluster_client::ClusterClient::new(cluster.channel(2));
-    let mut topology = group
+    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(2));
+    let mut topology = cluster_client
         .watch_topology(v1::WatchTopologyRequest::default())
         .await
         .unwrap()
@@ -195,7 +195,7 @@ async fn a_held_call_does_not_keep_a_replica_from_stopping() {
     let began = Instant::now();
     cluster.stop_one(2).await;
     assert!(began.elapsed() < LONG / 2, "the drain is bounded");
-    let status = soon(held).await.unwrap().expect_err("nobody led");
+    let status = soon(held).await.unwrap().expect_err("there was no leader");
     assert_ne!(trailer(&status, "quorate-outcome"), Some("refused"));
     loop {
         match soon(topology.message()).await {
@@ -207,27 +207,27 @@ async fn a_held_call_does_not_keep_a_replica_from_stopping() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_groups_run_in_one_process() {
+async fn several_clusters_run_in_one_process() {
     let (one, other) = (Cluster::start(1).await, Cluster::start(1).await);
-    let (client, stranger) = (one.client(), other.client());
+    let (client, other_client) = (one.client(), other.client());
     client.root().create_database(database("mine")).await.unwrap();
     let mine = v1::DescribeDatabaseRequest {
         name: "mine".to_owned(),
     };
-    assert!(stranger.root().describe_database(mine.clone()).await.is_err());
+    assert!(other_client.root().describe_database(mine.clone()).await.is_err());
     assert!(client.root().describe_database(mine).await.is_ok());
     assert_ne!(
         one.at(0).replica().status().cluster,
         other.at(0).replica().status().cluster
     );
     client.close().await;
-    stranger.close().await;
+    other_client.close().await;
     one.stop().await;
     other.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_coordinator_waits_for_its_group_and_says_for_whom() {
+async fn a_coordinator_reports_which_members_it_is_waiting_for() {
     let network = Arc::new(Reserved::default());
     let listed = [
         network.listed("a").await,
@@ -247,15 +247,15 @@ async fn a_coordinator_waits_for_its_group_and_says_for_whom() {
         .await
         .unwrap();
     assert_eq!(alone.listed().name, MemberName::new("a").unwrap());
-    let page = until("it says for whom it waits", || async {
+    let page = until("it reports the member that it is waiting for", || async {
         let page = crate::http::get(alone.http_address().unwrap(), "/readyz").await;
         Some(page).filter(|page| page.body.contains("waiting for b"))
     })
     .await;
     assert_eq!(page.code, 503);
-    let mut group =
+    let mut cluster_client =
         v1::cluster_client::ClusterClient::new(crate::cluster::channel(&listed[0].client_address));
-    let mut topology = group
+    let mut topology = cluster_client
         .watch_topology(v1::WatchTopologyRequest::default())
         .await
         .unwrap()
@@ -265,13 +265,17 @@ async fn a_coordinator_waits_for_its_group_and_says_for_whom() {
         (first.leader, first.members.len(), first.cluster_id.len()),
         (None, 0, 0)
     );
-    let status = group.status(v1::StatusRequest {}).await.unwrap().into_inner();
+    let status = cluster_client
+        .status(v1::StatusRequest {})
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(status.role(), v1::Role::Forming);
     let mut root = v1::root_client::RootClient::new(crate::cluster::channel(&listed[0].client_address));
     let status = root
         .create_database(database("early"))
         .await
-        .expect_err("no group yet");
+        .expect_err("no cluster yet");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
     soon(alone.shutdown()).await;
 }

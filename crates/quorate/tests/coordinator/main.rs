@@ -1,4 +1,5 @@
-//! Whole coordinators in one process, over real sockets, talked to by the real client and by hand.
+//! Tests whole coordinators in one process, over real sockets, through the Rust client and through raw gRPC
+//! and HTTP.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod access;
@@ -23,6 +24,7 @@ mod proxy;
 mod redirect;
 mod roles;
 mod sessions;
+mod slow_links;
 mod snapshots;
 mod stale;
 mod stale_names;

@@ -1,15 +1,15 @@
-//! Numbered writes happen once, whatever is sent twice.
+//! A write with a request id is executed once, however often it is sent.
 
 use quorate_api::v1;
 use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, database, malformed_field, trailer};
 
-const ME: [u8; 16] = [42; 16];
+const CLIENT_ID: [u8; 16] = [42; 16];
 
-fn numbered(name: &str, sequence: u64, floor: u64) -> v1::CreateDatabaseRequest {
+fn with_id(name: &str, sequence: u64, floor: u64) -> v1::CreateDatabaseRequest {
     let request = Some(v1::RequestId {
-        client_id: ME.to_vec(),
+        client_id: CLIENT_ID.to_vec(),
         sequence,
         floor,
     });
@@ -24,12 +24,12 @@ fn reason(status: &Status) -> (Code, Option<&str>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_gets_the_first_answer_also_from_the_next_leader() {
+async fn a_retry_gets_the_cached_result_even_from_the_next_leader() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let mut root = v1::root_client::RootClient::new(cluster.channel(leader));
     let status = root
-        .create_database(numbered("a", 1, 1))
+        .create_database(with_id("a", 1, 1))
         .await
         .expect_err("not registered");
     assert_eq!(reason(&status), (Code::Aborted, Some("CLIENT_UNKNOWN")));
@@ -38,7 +38,7 @@ async fn a_retry_gets_the_first_answer_also_from_the_next_leader() {
     for _ in 0..2 {
         let registered = clients
             .register(v1::RegisterRequest {
-                client_id: ME.to_vec(),
+                client_id: CLIENT_ID.to_vec(),
             })
             .await
             .unwrap();
@@ -46,19 +46,19 @@ async fn a_retry_gets_the_first_answer_also_from_the_next_leader() {
         assert_eq!((registered.answers_max, registered.idle_ms), (1_024, 3_600_000));
     }
     let first = root
-        .create_database(numbered("a", 1, 1))
+        .create_database(with_id("a", 1, 1))
         .await
         .unwrap()
         .into_inner();
     let again = root
-        .create_database(numbered("a", 1, 1))
+        .create_database(with_id("a", 1, 1))
         .await
         .unwrap()
         .into_inner();
     assert_eq!(first, again);
-    // A refusal is an answer, too: it stays the same although the reason for it has gone.
+    // A rejection is cached too: it stays the same after its cause has gone.
     let status = root
-        .create_database(numbered("a", 2, 1))
+        .create_database(with_id("a", 2, 1))
         .await
         .expect_err("it exists");
     assert_eq!(reason(&status), (Code::AlreadyExists, Some("DATABASE_EXISTS")));
@@ -72,22 +72,25 @@ async fn a_retry_gets_the_first_answer_also_from_the_next_leader() {
     let leader = cluster.transfer().await;
     let mut root = v1::root_client::RootClient::new(cluster.channel(leader));
     let again = root
-        .create_database(numbered("a", 1, 1))
+        .create_database(with_id("a", 1, 1))
         .await
         .unwrap()
         .into_inner();
-    assert_eq!(first, again, "answered, and not executed: it was dropped since");
+    assert_eq!(
+        first, again,
+        "the result is cached, although the database was dropped since"
+    );
     let status = root
-        .create_database(numbered("a", 2, 1))
+        .create_database(with_id("a", 2, 1))
         .await
         .expect_err("as before");
     assert_eq!(reason(&status), (Code::AlreadyExists, Some("DATABASE_EXISTS")));
     let describe = v1::DescribeDatabaseRequest { name: "a".to_owned() };
     assert!(root.describe_database(describe).await.is_err());
 
-    // Another write under a used number is a mistake of the client's, and is told so.
+    // Reusing a sequence number for another write is a client error, and is reported as one.
     let request = Some(v1::RequestId {
-        client_id: ME.to_vec(),
+        client_id: CLIENT_ID.to_vec(),
         sequence: 1,
         floor: 1,
     });
@@ -98,10 +101,10 @@ async fn a_retry_gets_the_first_answer_also_from_the_next_leader() {
     let status = root.drop_database(drop).await.expect_err("used");
     assert_eq!(malformed_field(&status), "request.sequence");
 
-    // What was acknowledged is forgotten.
-    root.create_database(numbered("b", 3, 3)).await.unwrap();
+    // Results below the floor are evicted.
+    root.create_database(with_id("b", 3, 3)).await.unwrap();
     let status = root
-        .create_database(numbered("a", 1, 1))
+        .create_database(with_id("a", 1, 1))
         .await
         .expect_err("forgotten");
     assert_eq!(reason(&status), (Code::Aborted, Some("REQUEST_FORGOTTEN")));
@@ -109,7 +112,7 @@ async fn a_retry_gets_the_first_answer_also_from_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn numbers_that_are_none_are_malformed() {
+async fn invalid_request_ids_are_malformed() {
     let cluster = Cluster::start(1).await;
     let mut root = v1::root_client::RootClient::new(cluster.channel(0));
     let mut clients = v1::clients_client::ClientsClient::new(cluster.channel(0));
@@ -135,18 +138,18 @@ async fn numbers_that_are_none_are_malformed() {
         assert_eq!(malformed_field(&status.expect_err("no id")), "request.client_id");
     }
     let status = root
-        .create_database(numbered("a", 0, 0))
+        .create_database(with_id("a", 0, 0))
         .await
         .expect_err("no number");
     assert_eq!(malformed_field(&status), "request.sequence");
     clients
         .register(v1::RegisterRequest {
-            client_id: ME.to_vec(),
+            client_id: CLIENT_ID.to_vec(),
         })
         .await
         .unwrap();
     let status = root
-        .create_database(numbered("a", 1, 2))
+        .create_database(with_id("a", 1, 2))
         .await
         .expect_err("a floor above it");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! What a proxy keeps in memory is what the cluster would answer.
+//! The catalog cache that a proxy uses agrees with the leader.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ async fn query_node(client: &Client, name: &str) -> Worker {
     worker.on_assign(|_, _| async { Ok(()) }).start().await.unwrap()
 }
 
-/// The catalog's collection, when it has all that the leader answers.
+/// Returns the cached collection if it equals what the leader reports.
 async fn agreed(client: &Client, catalog: &Catalog, name: &str) -> Option<CatalogCollection> {
     catalog.refresh().await.unwrap();
-    let known = catalog.collection("default", name).unwrap()?;
+    let cached = catalog.collection("default", name).unwrap()?;
     let (database, collection) = (String::new(), name.to_owned());
     let root = client.root();
     let described = root
@@ -51,16 +51,16 @@ async fn agreed(client: &Client, catalog: &Catalog, name: &str) -> Option<Catalo
         .map(|p| (p.name, p.id))
         .collect();
     let indexes: BTreeMap<_, _> = indexes.indexes.into_iter().map(|i| (i.name.clone(), i)).collect();
-    let is_same = Some(&known.collection) == described.collection.as_ref()
-        && known.partitions == partitions
-        && known.indexes == indexes
-        && known.shard_leaders == leaders.shards;
-    is_same.then(|| CatalogCollection::clone(&known))
+    let is_same = Some(&cached.collection) == described.collection.as_ref()
+        && cached.partitions == partitions
+        && cached.indexes == indexes
+        && cached.shard_leaders == leaders.shards;
+    is_same.then(|| CatalogCollection::clone(&cached))
 }
 
 /// How many shard leaders there are, and whether one of them is on `node`.
-fn leaders(known: &CatalogCollection, node: &str) -> (usize, bool) {
-    let all = known.shard_leaders.iter().flat_map(|shard| &shard.leaders);
+fn leaders(cached: &CatalogCollection, node: &str) -> (usize, bool) {
+    let all = cached.shard_leaders.iter().flat_map(|shard| &shard.leaders);
     let nodes: Vec<_> = all.filter_map(|leader| leader.node.as_ref()).collect();
     (nodes.len(), nodes.iter().any(|other| other.name == node))
 }
@@ -110,24 +110,24 @@ async fn the_catalog_agrees_with_the_leader_while_leaders_and_nodes_come_and_go(
     let client = cluster.client();
     let catalog = client.catalog();
     build(&client).await;
-    let known = agreed(&client, &catalog, "b").await;
-    assert!(known.is_some_and(|known| !known.is_searchable() && known.is_loaded(7)));
+    let cached = agreed(&client, &catalog, "b").await;
+    assert!(cached.is_some_and(|cached| !cached.is_searchable() && cached.is_loaded(7)));
 
     let (one, two) = (query_node(&client, "q1").await, query_node(&client, "q2").await);
-    let known = until("both nodes lead", || async {
-        let known = agreed(&client, &catalog, "books").await?;
-        (leaders(&known, "q1") == (4, true)).then_some(known)
+    let cached = until("both nodes lead", || async {
+        let cached = agreed(&client, &catalog, "books").await?;
+        (leaders(&cached, "q1") == (4, true)).then_some(cached)
     })
     .await;
-    assert!(known.is_searchable());
+    assert!(cached.is_searchable());
 
-    // The leader goes, and with it perhaps the replica that tells the catalog; then a node.
+    // Stop the leader, which may also serve the cache's watch, and then a query node.
     let leader = cluster.leader().await;
     cluster.stop_one(leader).await;
     drop(one);
-    until("what q1 led is not there any more", || async {
-        let known = agreed(&client, &catalog, "books").await?;
-        (leaders(&known, "q1") == (2, false)).then_some(())
+    until("q1 leads no shards any more", || async {
+        let cached = agreed(&client, &catalog, "books").await?;
+        (leaders(&cached, "q1") == (2, false)).then_some(())
     })
     .await;
     cluster.start_one(leader).await;
@@ -139,15 +139,15 @@ async fn the_catalog_agrees_with_the_leader_while_leaders_and_nodes_come_and_go(
     };
     client.query().release_collection(release).await.unwrap();
     catalog.refresh().await.unwrap();
-    let known = catalog.collection("", "books").unwrap().unwrap();
-    assert!(known.load.is_none() && known.shard_leaders.is_empty());
+    let cached = catalog.collection("", "books").unwrap().unwrap();
+    assert!(cached.load.is_none() && cached.shard_leaders.is_empty());
     two.close().await.unwrap();
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refreshed_catalog_has_what_was_just_written_and_waits_for_no_sign() {
+async fn a_refresh_sees_the_latest_write_without_waiting_for_a_progress_message() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     let (client, other) = (cluster.client(), cluster.client());
@@ -158,7 +158,8 @@ async fn a_refreshed_catalog_has_what_was_just_written_and_waits_for_no_sign() {
             other.root().create_collection(collection(&name)).await.unwrap();
             catalog.refresh().await.unwrap();
             assert!(catalog.collection("", &name).unwrap().is_some(), "{name}");
-            // No news for a catalog: without being asked, a replica would say only after seconds how far it is.
+            // These writes cause no catalog event. Unless asked, a replica would report its progress only
+            // after seconds.
             let query = other.query();
             query
                 .suspend_balance(v1::SuspendBalanceRequest::default())

@@ -1,4 +1,4 @@
-//! Who is asked in the wrong place is told the right one; who asks while nobody leads is held.
+//! A follower redirects calls to the leader, and holds them while there is no leader.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
     let mut ids = v1::ids_client::IdsClient::new(channel());
     let mut clients = v1::clients_client::ClientsClient::new(channel());
     let mut sessions = v1::sessions_client::SessionsClient::new(channel());
-    let mut group = v1::cluster_client::ClusterClient::new(channel());
+    let mut cluster_client = v1::cluster_client::ClusterClient::new(channel());
     let mut writes = v1::writes_client::WritesClient::new(channel());
 
     let write = v1::WriteRequest {
@@ -46,7 +46,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
             client_id: vec![7; 16],
         })
         .await;
-    let answers: Vec<(&str, Result<(), Status>)> = vec![
+    let responses: Vec<(&str, Result<(), Status>)> = vec![
         ("a write", root.create_database(database("w")).await.map(drop)),
         (
             "a read",
@@ -73,7 +73,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
         ),
         (
             "a transfer",
-            group
+            cluster_client
                 .transfer_leadership(v1::TransferLeadershipRequest { to: 0 })
                 .await
                 .map(drop),
@@ -86,8 +86,8 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
     ];
     let address = cluster.listed[leader].client_address.as_str();
     let node = cluster.node(leader).to_string();
-    for (call, answer) in answers {
-        let status = answer.expect_err(call);
+    for (call, response) in responses {
+        let status = response.expect_err(call);
         assert_eq!(status.code(), Code::FailedPrecondition, "{call}: {status:?}");
         assert_eq!(
             trailer(&status, "quorate-outcome"),
@@ -107,7 +107,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
         let term: u64 = trailer(&status, "quorate-leader-term").unwrap().parse().unwrap();
         assert!(term >= 1, "{call}");
     }
-    // The leader has none of it.
+    // None of the writes reached the leader.
     let mut root = v1::root_client::RootClient::new(cluster.channel(leader));
     let unknown = root
         .describe_database(v1::DescribeDatabaseRequest { name: "w".to_owned() })
@@ -126,17 +126,17 @@ async fn every_replica_pushes_a_change_of_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_hears_of_a_change_of_leader_too() {
+async fn a_change_of_leader_is_pushed_to_many_clients() {
     a_change_of_leader_is_pushed(20).await;
 }
 
-/// To so many listeners at each replica.
+/// Checks that a transfer reaches this many topology streams at each replica.
 async fn a_change_of_leader_is_pushed(listeners: usize) {
     let cluster = Cluster::start(3).await;
     let mut streams = Vec::new();
     for number in (0..3).flat_map(|number| std::iter::repeat_n(number, listeners)) {
-        let mut group = v1::cluster_client::ClusterClient::new(cluster.channel(number));
-        let mut stream = group
+        let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(number));
+        let mut stream = cluster_client
             .watch_topology(v1::WatchTopologyRequest::default())
             .await
             .unwrap()
@@ -149,35 +149,36 @@ async fn a_change_of_leader_is_pushed(listeners: usize) {
     }
     let old = cluster.leader().await;
     let to = cluster.follower().await;
-    let mut group = v1::cluster_client::ClusterClient::new(cluster.channel(old));
+    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(old));
     let request = v1::TransferLeadershipRequest { to: cluster.node(to) };
-    let answer = soon(group.transfer_leadership(request))
+    let response = soon(cluster_client.transfer_leadership(request))
         .await
         .unwrap()
         .into_inner();
-    let leader = answer.leader.unwrap();
+    let leader = response.leader.unwrap();
     assert_eq!(leader.node_id, cluster.node(to));
-    // Who lost the answer asks again, the new leader now: what it wants is so, and nothing changes.
-    let mut there = v1::cluster_client::ClusterClient::new(cluster.channel(to));
-    let again = soon(there.transfer_leadership(request))
+    // A client that lost the response retries at the new leader, where the request succeeds and changes
+    // nothing.
+    let mut new_leader = v1::cluster_client::ClusterClient::new(cluster.channel(to));
+    let again = soon(new_leader.transfer_leadership(request))
         .await
         .unwrap()
         .into_inner();
     assert_eq!(again.leader.as_ref(), Some(&leader));
     for (term, mut stream) in streams {
-        let told = loop {
+        let reported = loop {
             let topology = soon(stream.message()).await.unwrap().unwrap();
             assert!(topology.term >= term, "terms do not go back");
-            if let Some(told) = topology.leader.filter(|told| told.term > term) {
-                break told;
+            if let Some(reported) = topology.leader.filter(|reported| reported.term > term) {
+                break reported;
             }
         };
-        assert_eq!(told, leader);
+        assert_eq!(reported, leader);
     }
-    let stranger = v1::TransferLeadershipRequest { to: 99 };
-    let mut group = v1::cluster_client::ClusterClient::new(cluster.channel(cluster.leader().await));
-    let status = group
-        .transfer_leadership(stranger)
+    let unknown_target = v1::TransferLeadershipRequest { to: 99 };
+    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(cluster.leader().await));
+    let status = cluster_client
+        .transfer_leadership(unknown_target)
         .await
         .expect_err("no such voter");
     assert_eq!(crate::cluster::malformed_field(&status), "to");
@@ -185,10 +186,10 @@ async fn a_change_of_leader_is_pushed(listeners: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topology_repeats_so_that_silence_means_death() {
+async fn a_topology_stream_repeats_its_report_as_a_heartbeat() {
     let cluster = Cluster::start(1).await;
-    let mut group = v1::cluster_client::ClusterClient::new(cluster.channel(0));
-    let mut stream = group
+    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(0));
+    let mut stream = cluster_client
         .watch_topology(v1::WatchTopologyRequest::default())
         .await
         .unwrap()
@@ -200,28 +201,29 @@ async fn a_topology_repeats_so_that_silence_means_death() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_replica_has_nobody_to_hand_over_to() {
+async fn a_single_replica_cannot_transfer_leadership() {
     let cluster = Cluster::start(1).await;
-    let mut group = v1::cluster_client::ClusterClient::new(cluster.channel(0));
-    let answer = group
+    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(0));
+    let response = cluster_client
         .transfer_leadership(v1::TransferLeadershipRequest { to: 0 })
         .await;
-    let status = answer.expect_err("nobody else");
+    let status = response.expect_err("there is no other voter");
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert_eq!(trailer(&status, "quorate-reason"), Some("NO_SUCCESSOR"));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_are_held_while_nobody_leads_and_answered_at_their_deadline() {
+async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     let (alone, other) = (others[0], others[1]);
-    // The first write to the failing disk is to be ours.
+    // Settle first, so that this test's write is the first to hit the failing disk.
     cluster.settled().await;
     cluster.stop_one(other).await;
-    // An orderly stop would hand leadership over, and an isolated leader answers at once.
+    // Fail the leader's disk: a graceful stop would transfer leadership, and an isolated leader responds at
+    // once.
     cluster.disks[leader].fail_writes(true);
     let mut root = v1::root_client::RootClient::new(cluster.channel(leader));
     let status = root
@@ -233,7 +235,7 @@ async fn calls_are_held_while_nobody_leads_and_answered_at_their_deadline() {
         (Code::Unavailable, Some("unknown"))
     );
     cluster.stop_one(leader).await;
-    until("nobody leads", || async {
+    until("there is no leader", || async {
         cluster
             .at(alone)
             .replica()
@@ -246,19 +248,25 @@ async fn calls_are_held_while_nobody_leads_and_answered_at_their_deadline() {
     .await;
     let mut root = v1::root_client::RootClient::new(cluster.channel(alone));
 
-    // Nothing was executed, and that is said before the caller stops waiting.
-    let patience = Duration::from_millis(400);
+    // The replica reports the outcome before the caller's timeout expires.
+    let call_timeout = Duration::from_millis(400);
     let began = Instant::now();
     let mut request = Request::new(database("held"));
-    request.set_timeout(patience);
-    let status = root.create_database(request).await.expect_err("nobody leads");
-    assert!(began.elapsed() >= patience / 2, "it was held");
-    let outcome = trailer(&status, "quorate-outcome").expect("it is told");
+    request.set_timeout(call_timeout);
+    let status = root
+        .create_database(request)
+        .await
+        .expect_err("there is no leader");
+    assert!(began.elapsed() >= call_timeout / 2, "it was held");
+    let outcome = trailer(&status, "quorate-outcome").expect("the outcome is reported");
     assert_eq!(status.code(), Code::Unavailable);
     assert!(["not-executed", "unknown"].contains(&outcome), "{outcome}");
     let mut request = Request::new(v1::ListDatabasesRequest::default());
-    request.set_timeout(patience);
-    let status = root.list_databases(request).await.expect_err("nobody leads");
+    request.set_timeout(call_timeout);
+    let status = root
+        .list_databases(request)
+        .await
+        .expect_err("there is no leader");
     assert_eq!(
         (status.code(), trailer(&status, "quorate-outcome")),
         (Code::Unavailable, Some("not-executed"))

@@ -88,8 +88,8 @@ async fn the_role_moves_in_order_by_priority_transfer_and_preemption() {
     for candidate in [a, c, d] {
         candidate.resign().await.unwrap();
     }
-    let is_forgotten = || async { roles.list().await.unwrap().is_empty().then_some(()) };
-    until("the role is forgotten", is_forgotten).await;
+    let is_removed = || async { roles.list().await.unwrap().is_empty().then_some(()) };
+    until("the role is removed", is_removed).await;
     let fifth = active(&join(&client, "a", 1).await).await;
     let tokens = [first, second, third, fourth, fifth].map(|grant| grant.token);
     assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");

@@ -1,10 +1,10 @@
-//! Sessions of workers, through the client and by hand.
+//! Worker sessions, through the client and through raw streams.
 
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_api::v1::attach_request::Kind as Asked;
-use quorate_api::v1::attach_response::Kind as Said;
+use quorate_api::v1::attach_request::Kind as RequestKind;
+use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
 use quorate_client::{Client, SessionState};
 use tokio::sync::mpsc;
@@ -23,53 +23,53 @@ fn worker(name: &str) -> v1::Worker {
     }
 }
 
-/// A stream of a worker, by hand. Dropping it breaks it.
+/// A worker's raw session stream. Dropping it breaks the stream.
 pub(crate) struct Attached {
     pub(crate) requests: mpsc::Sender<v1::AttachRequest>,
-    answers: Streaming<v1::AttachResponse>,
+    responses: Streaming<v1::AttachResponse>,
 }
 
 impl Attached {
     pub(crate) async fn open(cluster: &Cluster, number: usize, open: v1::OpenSession) -> Self {
-        let mut attached = Self::silent(cluster, number).await;
-        attached.ask(Asked::Open(open)).await;
+        let mut attached = Self::connect(cluster, number).await;
+        attached.send(RequestKind::Open(open)).await;
         attached
     }
 
-    /// The headers of the answer come before anything is asked.
-    async fn silent(cluster: &Cluster, number: usize) -> Self {
+    /// Opens the stream without sending a request; the response headers arrive before the first one.
+    async fn connect(cluster: &Cluster, number: usize) -> Self {
         let mut client = v1::sessions_client::SessionsClient::new(cluster.channel(number));
         let (requests, outgoing) = mpsc::channel(8);
         let outgoing = futures_util::stream::unfold(outgoing, |mut outgoing| async move {
             Some((outgoing.recv().await?, outgoing))
         });
-        let answers = soon(client.attach(outgoing)).await.unwrap().into_inner();
-        Self { requests, answers }
+        let responses = soon(client.attach(outgoing)).await.unwrap().into_inner();
+        Self { requests, responses }
     }
 
-    pub(crate) async fn ask(&mut self, kind: Asked) {
+    pub(crate) async fn send(&mut self, kind: RequestKind) {
         self.requests
             .send(v1::AttachRequest { kind: Some(kind) })
             .await
             .unwrap();
     }
 
-    pub(crate) async fn next(&mut self) -> Result<Option<Said>, Status> {
-        Ok(soon(self.answers.message())
+    pub(crate) async fn next(&mut self) -> Result<Option<ResponseKind>, Status> {
+        Ok(soon(self.responses.message())
             .await?
-            .map(|answer| answer.kind.unwrap()))
+            .map(|response| response.kind.unwrap()))
     }
 
     pub(crate) async fn opened(&mut self) -> v1::SessionOpened {
         match self.next().await.unwrap() {
-            Some(Said::Opened(opened)) => opened,
+            Some(ResponseKind::Opened(opened)) => opened,
             other => panic!("not opened: {other:?}"),
         }
     }
 
     pub(crate) async fn closed(&mut self) -> v1::SessionClosed {
         match self.next().await.unwrap() {
-            Some(Said::Closed(closed)) => {
+            Some(ResponseKind::Closed(closed)) => {
                 assert_eq!(self.next().await.unwrap(), None, "nothing follows");
                 closed
             }
@@ -78,15 +78,15 @@ impl Attached {
     }
 
     pub(crate) async fn kept_alive(&mut self) {
-        self.ask(Asked::KeepAlive(v1::KeepAlive {})).await;
+        self.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
         match self.next().await.unwrap() {
-            Some(Said::KeptAlive(kept)) => assert_eq!(kept.ttl_ms, LONG_TTL_MS),
+            Some(ResponseKind::KeptAlive(kept)) => assert_eq!(kept.ttl_ms, LONG_TTL_MS),
             other => panic!("not kept alive: {other:?}"),
         }
     }
 }
 
-/// No session of these tests runs out by itself.
+/// Long enough that no session of these tests expires.
 const LONG_TTL_MS: u64 = 600_000;
 
 pub(crate) fn new(name: &str) -> v1::OpenSession {
@@ -126,7 +126,7 @@ async fn gone(client: &Client, session: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_is_kept_over_a_change_of_leader_and_closed_at_will() {
+async fn a_session_survives_a_leader_change_and_can_be_closed() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
     let session = client
@@ -167,8 +167,8 @@ async fn a_session_is_kept_over_a_change_of_leader_and_closed_at_will() {
 async fn a_second_session_of_a_worker_fences_the_first_at_once() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    let mut first = Attached::silent(&cluster, 0).await;
-    first.ask(Asked::Open(new("q1"))).await;
+    let mut first = Attached::connect(&cluster, 0).await;
+    first.send(RequestKind::Open(new("q1"))).await;
     let one = first.opened().await;
     assert!(!one.resumed && one.session_id > 0 && one.ttl_ms == LONG_TTL_MS);
     first.kept_alive().await;
@@ -177,13 +177,13 @@ async fn a_second_session_of_a_worker_fences_the_first_at_once() {
     let mut second = Attached::open(&cluster, 0, new("q1")).await;
     let two = second.opened().await;
     assert!(two.epoch > one.epoch && two.session_id != one.session_id);
-    // Without a keep-alive in between.
+    // The first stream learns of it without sending a keepalive.
     assert_eq!(first.closed().await.why(), Why::Fenced);
     let mut again = Attached::open(&cluster, 0, resume(&one)).await;
     assert_eq!(again.closed().await.why(), Why::Fenced, "it stays so");
     assert_eq!(live(&client).await.len(), 1);
 
-    second.ask(Asked::Close(v1::CloseSession {})).await;
+    second.send(RequestKind::Close(v1::CloseSession {})).await;
     assert_eq!(second.closed().await.why(), Why::Closed);
     assert!(live(&client).await.is_empty());
     client.close().await;
@@ -204,15 +204,15 @@ async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed()
 
     drop(first);
     let mut again = Attached::open(&cluster, 0, resume(&resumed)).await;
-    let answer = again.opened().await;
-    assert!(answer.resumed);
+    let response = again.opened().await;
+    assert!(response.resumed);
     assert_eq!(
-        (answer.session_id, answer.epoch),
+        (response.session_id, response.epoch),
         (resumed.session_id, resumed.epoch)
     );
     drop(old);
 
-    // Both breaks came before this one, so their graces are over when this one's is.
+    // Both earlier streams broke before this one, so their grace periods are over when this one's is.
     let mut lost = Attached::open(&cluster, 0, new("lost")).await;
     let lost_session = lost.opened().await.session_id;
     drop(lost);
@@ -227,20 +227,20 @@ async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed()
     again.kept_alive().await;
     moved_to.kept_alive().await;
 
-    // A worker that half-closes without a word is as gone as one that crashed.
+    // A worker that half-closes its stream without closing the session is treated as crashed.
     let Attached {
         requests,
-        mut answers,
+        mut responses,
     } = again;
     drop(requests);
-    assert!(soon(answers.message()).await.unwrap().is_none());
+    assert!(soon(responses.message()).await.unwrap().is_none());
     gone(&client, resumed.session_id).await;
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_without_keep_alives_ends_with_its_time_and_its_stream_is_told() {
+async fn a_session_without_keepalives_expires_and_its_stream_is_notified() {
     let cluster = Cluster::start(1).await;
     let open = v1::OpenSession {
         ttl_ms: 1_000,
@@ -278,21 +278,24 @@ async fn a_change_of_leader_sends_every_stream_to_the_new_one() {
             (resumed.session_id, resumed.epoch),
             (opened.session_id, opened.epoch)
         );
-        attached.ask(Asked::KeepAlive(v1::KeepAlive {})).await;
-        assert!(matches!(attached.next().await.unwrap(), Some(Said::KeptAlive(_))));
-        // The stream ends with the next turn of the loop; the grace is longer than this test's last look.
+        attached.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
+        assert!(matches!(
+            attached.next().await.unwrap(),
+            Some(ResponseKind::KeptAlive(_))
+        ));
+        // The stream is dropped here, but the grace period outlasts the check below.
     }
     let after = live(&client).await;
     assert!(
         after.iter().all(|session| before.contains(session)),
-        "no session was opened anew"
+        "no new session was opened"
     );
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_stops_suspects_nobody() {
+async fn sessions_survive_a_graceful_restart_of_the_replica() {
     let mut cluster = Cluster::start(1).await;
     let mut attached = Attached::open(&cluster, 0, new("q1")).await;
     let opened = attached.opened().await;
@@ -310,16 +313,16 @@ async fn a_replica_that_stops_suspects_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_make_no_sense_end_with_what_is_wrong() {
+async fn invalid_streams_end_with_an_error_that_names_the_problem() {
     let cluster = Cluster::start(1).await;
     let of = |change: fn(&mut v1::OpenSession)| {
         let mut open = new("q1");
         change(&mut open);
-        Some(Asked::Open(open))
+        Some(RequestKind::Open(open))
     };
-    let cases: Vec<(Option<Asked>, &str)> = vec![
-        (Some(Asked::KeepAlive(v1::KeepAlive {})), "open"),
-        (Some(Asked::Close(v1::CloseSession {})), "open"),
+    let cases: Vec<(Option<RequestKind>, &str)> = vec![
+        (Some(RequestKind::KeepAlive(v1::KeepAlive {})), "open"),
+        (Some(RequestKind::Close(v1::CloseSession {})), "open"),
         (None, "open"),
         (of(|open| open.epoch = 3), "open.session_id"),
         (of(|open| open.session_id = 3), "open.epoch"),
@@ -338,7 +341,7 @@ async fn streams_that_make_no_sense_end_with_what_is_wrong() {
         ),
     ];
     for (kind, field) in cases {
-        let mut attached = Attached::silent(&cluster, 0).await;
+        let mut attached = Attached::connect(&cluster, 0).await;
         attached.requests.send(v1::AttachRequest { kind }).await.unwrap();
         let status = attached.next().await.expect_err(field);
         assert_eq!(malformed_field(&status), field);
@@ -361,7 +364,7 @@ async fn streams_that_make_no_sense_end_with_what_is_wrong() {
 
     let mut attached = Attached::open(&cluster, 0, new("q1")).await;
     attached.opened().await;
-    attached.ask(Asked::Open(new("q2"))).await;
+    attached.send(RequestKind::Open(new("q2"))).await;
     assert_eq!(
         malformed_field(&attached.next().await.expect_err("opened twice")),
         "open"

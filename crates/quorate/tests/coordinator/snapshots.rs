@@ -1,4 +1,4 @@
-//! Backups over the public interface, and what they are to a Rust program.
+//! Backups through the gRPC API and through the library.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ async fn save(
     Ok(soon(client.save(request)).await?.into_inner())
 }
 
-/// Some megabytes, so that a backup does not fit into what a connection has under way.
+/// Writes a few megabytes, so that a backup does not fit into a connection's buffers.
 async fn fill(cluster: &Cluster) {
     let client = cluster.client();
     for number in 0..40 {
@@ -36,7 +36,7 @@ async fn fill(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_is_the_leaders_and_says_first_what_it_holds() {
+async fn the_leader_serves_a_backup_that_starts_with_its_summary() {
     let cluster = Cluster::start(3).await;
     // Two backups of one state are compared: the leader must not raise the level between them.
     cluster.settled().await;
@@ -77,7 +77,7 @@ async fn a_backup_is_the_leaders_and_says_first_what_it_holds() {
         .collect();
     assert_eq!(names.len(), 3, "{names:?}");
 
-    // The same without the wire.
+    // The same backup through the library.
     let backup = cluster.at(leader).replica().backup(Instant::now() + LONG);
     let backup = backup.await.unwrap();
     assert_eq!(backup.cluster, contents.cluster);
@@ -87,11 +87,11 @@ async fn a_backup_is_the_leaders_and_says_first_what_it_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_who_do_not_read_hold_up_nobody_but_one_another() {
+async fn stalled_downloads_block_only_other_downloads() {
     let cluster = Cluster::start(1).await;
     fill(&cluster).await;
     let (first, _second) = (save(&cluster, 0).await.unwrap(), save(&cluster, 0).await.unwrap());
-    let status = save(&cluster, 0).await.expect_err("two are under way");
+    let status = save(&cluster, 0).await.expect_err("two downloads are in flight");
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
     // Writes go on meanwhile.
@@ -103,7 +103,10 @@ async fn those_who_do_not_read_hold_up_nobody_but_one_another() {
         .unwrap();
     client.close().await;
     drop(first);
-    let third = until("a turn", || async { save(&cluster, 0).await.ok() }).await;
+    let third = until("a download slot is free", || async {
+        save(&cluster, 0).await.ok()
+    })
+    .await;
     drop(third);
     // A stop does not wait for readers.
     cluster.stop().await;

@@ -1,4 +1,4 @@
-//! Reads of whatever a replica has.
+//! Stale reads from any replica.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorate_types::NodeId;
 use crate::cluster::{Cluster, collection, database, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_replica_answers_and_says_how_old_that_may_be() {
+async fn every_replica_serves_stale_reads_and_reports_their_age() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
     let root = client.root();
@@ -35,12 +35,12 @@ async fn every_replica_answers_and_says_how_old_that_may_be() {
             ..Default::default()
         };
         let caught_up = until("the replica has caught up", || async {
-            let answer = stale.has_collection(has.clone()).await.unwrap();
-            (answer.answer.position.unwrap().revision >= latest.revision).then_some(answer)
+            let response = stale.has_collection(has.clone()).await.unwrap();
+            (response.answer.position.unwrap().revision >= latest.revision).then_some(response)
         })
         .await;
         assert!(caught_up.answer.exists);
-        let contact = caught_up.leader_contact.expect("it says so");
+        let contact = caught_up.leader_contact.expect("the age is reported");
         if number == leader {
             assert_eq!(contact, Duration::ZERO);
         }

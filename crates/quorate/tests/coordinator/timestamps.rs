@@ -1,4 +1,4 @@
-//! Timestamps as clients get them.
+//! Timestamps and ids, as clients receive them.
 
 use std::collections::BTreeSet;
 
@@ -35,22 +35,22 @@ async fn open(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_answers_in_order_and_bad_counts_end_it() {
+async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
-    let (requests, mut answers) = open(&cluster, 0).await;
+    let (requests, mut responses) = open(&cluster, 0).await;
     for count in 1..=5_000 {
         requests.send(v1::AllocTimestampRequest { count }).await.unwrap();
     }
     let mut floor = 0;
     for count in 1..=5_000 {
-        let answer = soon(answers.message()).await.unwrap().unwrap();
-        assert!(answer.first >= floor);
-        assert_eq!(answer.count, count);
-        floor = answer.first + u64::from(count);
+        let response = soon(responses.message()).await.unwrap().unwrap();
+        assert!(response.first >= floor);
+        assert_eq!(response.count, count);
+        floor = response.first + u64::from(count);
     }
     drop(requests);
-    assert_eq!(soon(answers.message()).await.unwrap(), None);
+    assert_eq!(soon(responses.message()).await.unwrap(), None);
 
     for count in [0, TIMESTAMPS_PER_REQUEST_MAX + 1, u32::MAX] {
         let request = v1::AllocTimestampRequest { count };
@@ -59,16 +59,16 @@ async fn a_stream_answers_in_order_and_bad_counts_end_it() {
             malformed_field(&unary.alloc_timestamp(request).await.unwrap_err()),
             "count"
         );
-        let (requests, mut answers) = open(&cluster, 0).await;
+        let (requests, mut responses) = open(&cluster, 0).await;
         for count in [TIMESTAMPS_PER_REQUEST_MAX, count, 1] {
             requests.send(v1::AllocTimestampRequest { count }).await.unwrap();
         }
         assert!(
-            soon(answers.message()).await.unwrap().is_some(),
-            "what came before"
+            soon(responses.message()).await.unwrap().is_some(),
+            "the request before the invalid one succeeds"
         );
         assert_eq!(
-            malformed_field(&soon(answers.message()).await.unwrap_err()),
+            malformed_field(&soon(responses.message()).await.unwrap_err()),
             "count"
         );
     }
@@ -90,11 +90,11 @@ async fn a_follower_redirects_and_a_stream_ends_with_its_leader() {
     let address = cluster.listed[leader].client_address.as_str();
     assert_eq!(trailer(&redirect, "quorate-leader-address"), Some(address));
 
-    let (requests, mut answers) = open(&cluster, leader).await;
+    let (requests, mut responses) = open(&cluster, leader).await;
     requests.send(request).await.unwrap();
-    assert!(soon(answers.message()).await.unwrap().is_some());
+    assert!(soon(responses.message()).await.unwrap().is_some());
     let next = cluster.transfer().await;
-    let redirect = soon(answers.message()).await.unwrap_err();
+    let redirect = soon(responses.message()).await.unwrap_err();
     let address = cluster.listed[next].client_address.as_str();
     assert_eq!(trailer(&redirect, "quorate-leader-address"), Some(address));
     cluster.stop().await;
@@ -132,7 +132,7 @@ async fn timestamps_rise_over_planned_changes_of_the_leader_for_all_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_who_take_ids_together_get_ids_of_their_own() {
+async fn concurrent_callers_get_distinct_ids_from_few_log_entries() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let ids = client.ids();

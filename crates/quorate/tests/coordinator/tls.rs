@@ -1,4 +1,5 @@
-//! A group over TLS: it forms, serves, takes over from a crashed leader, and lets nobody in who has no business there.
+//! A cluster with TLS forms, serves, replaces a crashed leader, and rejects peers and clients that it does
+//! not trust.
 
 use std::io;
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use tonic::{Code, Status};
 
 use crate::cluster::{Cluster, Reserved, database, soon, until};
 
-/// A CA and where its files are.
-pub(crate) struct House {
+/// A CA and the directory of its files.
+pub(crate) struct TestCa {
     authority: Authority,
     directory: TempDir,
 }
 
-impl House {
+impl TestCa {
     pub(crate) fn new(name: &str) -> Self {
         Self {
             authority: Authority::new(name),
@@ -89,8 +90,8 @@ async fn value(client: &mut KvClient<Channel>, key: &str) -> Result<Vec<u8>, Sta
     Ok(found.kvs[0].value.to_vec())
 }
 
-/// Why a client gets no answer.
-async fn no_answer(cluster: &Cluster, files: Option<quorate_client::TlsFiles>) -> String {
+/// Returns the error of a client that cannot connect.
+async fn connection_error(cluster: &Cluster, files: Option<quorate_client::TlsFiles>) -> String {
     let client = client(cluster, files).with_deadline(Duration::from_millis(700));
     let error = client
         .root()
@@ -105,11 +106,11 @@ async fn no_answer(cluster: &Cluster, files: Option<quorate_client::TlsFiles>) -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_over_tls_serves_its_clients_and_no_others() {
-    let (house, workers) = (House::new("house"), House::new("workers"));
+async fn a_cluster_with_tls_serves_only_trusted_clients() {
+    let (authority, workers) = (TestCa::new("house"), TestCa::new("workers"));
     let worker = workers.paths("worker");
-    let cluster = Cluster::start_with(3, Some(house.replica(Some(&worker)))).await;
-    let known = client(&cluster, Some(house.client(Some(&worker))));
+    let cluster = Cluster::start_with(3, Some(authority.replica(Some(&worker)))).await;
+    let known = client(&cluster, Some(authority.client(Some(&worker))));
     known.root().create_database(database("first")).await.unwrap();
     let leader = cluster.transfer().await;
     known.root().create_database(database("second")).await.unwrap();
@@ -122,12 +123,12 @@ async fn a_group_over_tls_serves_its_clients_and_no_others() {
         ),
         (
             "without a certificate",
-            Some(house.client(None)),
+            Some(authority.client(None)),
             "asks for a certificate, and none was given",
         ),
         (
             "of another CA",
-            Some(house.client(Some(&house.paths("replica")))),
+            Some(authority.client(Some(&authority.paths("replica")))),
             "does not trust the CA of this side's",
         ),
         (
@@ -137,10 +138,10 @@ async fn a_group_over_tls_serves_its_clients_and_no_others() {
         ),
     ];
     for (case, files, want) in cases {
-        let line = no_answer(&cluster, files).await;
+        let line = connection_error(&cluster, files).await;
         assert!(line.contains(want), "{case}: {line}");
     }
-    // The pages are for everybody who reaches them.
+    // The HTTP endpoints need no certificate.
     let page = crate::http::get(cluster.at(leader).http_address().unwrap(), "/readyz").await;
     assert_eq!(page.code, 200);
     known.root().create_database(database("third")).await.unwrap();
@@ -149,35 +150,35 @@ async fn a_group_over_tls_serves_its_clients_and_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_with_tls_is_told_that_the_group_has_none() {
+async fn a_client_with_tls_reports_that_the_cluster_has_none() {
     let cluster = Cluster::start(1).await;
-    let line = no_answer(&cluster, Some(House::new("house").client(None))).await;
+    let line = connection_error(&cluster, Some(TestCa::new("house").client(None))).await;
     assert!(line.contains("check that it has TLS enabled"), "{line}");
     cluster.stop().await;
 }
 
-/// Whether the other side ends the connection without a word of its own protocol.
-async fn is_hung_up_on(network: &dyn Network, address: &str, says: &[u8]) -> bool {
-    let talk = async {
+/// Whether the server closes the connection without responding in its own protocol.
+async fn is_disconnected(network: &dyn Network, address: &str, greeting: &[u8]) -> bool {
+    let exchange = async {
         let mut stream = network.dial(address).await?;
-        stream.write_all(says).await?;
+        stream.write_all(greeting).await?;
         stream.flush().await?;
-        let mut answer = [0; 64];
-        stream.read_exact(&mut answer).await
+        let mut response = [0; 64];
+        stream.read_exact(&mut response).await
     };
-    let heard: io::Result<usize> = soon(talk).await;
-    heard.is_err()
+    let result: io::Result<usize> = soon(exchange).await;
+    result.is_err()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_on_the_replicas_ports_are_refused_and_harm_nothing() {
-    let (house, other) = (House::new("house"), House::new("another house"));
-    let cluster = Cluster::start_with(3, Some(house.replica(None))).await;
+async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
+    let (authority, other) = (TestCa::new("house"), TestCa::new("another house"));
+    let cluster = Cluster::start_with(3, Some(authority.replica(None))).await;
     let leader = cluster.leader().await;
     let term = cluster.at(leader).replica().status().leadership.term;
     let trusting = |own: Option<&Paths>| {
         let files = quorate_tls::ClientFiles {
-            ca: house.paths("ca").ca,
+            ca: authority.paths("ca").ca,
             identity: own.map(|own| (own.cert.clone(), own.key.clone())),
         };
         quorate_tls::ClientTls::load(&files)
@@ -185,7 +186,7 @@ async fn strangers_on_the_replicas_ports_are_refused_and_harm_nothing() {
             .network(Arc::new(Tcp))
     };
     let theirs = other.paths("replica");
-    let strangers: [(&str, Arc<dyn Network>); 3] = [
+    let untrusted: [(&str, Arc<dyn Network>); 3] = [
         ("without TLS", Arc::new(Tcp)),
         ("without a certificate", trusting(None)),
         ("of another CA", trusting(Some(&theirs))),
@@ -197,27 +198,31 @@ async fn strangers_on_the_replicas_ports_are_refused_and_harm_nothing() {
     ]
     .concat();
     let listed = &cluster.listed[leader];
-    for (case, network) in &strangers {
+    for (case, network) in &untrusted {
         for _ in 0..20 {
             assert!(
-                is_hung_up_on(&**network, &listed.liveness_address, &hello).await,
+                is_disconnected(&**network, &listed.liveness_address, &hello).await,
                 "{case}: liveness"
             );
             assert!(
-                is_hung_up_on(&**network, &listed.peer_address, &preface).await,
+                is_disconnected(&**network, &listed.peer_address, &preface).await,
                 "{case}: peers"
             );
         }
     }
-    assert_eq!(cluster.leader().await, leader, "nobody took it for a death");
+    assert_eq!(
+        cluster.leader().await,
+        leader,
+        "the connections caused no failover"
+    );
     assert_eq!(cluster.at(leader).replica().status().leadership.term, term);
-    let client = client(&cluster, Some(house.client(None)));
+    let client = client(&cluster, Some(authority.client(None)));
     client.root().create_database(database("after")).await.unwrap();
     client.close().await;
     cluster.stop().await;
 }
 
-/// A runtime whose end is, for the network, the end of a process.
+/// A runtime whose shutdown looks to the network like the death of a process.
 fn process() -> Runtime {
     Builder::new_multi_thread()
         .worker_threads(2)
@@ -228,12 +233,12 @@ fn process() -> Runtime {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crashed_leader_is_replaced_on_evidence_and_comes_back() {
-    let house = House::new("house");
-    let mut cluster = Cluster::start_with(3, Some(house.replica(None))).await;
-    let client = client(&cluster, Some(house.client(None)));
+    let authority = TestCa::new("house");
+    let mut cluster = Cluster::start_with(3, Some(authority.replica(None))).await;
+    let client = client(&cluster, Some(authority.client(None)));
     client.root().create_database(database("before")).await.unwrap();
 
-    // The leader goes on in a process of its own, which then dies.
+    // Move the leader to its own runtime, and then kill that.
     let leader = cluster.leader().await;
     let doomed = process();
     cluster.stop_one(leader).await;
@@ -278,14 +283,14 @@ async fn a_crashed_leader_is_replaced_on_evidence_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_are_replaced_while_the_group_runs() {
-    let (house, next) = (House::new("house"), House::new("next house"));
-    let files = house.replica(None);
+async fn certificates_are_replaced_while_the_cluster_runs() {
+    let (authority, next) = (TestCa::new("house"), TestCa::new("next house"));
+    let files = authority.replica(None);
     let cluster = Cluster::start_with(1, Some(files.clone())).await;
-    let before = client(&cluster, Some(house.client(None)));
+    let before = client(&cluster, Some(authority.client(None)));
     before.root().create_database(database("before")).await.unwrap();
     cluster.settled().await;
-    let mut etcd_before = etcd_client(&cluster, &house.client(None));
+    let mut etcd_before = etcd_client(&cluster, &authority.client(None));
     let put = PutRequest {
         key: "k".into(),
         value: "v".into(),
@@ -299,17 +304,21 @@ async fn certificates_are_replaced_while_the_group_runs() {
     let _ = next.authority.write(files.cert.parent().unwrap(), &wanted);
     let after = client(&cluster, Some(next.client(None)));
     after.root().create_database(database("after")).await.unwrap();
-    let line = no_answer(&cluster, Some(house.client(None))).await;
+    let line = connection_error(&cluster, Some(authority.client(None))).await;
     assert!(line.contains("UnknownIssuer"), "{line}");
     before.root().create_database(database("still")).await.unwrap();
 
-    // etcd's API is on the same port, and goes by the same files.
+    // The etcd API is on the same port, and uses the same files.
     let mut etcd_after = etcd_client(&cluster, &next.client(None));
     assert_eq!(value(&mut etcd_after, "k").await.unwrap(), b"v");
-    assert_eq!(value(&mut etcd_before, "k").await.unwrap(), b"v", "it stands");
-    let mut stranger = etcd_client(&cluster, &house.client(None));
-    let refused = value(&mut stranger, "k").await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
+    assert_eq!(
+        value(&mut etcd_before, "k").await.unwrap(),
+        b"v",
+        "the old connection stays open"
+    );
+    let mut outdated = etcd_client(&cluster, &authority.client(None));
+    let rejected = value(&mut outdated, "k").await.unwrap_err();
+    assert_eq!(rejected.code(), Code::Unavailable, "{rejected}");
 
     for client in [before, after] {
         client.close().await;
@@ -318,15 +327,15 @@ async fn certificates_are_replaced_while_the_group_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_that_cannot_be_used_keep_everything_closed() {
-    let house = House::new("house");
+async fn unusable_tls_files_fail_the_start_before_anything_is_opened() {
+    let authority = TestCa::new("house");
     let network = Reserved::default();
     let listed = network.listed("solo").await;
-    let data = house.directory.path().join("data");
+    let data = authority.directory.path().join("data");
     let builder = || {
         let files = TlsFiles {
             key: "/nowhere/key.pem".into(),
-            ..house.replica(None)
+            ..authority.replica(None)
         };
         Coordinator::builder()
             .name("solo")
@@ -343,13 +352,13 @@ async fn files_that_cannot_be_used_keep_everything_closed() {
         ca: "/nowhere/ca.pem".into(),
         identity: None,
     };
-    let refused = Client::builder(["127.0.0.1:1"])
+    let rejected = Client::builder(["127.0.0.1:1"])
         .tls(files)
         .connect()
         .map(drop)
         .unwrap_err();
     assert!(
-        matches!(&refused, Error::Invalid { field, message } if field == "tls-ca" && message.contains("/nowhere/ca.pem")),
-        "{refused:?}"
+        matches!(&rejected, Error::Invalid { field, message } if field == "tls-ca" && message.contains("/nowhere/ca.pem")),
+        "{rejected:?}"
     );
 }

@@ -1,13 +1,13 @@
-//! Where the segments of a shard are searched, as its leader is told; by hand.
+//! Shard views as a shard leader receives them, tested through raw streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_api::v1::attach_request::Kind as Asked;
-use quorate_api::v1::attach_response::Kind as Said;
+use quorate_api::v1::attach_request::Kind as RequestKind;
+use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::shard_segment::Place;
-use quorate_api::v1::work_report::Said as Word;
+use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_client::{Client, Fence, Worker};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -15,17 +15,17 @@ use tokio::time::sleep;
 use crate::cluster::{Cluster, collection};
 use crate::sessions::{Attached, new};
 
-/// A query node that does nothing by itself.
+/// A query node that the test drives step by step.
 struct Node {
     stream: Attached,
-    /// By segment, with the name of the node that has it.
+    /// The location of each segment, with the name of the node that has it.
     view: BTreeMap<u64, (Place, String)>,
     names: BTreeMap<u64, String>,
-    /// What it was given, and has not said that it holds.
-    given: Vec<v1::Assignment>,
+    /// Assignments that it has not reported as held yet.
+    unconfirmed: Vec<v1::Assignment>,
     released: Vec<v1::Work>,
-    /// The last view that it is to say it has seen.
-    number: u64,
+    /// The number of the latest view, which it must confirm.
+    view_number: u64,
     reports: u64,
 }
 
@@ -40,29 +40,29 @@ impl Node {
             stream,
             view: BTreeMap::new(),
             names: BTreeMap::new(),
-            given: Vec::new(),
+            unconfirmed: Vec::new(),
             released: Vec::new(),
-            number: 0,
+            view_number: 0,
             reports: 0,
         }
     }
 
-    /// Hears the next message; whether that was the answer to a keep-alive.
-    async fn hear(&mut self) -> bool {
-        let told = match self.stream.next().await.unwrap() {
-            Some(Said::Assignments(told)) => told,
-            Some(Said::KeptAlive(_)) => return true,
-            Some(Said::Reported(_)) => return false,
+    /// Receives the next message. Returns whether it was the response to a keepalive.
+    async fn receive(&mut self) -> bool {
+        let update = match self.stream.next().await.unwrap() {
+            Some(ResponseKind::Assignments(update)) => update,
+            Some(ResponseKind::KeptAlive(_)) => return true,
+            Some(ResponseKind::Reported(_)) => return false,
             other => panic!("{other:?}"),
         };
-        for given in told.assignments {
-            if given.release {
-                self.released.extend(given.work);
+        for assignment in update.assignments {
+            if assignment.release {
+                self.released.extend(assignment.work);
             } else {
-                self.given.push(given);
+                self.unconfirmed.push(assignment);
             }
         }
-        for shard in told.shards {
+        for shard in update.shards {
             if shard.anew {
                 self.view.clear();
             }
@@ -76,44 +76,44 @@ impl Node {
                 self.view.insert(segment.segment_id, (segment.place(), at));
             }
         }
-        self.number = self.number.max(told.view);
+        self.view_number = self.view_number.max(update.view);
         false
     }
 
-    /// Waits until a segment is searched there.
-    async fn sees(&mut self, segment: u64, place: Place, node: &str) {
+    /// Waits until the view places a segment at this location.
+    async fn wait_for_place(&mut self, segment: u64, place: Place, node: &str) {
         while self.view.get(&segment) != Some(&(place, node.to_owned())) {
-            self.hear().await;
+            self.receive().await;
         }
     }
 
-    /// Waits until it is given a work of this kind, and says that it holds it.
-    async fn holds(&mut self, kind: v1::WorkKind) {
-        let is_meant = |given: &v1::Assignment| given.work.unwrap().kind() == kind;
-        while !self.given.iter().any(is_meant) {
-            self.hear().await;
+    /// Waits for an assignment of this kind, and reports it as held.
+    async fn confirm_held(&mut self, kind: v1::WorkKind) {
+        let is_of_kind = |assignment: &v1::Assignment| assignment.work.unwrap().kind() == kind;
+        while !self.unconfirmed.iter().any(is_of_kind) {
+            self.receive().await;
         }
         let reports = self
-            .given
-            .extract_if(.., |given| is_meant(given))
-            .map(|given| v1::WorkReport {
-                work: given.work,
-                said: Some(Word::Held(given.generation)),
+            .unconfirmed
+            .extract_if(.., |assignment| is_of_kind(assignment))
+            .map(|assignment| v1::WorkReport {
+                work: assignment.work,
+                said: Some(ReportedState::Held(assignment.generation)),
             });
         self.reports += 1;
         let (number, reports) = (self.reports, reports.collect());
         self.stream
-            .ask(Asked::Report(v1::ReportWork { number, reports }))
+            .send(RequestKind::Report(v1::ReportWork { number, reports }))
             .await;
     }
 
-    async fn seen(&mut self) {
-        let view = self.number;
-        self.stream.ask(Asked::Seen(v1::ViewSeen { view })).await;
+    async fn confirm_view(&mut self) {
+        let view = self.view_number;
+        self.stream.send(RequestKind::Seen(v1::ViewSeen { view })).await;
     }
 }
 
-/// Has rows written into a segment of a shard; gives the segment once it is flushed.
+/// Writes rows into a segment of the first shard, and returns the segment once it is flushed.
 async fn flushed(client: &Client, collection_id: u64, fence: Fence, leader: &mut Node) -> u64 {
     let partitions = v1::ListPartitionsRequest {
         collection: "c".to_owned(),
@@ -132,7 +132,7 @@ async fn flushed(client: &Client, collection_id: u64, fence: Fence, leader: &mut
     };
     let assigned = client.data().assign_segment(request).await.unwrap().assigned;
     let segment_id = assigned[0].segment_id;
-    leader.sees(segment_id, Place::Growing, "").await;
+    leader.wait_for_place(segment_id, Place::Growing, "").await;
     let flush = v1::FlushRequest {
         collection_id,
         ..Default::default()
@@ -158,7 +158,7 @@ async fn flushed(client: &Client, collection_id: u64, fence: Fence, leader: &mut
         segments: vec![saved],
         request: None,
     };
-    // Refused while promised rows may come.
+    // The request is rejected while allocated rows may still arrive.
     while client.data().save_binlog_paths(request.clone()).await.is_err() {
         sleep(Duration::from_millis(20)).await;
     }
@@ -172,11 +172,11 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     let client = cluster.client();
     let created = client.root().create_collection(collection("c")).await.unwrap();
     let collection_id = created.collection_id;
-    let (tell, mut fences) = mpsc::unbounded_channel();
+    let (fence_sender, mut fences) = mpsc::unbounded_channel();
     let data =
         Worker::builder(&client, v1::WorkerKind::DataNode, "d1", "d1:21124").on_assign(move |_, fence| {
-            let told = tell.send(fence);
-            async move { Ok(told?) }
+            let sent = fence_sender.send(fence);
+            async move { Ok(sent?) }
         });
     let _data = data.start().await.unwrap();
     let fence = fences.recv().await.unwrap();
@@ -187,12 +187,12 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     client.query().load_collection(load).await.unwrap();
 
     let mut one = Node::open(&cluster, "q1").await;
-    one.holds(v1::WorkKind::QueryChannel).await;
+    one.confirm_held(v1::WorkKind::QueryChannel).await;
     let segment = flushed(&client, collection_id, fence, &mut one).await;
-    one.sees(segment, Place::Leader, "").await;
-    one.holds(v1::WorkKind::QuerySegment).await;
-    one.sees(segment, Place::Node, "q1").await;
-    one.seen().await;
+    one.wait_for_place(segment, Place::Leader, "").await;
+    one.confirm_held(v1::WorkKind::QuerySegment).await;
+    one.wait_for_place(segment, Place::Node, "q1").await;
+    one.confirm_view().await;
 
     let mut two = Node::open(&cluster, "q2").await;
     let to = v1::WhichWorker {
@@ -211,14 +211,14 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     };
     let moved = client.workers().move_work(request).await.unwrap();
     assert!(moved.moved, "{moved:?}");
-    two.holds(v1::WorkKind::QuerySegment).await;
-    one.sees(segment, Place::Node, "q2").await;
-    one.stream.ask(Asked::KeepAlive(v1::KeepAlive {})).await;
-    while !one.hear().await {}
+    two.confirm_held(v1::WorkKind::QuerySegment).await;
+    one.wait_for_place(segment, Place::Node, "q2").await;
+    one.stream.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
+    while !one.receive().await {}
     assert!(one.released.is_empty(), "the leader may still search there");
-    one.seen().await;
+    one.confirm_view().await;
     while one.released.is_empty() {
-        one.hear().await;
+        one.receive().await;
     }
     assert_eq!(one.released[0].segment_id, segment);
     client.close().await;

@@ -1,4 +1,4 @@
-//! Watches, through the client and by hand.
+//! Watches, through the client and through raw streams.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ fn name_of(resource: &v1::Resource) -> String {
     }
 }
 
-/// Reads until "synced"; gives the names and the revision.
+/// Reads until `Synced`, and returns the names and the revision.
 async fn synced(watch: &mut Watch) -> (Vec<String>, u64) {
     let mut names = Vec::new();
     loop {
@@ -58,7 +58,7 @@ async fn next_events(watch: &mut Watch) -> Vec<v1::Event> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_state_then_every_change_once_also_past_a_change_of_leader() {
+async fn a_watch_delivers_the_state_and_then_each_change_once_across_a_leader_change() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
     let root = client.root();
@@ -67,7 +67,7 @@ async fn the_state_then_every_change_once_also_past_a_change_of_leader() {
     let (names, revision) = synced(&mut watch).await;
     let mut have: Vec<String> = names;
     have.sort();
-    // A replica that lags may begin without d0, which is news then.
+    // A lagging replica may start without d0, which then arrives as a change.
     assert!(have == ["d0", "default"] || have == ["default"], "{have:?}");
     let mut last = revision;
     for number in 1..20 {
@@ -85,7 +85,7 @@ async fn the_state_then_every_change_once_also_past_a_change_of_leader() {
         for event in next_events(&mut watch).await {
             assert!(
                 event.revision > last,
-                "in order, once, and news: {event:?} after {last}"
+                "each event is new and in order: {event:?} after {last}"
             );
             last = event.revision;
             assert_eq!((event.kind(), event.before), (v1::ResourceKind::Database, None));
@@ -115,7 +115,7 @@ async fn message(stream: &mut Streaming<v1::WatchResponse>) -> v1::WatchResponse
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_resumes_at_any_replica_from_where_it_stood() {
+async fn a_watch_resumes_at_any_replica_from_any_revision() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     let client = cluster.client();
@@ -124,7 +124,7 @@ async fn a_watch_resumes_at_any_replica_from_where_it_stood() {
     let now = message(&mut stream).await;
     assert!(
         now.synced && now.events.is_empty(),
-        "from now on begins with where now is"
+        "a watch from now on first reports the current revision"
     );
     for number in 0..4 {
         root.create_database(database(&format!("d{number}")))
@@ -147,7 +147,7 @@ async fn a_watch_resumes_at_any_replica_from_where_it_stood() {
     );
     drop(stream);
 
-    // From the middle, at each of them: the changes that follow, whole.
+    // From the middle, every replica delivers all later changes.
     for number in 0..3 {
         let mut stream = watch_at(&cluster, number, from(revisions[1])).await;
         let mut again = Vec::new();
@@ -185,7 +185,7 @@ async fn a_watch_resumes_at_any_replica_from_where_it_stood() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_sides_of_every_kind_of_change_and_progress_for_what_is_not_selected() {
+async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let client = cluster.client();
@@ -235,7 +235,7 @@ async fn both_sides_of_every_kind_of_change_and_progress_for_what_is_not_selecte
     ]
     .into();
     assert_eq!(seen, want);
-    // Nothing was selected, and still the watch says how far it has come.
+    // No event matched the filter, but the watch still reports its progress.
     let progress = message(&mut others).await;
     assert_eq!(
         (progress.revision, progress.events.len(), progress.synced),
@@ -261,12 +261,12 @@ fn many_partitions(name: &str) -> v1::CreateCollectionRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_that_is_too_far_behind_is_told_where_history_begins() {
+async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revision() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let client = cluster.client();
     let root = client.root();
-    // Reads nothing meanwhile: it makes nobody wait.
+    // This watch is not read meanwhile, and must not block the writes.
     let mut slow = watch_at(&cluster, 0, from(0)).await;
     let began = message(&mut slow).await.revision;
     // Each makes more than eight thousand changes; history keeps 65,536.
@@ -302,7 +302,7 @@ async fn a_watch_that_is_too_far_behind_is_told_where_history_begins() {
         "that was the last message"
     );
 
-    // From the floor on, everything is there; one revision is never torn apart.
+    // From the floor on, all changes are available, and no revision is split across messages.
     let mut stream = watch_at(&cluster, 0, from(floor)).await;
     let mut next = floor;
     while next <= latest.revision {
@@ -322,7 +322,7 @@ async fn a_watch_that_is_too_far_behind_is_told_where_history_begins() {
         }
     }
 
-    // The slow one gets what was on its way to it, then the truth.
+    // The slow watch gets the events that were already sent, and then its cancellation.
     let mut last = began;
     let cancelled = loop {
         let message = message(&mut slow).await;
@@ -346,7 +346,7 @@ async fn a_watch_that_is_too_far_behind_is_told_where_history_begins() {
     };
     assert!(cancelled.compacted_below > began);
 
-    // The client begins anew when asked to.
+    // With `OnCompaction::Restart`, the client starts again from the current state.
     let mut watch = client.watch(from(1), OnCompaction::Restart);
     assert!(matches!(
         soon(watch.next()).await.unwrap().unwrap(),
@@ -394,7 +394,7 @@ async fn a_large_state_comes_in_bounded_messages_and_is_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_make_no_sense_are_malformed() {
+async fn invalid_watch_requests_are_malformed() {
     let cluster = Cluster::start(1).await;
     let mut client = v1::watch_client::WatchClient::new(cluster.channel(0));
     let cases = [

@@ -1,21 +1,22 @@
-//! Work on workers' streams: told, taken, reported, handed over; through the client's workers and by hand.
+//! Assignments on workers' streams: delivery, reports and handover, through the client's workers and through
+//! raw streams.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_api::v1::attach_request::Kind as Asked;
-use quorate_api::v1::attach_response::Kind as Said;
+use quorate_api::v1::attach_request::Kind as RequestKind;
+use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
-use quorate_api::v1::work_report::Said as Word;
+use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_client::{Client, Worker, WorkerBuilder, WorkerState};
 use quorate_replica::machine::{WorkKind, WorkerKind};
 
 use crate::cluster::{Cluster, collection, malformed_field, until};
 use crate::sessions::{Attached, new, resume};
 
-/// What workers have taken and not let go of: the virtual channel, and who.
+/// The channels that workers hold, each with its worker's name, and the number of takes so far.
 #[derive(Clone, Default)]
 struct Taken(Arc<Mutex<BTreeSet<(String, String)>>>, Arc<Mutex<u64>>);
 
@@ -28,27 +29,27 @@ impl Taken {
         self.all().iter().filter(|(_, name)| name == worker).count()
     }
 
-    /// How often something was taken.
+    /// How often a channel was taken.
     fn times(&self) -> u64 {
         *self.1.lock().unwrap()
     }
 
-    fn forget(&self, worker: &str) {
+    fn clear(&self, worker: &str) {
         self.0.lock().unwrap().retain(|(_, name)| name != worker);
     }
 }
 
 fn data_node(client: &Client, name: &'static str, taken: &Taken) -> WorkerBuilder {
-    let (takes, leaves, fenced) = (taken.clone(), taken.clone(), taken.clone());
+    let (for_assign, for_revoke, for_fenced) = (taken.clone(), taken.clone(), taken.clone());
     Worker::builder(client, v1::WorkerKind::DataNode, name, format!("{name}:21124"))
         .on_assign(move |work, _| {
-            let taken = takes.clone();
+            let taken = for_assign.clone();
             async move {
                 let channel = work.channel.ok_or("no channel")?.virtual_channel;
                 let mut all = taken.0.lock().unwrap();
                 assert!(
                     all.iter().all(|(other, _)| *other != channel),
-                    "{channel} is with another"
+                    "{channel} is held by another worker"
                 );
                 all.insert((channel, name.to_owned()));
                 *taken.1.lock().unwrap() += 1;
@@ -56,15 +57,15 @@ fn data_node(client: &Client, name: &'static str, taken: &Taken) -> WorkerBuilde
             }
         })
         .on_revoke(move |work| {
-            let taken = leaves.clone();
+            let taken = for_revoke.clone();
             async move {
                 let channel = work.channel.unwrap().virtual_channel;
                 taken.0.lock().unwrap().remove(&(channel, name.to_owned()));
             }
         })
         .on_fenced(move || {
-            let taken = fenced.clone();
-            async move { taken.forget(name) }
+            let taken = for_fenced.clone();
+            async move { taken.clear(name) }
         })
 }
 
@@ -97,7 +98,7 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     has(&taken, "d1", 4).await;
     has(&taken, "d2", 4).await;
 
-    // A change of leader moves nothing and loads nothing again, and what is new comes from the new one.
+    // A leader change moves and reloads nothing, and the new leader assigns the new channels.
     cluster.transfer().await;
     collections(&client, 5).await;
     has(&taken, "d1", 5).await;
@@ -105,12 +106,12 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     assert_eq!(taken.times(), 10);
     assert_eq!(*one.state().borrow(), WorkerState::Ready);
 
-    // A crash: its handlers are gone with it.
-    taken.forget("d1");
+    // A crash: the worker's handlers stop without releasing anything.
+    taken.clear("d1");
     drop(one);
     has(&taken, "d2", 10).await;
 
-    // A drain: nothing is with two at once, and nothing is left.
+    // A drain: no channel is held by two workers at once, and none remains.
     let one = data_node(&client, "d1", &taken).start().await.unwrap();
     let mut states = two.state();
     let drained = tokio::spawn(two.drain(Duration::from_secs(60)));
@@ -120,7 +121,7 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
         .unwrap();
     assert_eq!(drained.await.unwrap().unwrap(), 0);
     assert_eq!(taken.by("d2"), 0);
-    // The last ones are on their way still.
+    // The last moves may still be in flight.
     until("d1 holds 10", || async { (one.held().len() == 10).then_some(()) }).await;
     assert_eq!(taken.by("d1"), 10);
     one.close().await.unwrap();
@@ -129,7 +130,7 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_worker_cannot_take_is_told_with_its_reason_and_tried_again() {
+async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let client = cluster.client();
@@ -170,7 +171,7 @@ async fn what_a_worker_cannot_take_is_told_with_its_reason_and_tried_again() {
     cluster.stop().await;
 }
 
-fn takes(name: &str, kind: v1::WorkerKind) -> v1::OpenSession {
+fn session_with_work(name: &str, kind: v1::WorkerKind) -> v1::OpenSession {
     let mut open = new(name);
     open.worker.as_mut().unwrap().kind = kind.into();
     open.takes_work = Some(v1::TakeWork { revision: 0 });
@@ -178,123 +179,128 @@ fn takes(name: &str, kind: v1::WorkerKind) -> v1::OpenSession {
 }
 
 impl Attached {
-    async fn told(&mut self) -> v1::Assignments {
+    async fn next_update(&mut self) -> v1::Assignments {
         match self.next().await.unwrap() {
-            Some(Said::Assignments(told)) => told,
-            other => panic!("nothing of work: {other:?}"),
+            Some(ResponseKind::Assignments(update)) => update,
+            other => panic!("not an update of assignments: {other:?}"),
         }
     }
 
-    /// The next message that gives it something.
-    async fn given(&mut self) -> v1::Assignments {
+    /// The next update that contains an assignment.
+    async fn next_assigned(&mut self) -> v1::Assignments {
         loop {
-            let told = self.told().await;
-            if !told.assignments.is_empty() {
-                return told;
+            let update = self.next_update().await;
+            if !update.assignments.is_empty() {
+                return update;
             }
         }
     }
 
-    async fn report(&mut self, number: u64, work: &v1::Work, said: Word) {
+    async fn report(&mut self, number: u64, work: &v1::Work, said: ReportedState) {
         let (work, said) = (Some(*work), Some(said));
         let reports = vec![v1::WorkReport { work, said }];
-        self.ask(Asked::Report(v1::ReportWork { number, reports })).await;
+        self.send(RequestKind::Report(v1::ReportWork { number, reports }))
+            .await;
     }
 
     async fn reported(&mut self, number: u64) -> Vec<u32> {
         match self.next().await.unwrap() {
-            Some(Said::Reported(reported)) => {
+            Some(ResponseKind::Reported(reported)) => {
                 assert_eq!(reported.number, number);
                 reported.stale
             }
-            other => panic!("no answer to a report: {other:?}"),
+            other => panic!("not the response to a report: {other:?}"),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_by_hand_is_told_everything_once_and_then_what_changes() {
+async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let client = cluster.client();
-    let mut stream = Attached::open(&cluster, 0, takes("d1", v1::WorkerKind::DataNode)).await;
+    let mut stream = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
     let opened = stream.opened().await;
-    let first = stream.told().await;
+    let first = stream.next_update().await;
     assert!(
         first.anew && first.revision > 0 && first.assignments.is_empty(),
         "{first:?}"
     );
     client.root().create_collection(collection("c0")).await.unwrap();
 
-    let told = stream.given().await;
+    let update = stream.next_assigned().await;
     assert_eq!(
-        (told.anew, told.assignments.len(), told.gone.len()),
+        (update.anew, update.assignments.len(), update.gone.len()),
         (false, 1, 0)
     );
-    let given = told.assignments[0].clone();
-    let (work, channel) = (given.work.unwrap(), given.channel.unwrap());
+    let assignment = update.assignments[0].clone();
+    let (work, channel) = (assignment.work.unwrap(), assignment.channel.unwrap());
     assert_eq!(channel.collection, "c0");
     assert!(channel.virtual_channel.starts_with(&channel.physical_channel));
 
-    // That it holds the work is no news to it; the stream goes on with the next request.
-    stream.report(1, &work, Word::Held(0)).await;
+    // The worker's own report causes no update, so the next message is the response to the keepalive.
+    stream.report(1, &work, ReportedState::Held(0)).await;
     assert_eq!(stream.reported(1).await, [0; 0]);
     stream.kept_alive().await;
 
-    // Who resumes and knows everything is told nothing but that.
+    // A worker that resumes at the latest revision gets an empty update.
     let mut resumed = resume(&opened);
     resumed.takes_work = Some(v1::TakeWork {
-        revision: told.revision,
+        revision: update.revision,
     });
     let mut stream = Attached::open(&cluster, 0, resumed).await;
     assert!(stream.opened().await.resumed);
-    let nothing = stream.told().await;
+    let nothing = stream.next_update().await;
     assert_eq!((nothing.anew, nothing.assignments.len()), (false, 0));
-    assert!(nothing.revision >= told.revision);
+    assert!(nothing.revision >= update.revision);
 
     let drop = v1::DropCollectionRequest {
         name: "c0".to_owned(),
         ..Default::default()
     };
     client.root().drop_collection(drop).await.unwrap();
-    let told = stream.told().await;
-    assert!(told.assignments[0].release && told.assignments[0].channel.is_none());
-    stream.report(2, &work, Word::Released(v1::WorkReleased {})).await;
+    let update = stream.next_update().await;
+    assert!(update.assignments[0].release && update.assignments[0].channel.is_none());
+    stream
+        .report(2, &work, ReportedState::Released(v1::WorkReleased {}))
+        .await;
     assert_eq!(stream.reported(2).await, [0; 0]);
-    assert_eq!(stream.told().await.gone, [work]);
-    stream.report(3, &work, Word::Held(0)).await;
+    assert_eq!(stream.next_update().await.gone, [work]);
+    stream.report(3, &work, ReportedState::Held(0)).await;
     assert_eq!(stream.reported(3).await, [0], "it came too late");
 
-    stream.ask(Asked::Drain(v1::DrainWorker { draining: true })).await;
-    assert!(stream.told().await.draining);
+    stream
+        .send(RequestKind::Drain(v1::DrainWorker { draining: true }))
+        .await;
+    assert!(stream.next_update().await.draining);
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reports_of_a_worker_that_was_replaced_are_refused() {
+async fn reports_of_a_replaced_worker_are_rejected() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let client = cluster.client();
     client.root().create_collection(collection("c0")).await.unwrap();
-    let mut old = Attached::open(&cluster, 0, takes("d1", v1::WorkerKind::DataNode)).await;
+    let mut old = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
     old.opened().await;
-    let work = old.given().await.assignments[0].work.unwrap();
+    let work = old.next_assigned().await.assignments[0].work.unwrap();
 
-    let mut new = Attached::open(&cluster, 0, takes("d1", v1::WorkerKind::DataNode)).await;
+    let mut new = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
     new.opened().await;
-    // It is the same worker to the cluster: its work stays, and is to be taken anew.
-    assert_eq!(new.told().await.assignments[0].work, Some(work));
-    // The old stream may be over before it is heard.
-    let (work, said) = (Some(work), Some(Word::Held(0)));
+    // To the cluster it is the same worker: its assignment stays, and must be taken again.
+    assert_eq!(new.next_update().await.assignments[0].work, Some(work));
+    // The old stream may end before the report arrives.
+    let (work, said) = (Some(work), Some(ReportedState::Held(0)));
     let report = v1::ReportWork {
         number: 1,
         reports: vec![v1::WorkReport { work, said }],
     };
-    let asked = v1::AttachRequest {
-        kind: Some(Asked::Report(report)),
+    let request = v1::AttachRequest {
+        kind: Some(RequestKind::Report(report)),
     };
-    let _ = old.requests.send(asked).await;
+    let _ = old.requests.send(request).await;
     assert_eq!(old.closed().await.why(), Why::Fenced);
     let image = cluster.at(0).replica().read_stale().unwrap().image;
     let worker = image.workers().next().unwrap();
@@ -303,43 +309,47 @@ async fn reports_of_a_worker_that_was_replaced_are_refused() {
     assert!(
         image
             .assignments(worker.id)
-            .all(|given| !given.is_held(session.epoch))
+            .all(|assignment| !assignment.is_held(session.epoch))
     );
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proxy_has_no_work_and_who_did_not_ask_for_any_cannot_report() {
+async fn a_proxy_gets_no_assignments_and_a_session_that_takes_none_cannot_report() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
-    let mut proxy = Attached::open(&cluster, 0, takes("p1", v1::WorkerKind::Proxy)).await;
+    let mut proxy = Attached::open(&cluster, 0, session_with_work("p1", v1::WorkerKind::Proxy)).await;
     proxy.opened().await;
-    assert!(proxy.told().await.anew);
-    proxy.ask(Asked::Drain(v1::DrainWorker { draining: true })).await;
-    assert!(proxy.told().await.draining, "it is empty");
+    assert!(proxy.next_update().await.anew);
+    proxy
+        .send(RequestKind::Drain(v1::DrainWorker { draining: true }))
+        .await;
+    assert!(proxy.next_update().await.draining, "it is empty");
 
     let cases = [
-        (Asked::Report(v1::ReportWork::default()), "report"),
-        (Asked::Drain(v1::DrainWorker::default()), "drain"),
+        (RequestKind::Report(v1::ReportWork::default()), "report"),
+        (RequestKind::Drain(v1::DrainWorker::default()), "drain"),
     ];
-    for (asked, field) in cases {
+    for (request, field) in cases {
         let mut stream = Attached::open(&cluster, 0, new("q1")).await;
         stream.opened().await;
-        stream.ask(asked).await;
+        stream.send(request).await;
         assert_eq!(malformed_field(&stream.next().await.expect_err(field)), field);
     }
-    let mut stream = Attached::open(&cluster, 0, takes("d1", v1::WorkerKind::DataNode)).await;
+    let mut stream = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
     stream.opened().await;
-    stream.told().await;
-    stream.report(1, &v1::Work::default(), Word::Held(0)).await;
+    stream.next_update().await;
+    stream
+        .report(1, &v1::Work::default(), ReportedState::Held(0))
+        .await;
     let status = stream.next().await.expect_err("no work");
     assert_eq!(malformed_field(&status), "report.reports[0].work.kind");
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_is_suspect_until_it_comes_to_the_new_leader() {
+async fn a_worker_is_suspect_until_it_resumes_at_the_new_leader() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     let client = cluster.client();
@@ -358,7 +368,12 @@ async fn a_worker_is_suspect_until_it_comes_to_the_new_leader() {
         one.suspect
     };
     let leader = cluster.leader().await;
-    let mut old = Attached::open(&cluster, leader, takes("d1", v1::WorkerKind::DataNode)).await;
+    let mut old = Attached::open(
+        &cluster,
+        leader,
+        session_with_work("d1", v1::WorkerKind::DataNode),
+    )
+    .await;
     let opened = old.opened().await;
     assert!(!suspect().await);
     let leader = cluster.transfer().await;

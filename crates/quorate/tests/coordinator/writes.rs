@@ -8,15 +8,15 @@ use tonic::{Code, Streaming};
 
 use crate::cluster::{Cluster, collection, malformed_field, soon, trailer};
 
-/// Room for every write of a test.
-const ROOM: usize = 4_096;
+/// Large enough for all writes of a test.
+const QUEUE_CAPACITY: usize = 4_096;
 
 async fn open(
     cluster: &Cluster,
     number: usize,
 ) -> (mpsc::Sender<v1::WriteRequest>, Streaming<v1::WriteResponse>) {
     let mut client = v1::writes_client::WritesClient::new(cluster.channel(number));
-    let (requests, outgoing) = mpsc::channel(ROOM);
+    let (requests, outgoing) = mpsc::channel(QUEUE_CAPACITY);
     let outgoing = futures_util::stream::unfold(outgoing, |mut outgoing| async move {
         Some((outgoing.recv().await?, outgoing))
     });
@@ -32,34 +32,34 @@ async fn ten_thousand_writes_of_the_client_are_each_executed_once() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client();
     let writes = client.writes();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for number in 0..10_000 {
         let request = v1::AllocIdRequest {
             request: None,
             count: 1,
         };
-        answers.push(tokio::spawn(writes.send(request).await.unwrap()));
+        responses.push(tokio::spawn(writes.send(request).await.unwrap()));
         if number == 5_000 {
             cluster.transfer().await;
         }
     }
     let mut ids = Vec::new();
-    for answer in answers {
-        ids.push(soon(answer).await.unwrap().unwrap().first);
+    for response in responses {
+        ids.push(soon(response).await.unwrap().unwrap().first);
     }
     ids.sort_unstable();
     ids.dedup();
     assert_eq!(ids.len(), 10_000);
-    // An id that nobody got would be one of a write that was executed twice.
+    // A gap in the ids would mean that a write was executed twice.
     assert_eq!(ids[9_999] - ids[0], 9_999);
     client.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_are_decided_in_the_order_sent_and_the_stream_ends_when_all_are_answered() {
+async fn writes_are_applied_in_order_and_the_stream_ends_after_the_last_response() {
     let cluster = Cluster::start(1).await;
-    let (requests, mut answers) = open(&cluster, 0).await;
+    let (requests, mut responses) = open(&cluster, 0).await;
     for tag in 0..3_000 {
         requests
             .send(v1::WriteRequest {
@@ -71,11 +71,11 @@ async fn writes_are_decided_in_the_order_sent_and_the_stream_ends_when_all_are_a
     }
     drop(requests);
     let mut firsts = Vec::new();
-    while let Some(answer) = soon(answers.message()).await.unwrap() {
-        let Some(Answer::AllocId(ids)) = answer.answer else {
-            panic!("{answer:?}");
+    while let Some(response) = soon(responses.message()).await.unwrap() {
+        let Some(Answer::AllocId(ids)) = response.answer else {
+            panic!("{response:?}");
         };
-        firsts.push((answer.tag, ids.first));
+        firsts.push((response.tag, ids.first));
     }
     assert_eq!(firsts.len(), 3_000);
     firsts.sort_unstable();
@@ -87,9 +87,9 @@ async fn writes_are_decided_in_the_order_sent_and_the_stream_ends_when_all_are_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_fails_costs_its_own_answer_only() {
+async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
     let cluster = Cluster::start(1).await;
-    let (requests, mut answers) = open(&cluster, 0).await;
+    let (requests, mut responses) = open(&cluster, 0).await;
     let bad_enum = v1::CreateCollectionRequest {
         consistency_level: 99,
         ..collection("x")
@@ -121,16 +121,16 @@ async fn a_write_that_fails_costs_its_own_answer_only() {
     }
     let mut got = Vec::new();
     while got.len() < 7 {
-        let answer = soon(answers.message())
+        let response = soon(responses.message())
             .await
             .unwrap()
             .expect("the stream goes on");
-        got.push((answer.tag, answer.answer.unwrap()));
+        got.push((response.tag, response.answer.unwrap()));
     }
     got.sort_by_key(|(tag, _)| *tag);
-    let said: Vec<String> = got
+    let outcomes: Vec<String> = got
         .iter()
-        .map(|(_, answer)| match answer {
+        .map(|(_, response)| match response {
             Answer::Error(bytes) => {
                 let status = decode_status(bytes).unwrap();
                 match trailer(&status, "quorate-reason") {
@@ -152,14 +152,14 @@ async fn a_write_that_fails_costs_its_own_answer_only() {
         "drop_database.name",
         "1 shard",
     ];
-    assert_eq!(said, want);
+    assert_eq!(outcomes, want);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_ends_with_a_redirect_when_its_replica_leads_no_more() {
+async fn a_stream_ends_with_a_redirect_when_its_replica_loses_leadership() {
     let cluster = Cluster::start(3).await;
-    let (requests, mut answers) = open(&cluster, cluster.leader().await).await;
+    let (requests, mut responses) = open(&cluster, cluster.leader().await).await;
     requests
         .send(v1::WriteRequest {
             tag: 1,
@@ -167,12 +167,12 @@ async fn a_stream_ends_with_a_redirect_when_its_replica_leads_no_more() {
         })
         .await
         .unwrap();
-    assert_eq!(soon(answers.message()).await.unwrap().unwrap().tag, 1);
+    assert_eq!(soon(responses.message()).await.unwrap().unwrap().tag, 1);
     let leader = cluster.transfer().await;
     let status = loop {
-        match soon(answers.message()).await {
+        match soon(responses.message()).await {
             Ok(Some(_)) => {}
-            Ok(None) => panic!("ended without a word"),
+            Ok(None) => panic!("the stream ended without a redirect"),
             Err(status) => break status,
         }
     };

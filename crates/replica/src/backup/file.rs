@@ -14,9 +14,10 @@ use quorate_types::{ClusterId, LogTime, Member, Position, Revision};
 
 use super::BackupError;
 
-/// Characters of a release's name that are taken over.
+/// The release name in a backup is truncated to this many characters.
 const RELEASE_MAX: usize = 64;
-/// Highest index and term that are believed: a cluster reaches neither in a thousand years, and both have to go on.
+/// The highest index and term that are accepted. No cluster reaches them in a thousand years, and both must
+/// be able to grow.
 const COUNTER_MAX: u64 = u64::MAX / 2;
 
 /// A summary of a backup's contents.

@@ -24,7 +24,8 @@ impl LoadedBackup {
         Ok(Self { contents, image })
     }
 
-    /// Wraps a state that was imported from the file with this SHA-256. Different files give different cluster ids.
+    /// Wraps a state that was imported from the file with this SHA-256. Different files give different
+    /// cluster ids.
     #[must_use]
     pub fn imported(image: Image, sha256: &[u8; 32]) -> Self {
         let contents = BackupContents {
@@ -49,8 +50,8 @@ impl LoadedBackup {
         Self { contents, image }
     }
 
-    /// Adds `amount` to the revisions and compacts the history there, so that watchers of the old cluster get an error
-    /// instead of missing writes. Different amounts give different cluster ids.
+    /// Adds `amount` to the revisions and compacts the history there, so that watchers of the old cluster get
+    /// an error instead of missing writes. Different amounts give different cluster ids.
     ///
     /// Returns `None` if a revision would become too large.
     #[must_use]

@@ -1,10 +1,10 @@
 //! Saves the whole state of a running cluster to one file, and restores a new cluster from it.
 //!
-//! A backup is a snapshot file of `quorate-store`, whose first record names the cluster. It has a checksum for every block
-//! and a digest of the state, so it can be verified without a cluster.
+//! A backup is a snapshot file of `quorate-store`, whose first record names the cluster. It has a checksum
+//! for every block and a digest of the state, so it can be verified without a cluster.
 //!
-//! A backup holds the state of one moment, with every write that was acknowledged before the request. A restored replica
-//! has exactly that state, under a new cluster id.
+//! A backup holds the state of one moment, with every write that was acknowledged before the request. A
+//! restored replica has exactly that state, under a new cluster id.
 
 mod file;
 mod loaded;

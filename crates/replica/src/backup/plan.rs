@@ -1,7 +1,7 @@
 //! Derives the ids of a restored cluster from the backup, the member list and the token.
 //!
-//! The replicas are restored separately, so nothing here is random. The same inputs, with the members in any order, give the
-//! same cluster id, node ids and incarnations. Different inputs give a different cluster.
+//! The replicas are restored separately, so nothing here is random. The same inputs, with the members in any
+//! order, give the same cluster id, node ids and incarnations. Different inputs give a different cluster.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::BackupContents;
 use crate::base::config::Listed;
 
-/// A cluster to be.
+/// The id and members of the cluster that a restore creates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) cluster: ClusterId,
@@ -51,7 +51,7 @@ pub(super) fn plan(backup: &BackupContents, listed: &[Listed], token: &str) -> P
     }
 }
 
-/// Parts behind their lengths, so that no two lists of parts hash alike.
+/// Hashes each part after its length, so that different lists of parts give different input.
 struct Hash(Xxh3);
 
 impl Hash {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_differs_makes_another_cluster() {
+    fn any_different_input_gives_another_cluster() {
         let three = || listed(&["a", "b", "c"]);
         let mut moved = three();
         moved[1].client_address = "x:3".to_owned();

@@ -1,12 +1,12 @@
 //! Creates a new cluster from a backup, one replica's data directory at a time.
 //!
-//! The directory appears whole or not at all. It looks like that of a replica that was sent a snapshot and restarted: the
-//! log starts after the backup's last entry, and the members are those of the list. Index and term continue from the
-//! backup's, because the state digest covers the index.
+//! The directory appears whole or not at all. It looks like that of a replica that was sent a snapshot and
+//! restarted: the log starts after the backup's last entry, and the members are those of the list. Index and
+//! term continue from the backup's, because the state digest covers the index.
 //!
-//! A restore does not contact the other replicas, so it cannot know whether this directory was restored before. A directory
-//! that was lost after its cluster ran must not be restored again with the same list and token: the replica would lack
-//! writes that it has acknowledged.
+//! A restore does not contact the other replicas, so it cannot know whether this directory was restored
+//! before. A directory that was lost after its cluster ran must not be restored again with the same list and
+//! token: the replica would lack writes that it has acknowledged.
 
 use std::path::Path;
 
@@ -87,9 +87,10 @@ impl LoadedBackup {
     }
 }
 
-/// The list as a replica's start would take it, in the order of names.
+/// Validates and sorts the list, as a starting replica does.
 fn checked(name: &MemberName, listed: &[Listed]) -> Result<Vec<Listed>, BackupError> {
     let config = ReplicaConfig {
+        etcd_membership: false,
         peers_dns: None,
         joins: false,
         name: name.clone(),
@@ -119,7 +120,7 @@ async fn fill(store: &DiskStore, image: &Image, last: Position, plan: &Plan) -> 
         writer.write(batch).await?;
     }
     writer.finish(None).await?;
-    // As of a follower that has voted for the last entry's leader, and has not heard since that it was elected.
+    // The vote of a follower that voted for the last entry's leader, and has not heard that it won.
     let vote = Vote {
         term: last.term,
         node: last.leader,
@@ -133,7 +134,7 @@ async fn fill(store: &DiskStore, image: &Image, last: Position, plan: &Plan) -> 
 /// Waits until a write is durable.
 pub(crate) async fn durable(write: impl FnOnce(quorate_store::Done)) -> Result<(), StoreError> {
     let (sender, receiver) = oneshot::channel();
-    // Nobody waits any more: the caller was cancelled.
+    // The send fails only if the caller was cancelled.
     write(Box::new(move |result| _ = sender.send(result)));
     receiver.await.unwrap_or(Err(StoreError::Closed))
 }

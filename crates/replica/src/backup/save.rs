@@ -1,7 +1,7 @@
 //! Streams a backup at the speed of its reader.
 //!
-//! The backup includes every write that was acknowledged before the call, and writes continue meanwhile. It shares the state
-//! with the replica, and buffers at most one chunk and one record.
+//! The backup includes every write that was acknowledged before the call, and writes continue meanwhile. It
+//! shares the state with the replica, and buffers at most one chunk and one record.
 
 use bytes::Bytes;
 use quorate_format::envelope;
@@ -45,7 +45,7 @@ async fn position(store: &dyn Store, index: Index) -> Result<Option<Position>, U
         .find(|position| position.index == index))
 }
 
-/// What the file says of itself, with the members as of `last`, as far as this replica remembers them.
+/// The file's metadata, with the membership as of `last` if this replica still has it.
 fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
     let memberships = store.facts().memberships;
     let in_force = memberships
@@ -64,7 +64,8 @@ fn meta(store: &dyn Store, last: Position) -> SnapshotMeta {
 }
 
 impl Backup {
-    /// Starts a backup of `image`. `None` if a snapshot has replaced the image's log entry meanwhile: take a newer image.
+    /// Starts a backup of `image`. `None` if a snapshot has replaced the image's log entry meanwhile: take a
+    /// newer image.
     pub(crate) async fn of(
         image: Image,
         cluster: ClusterId,
@@ -101,8 +102,8 @@ impl Backup {
         }
     }
 
-    /// The same bytes from the beginning, whatever of these was taken.
-    pub(super) fn again(&self) -> Self {
+    /// Returns the same backup from its beginning.
+    pub(super) fn restarted(&self) -> Self {
         let (first, meta) = (self.first.clone(), self.meta.clone());
         Self::begin(self.cluster, first, meta, self.image.clone())
     }
@@ -122,7 +123,7 @@ impl Iterator for Backup {
                         .expect("a row, and so a record, is far smaller than a record may be");
                     self.encoder = Some(encoder);
                 }
-                // The digest of the state stands in the last record, with all its bits.
+                // No digest here, because the last record holds the state's full digest.
                 None => _ = encoder.finish(None, &mut self.encoded),
             }
         }

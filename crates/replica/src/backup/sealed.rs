@@ -1,17 +1,18 @@
 //! Frames a backup as etcd's clients expect it: the size first, and a SHA-256 of the content last.
 //!
-//! The content is an ordinary [`Backup`], not etcd's file format. `quorate_store::Trailer` describes the bytes after it.
+//! The content is an ordinary [`Backup`], not etcd's file format. `quorate_store::Trailer` describes the
+//! bytes after it.
 
 use bytes::Bytes;
 use quorate_store::Trailer;
 
 use super::Backup;
 
-/// See the module: chunks, then the trailer as a chunk of its own.
+/// An iterator over the chunks of a backup, followed by the trailer as a separate chunk.
 pub struct SealedBackup {
     bytes: u64,
     backup: Backup,
-    /// `None` after it was handed out.
+    /// `None` once the trailer has been returned.
     trailer: Option<Trailer>,
 }
 
@@ -20,20 +21,20 @@ impl Backup {
     /// Encodes the backup once in advance to compute its size, yielding between chunks.
     pub async fn sealed(self) -> SealedBackup {
         let mut bytes = 0;
-        for chunk in self.again() {
+        for chunk in self.restarted() {
             bytes += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
             tokio::task::yield_now().await;
         }
         SealedBackup {
             bytes: bytes + Trailer::length(bytes),
-            backup: self.again(),
+            backup: self.restarted(),
             trailer: Some(Trailer::new()),
         }
     }
 }
 
 impl SealedBackup {
-    /// All bytes that come, the trailer's among them.
+    /// The total size in bytes, including the trailer.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes

@@ -85,7 +85,7 @@ fn listed(names: &[&str]) -> Vec<Listed> {
 }
 
 #[test]
-fn a_backup_says_what_it_holds() {
+fn inspect_reports_the_contents_of_a_backup() {
     let (bytes, image) = (backup(), image(9));
     let contents = inspected(&bytes).unwrap();
     assert_eq!(
@@ -124,7 +124,7 @@ fn no_flipped_bit_and_no_cut_goes_unnoticed() {
 }
 
 #[test]
-fn what_is_no_backup_is_told_in_one_line() {
+fn an_invalid_backup_gives_a_one_line_error() {
     let records = || image(9).snapshot_records();
     let good = || header(Some(at(9)));
     let mut newer = backup();
@@ -164,28 +164,28 @@ fn what_is_no_backup_is_told_in_one_line() {
             "format 2",
         ),
         (
-            "nothing behind its beginning",
+            "nothing after the header",
             framed(good(), [first(&[7; 16])]),
             "without a trailer",
         ),
         (
-            "two beginnings",
+            "two headers",
             framed(good(), [first(&[7; 16]), first(&[7; 16])]),
             "does not belong there",
         ),
         ("no cluster", framed(good(), named(b"7")), "it has no cluster id"),
         (
-            "another place",
+            "another log position",
             framed(header(Some(at(8))), named(&[7; 16])),
             "differs from the one in its header",
         ),
         (
-            "no place",
+            "no log position",
             framed(header(None), named(&[7; 16])),
             "does not record the log position",
         ),
         (
-            "a term beyond all",
+            "an implausible term",
             framed(
                 header(Some(Position {
                     term: Term(u64::MAX),
@@ -240,7 +240,7 @@ fn a_large_state_comes_in_bounded_chunks() {
 }
 
 #[tokio::test]
-async fn a_sealed_backup_is_the_same_backup_behind_which_a_sum_stands() {
+async fn a_sealed_backup_is_the_backup_followed_by_a_checksum() {
     let plain = backup();
     let taken = || Backup::new(ClusterId(7), "1.2.3", header(Some(at(9))), image(9));
     let mut half_way = taken();
@@ -252,26 +252,26 @@ async fn a_sealed_backup_is_the_same_backup_behind_which_a_sum_stands() {
         let whole = chunks.concat();
         assert_eq!((whole.len() as u64, whole.len() % 512), (bytes, 32));
         assert_eq!(whole[..plain.len()], plain);
-        assert_eq!(chunks.len(), 2, "the sum comes by itself");
+        assert_eq!(chunks.len(), 2, "the checksum is a separate chunk");
         assert_eq!(inspected(&whole).unwrap(), inspected(&plain).unwrap());
         let mut flipped = whole.clone();
         *flipped.last_mut().unwrap() ^= 1;
         assert!(inspected(&flipped).unwrap_err().contains("trailing bytes"));
     }
-    let room = AdmissionControl::new();
-    let restored = room.restore("plain", "a", "").await.unwrap();
+    let fixture = Fixture::new();
+    let restored = fixture.restore("plain", "a", "").await.unwrap();
     let sealed: Vec<Bytes> = taken().sealed().await.collect();
-    fs::write(&room.file, sealed.concat()).unwrap();
-    let again = room.restore("sealed", "a", "").await.unwrap();
+    fs::write(&fixture.file, sealed.concat()).unwrap();
+    let again = fixture.restore("sealed", "a", "").await.unwrap();
     assert_eq!(again, restored, "into the same cluster");
 }
 
-struct AdmissionControl {
+struct Fixture {
     directory: TempDir,
     file: PathBuf,
 }
 
-impl AdmissionControl {
+impl Fixture {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("backup");
@@ -279,11 +279,11 @@ impl AdmissionControl {
         Self { directory, file }
     }
 
-    async fn restore(&self, place: &str, name: &str, token: &str) -> Result<Restored, BackupError> {
+    async fn restore(&self, subdirectory: &str, name: &str, token: &str) -> Result<Restored, BackupError> {
         let (name, listed) = (MemberName::new(name).unwrap(), listed(&["c", "a", "b"]));
         restore(
             &self.file,
-            &self.directory.path().join(place),
+            &self.directory.path().join(subdirectory),
             &name,
             &listed,
             token,
@@ -294,13 +294,13 @@ impl AdmissionControl {
 
 #[tokio::test]
 async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
-    let room = AdmissionControl::new();
+    let fixture = Fixture::new();
     let mut seen = Vec::new();
     for (name, node) in [("a", 1), ("b", 2), ("c", 3)] {
-        let restored = room.restore(name, name, "").await.unwrap();
+        let restored = fixture.restore(name, name, "").await.unwrap();
         assert_eq!(restored.node, NodeId(node));
         assert_ne!(restored.cluster, ClusterId(7), "it is a new one");
-        let path = room.directory.path().join(name);
+        let path = fixture.directory.path().join(name);
         let store = DiskStore::open(&path, DiskOptions::default()).await.unwrap();
         let identity = store.facts().identity.unwrap();
         assert_eq!(
@@ -327,34 +327,34 @@ async fn all_replicas_of_a_list_are_restored_into_one_cluster() {
         store.close().await;
     }
     assert!(seen.iter().all(|one| *one == seen[0]), "{seen:?}");
-    let other = room.restore("other", "a", "again").await.unwrap();
+    let other = fixture.restore("other", "a", "again").await.unwrap();
     assert_ne!(other.cluster, seen[0].0, "a token makes another cluster");
 }
 
 #[tokio::test]
-async fn what_cannot_be_restored_leaves_nothing_behind() {
-    let room = AdmissionControl::new();
-    room.restore("taken", "a", "").await.unwrap();
-    fs::write(room.directory.path().join("file"), b"mine").unwrap();
+async fn a_failed_restore_leaves_nothing_behind() {
+    let fixture = Fixture::new();
+    fixture.restore("taken", "a", "").await.unwrap();
+    fs::write(fixture.directory.path().join("file"), b"mine").unwrap();
     let names = || {
-        let entries = fs::read_dir(room.directory.path()).unwrap();
+        let entries = fs::read_dir(fixture.directory.path()).unwrap();
         let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
         names
     };
     let before = names();
-    for (case, place, name, want) in [
+    for (case, subdirectory, name, want) in [
         ("a directory with data", "taken", "a", "is not empty"),
         ("a file", "file", "a", "is not a directory"),
         ("below a file", "file/below", "a", "is not a directory"),
         ("another name", "new", "x", "is not in the list"),
     ] {
-        let line = chain(&room.restore(place, name, "").await.unwrap_err());
+        let line = chain(&fixture.restore(subdirectory, name, "").await.unwrap_err());
         assert!(line.contains(want), "{case}: {line}");
         assert_eq!(names(), before, "{case}");
     }
-    fs::write(&room.file, &backup()[..300]).unwrap();
-    let line = chain(&room.restore("new", "a", "").await.unwrap_err());
+    fs::write(&fixture.file, &backup()[..300]).unwrap();
+    let line = chain(&fixture.restore("new", "a", "").await.unwrap_err());
     assert!(line.contains("ends too early"), "{line}");
     assert_eq!(names(), before);
 }

@@ -10,32 +10,36 @@ use quorate_types::{AddressError, MemberName, check_address};
 
 use super::profile::Profile;
 
-/// Who this replica is and whom it forms a group with.
+/// The identity, initial members and settings of a replica.
 #[derive(Debug, Clone)]
 pub struct ReplicaConfig {
     /// This replica's name; one of `listed`.
     pub name: MemberName,
-    /// All replicas that form the group at first: one, three or five. The same list at each of them, in any order. Who
-    /// joins a running cluster lists itself and members of it.
+    /// The replicas that form the cluster: one, three or five. Each must have the same list, in any order. A
+    /// replica that joins a running cluster lists itself and some of the members.
     pub listed: Vec<Listed>,
-    /// Never form a group, only join one. Such a list may have any length.
+    /// Never form a cluster, only join one. The list may then have any length.
     pub joins: bool,
-    /// The domain of the headless Service, if the replicas are the pods of a StatefulSet: `NAME-N` is at `NAME-N.DOMAIN`.
+    /// Follow etcd's rules for members: join only after being added, publish a changed name or client
+    /// address, and allow two or four founders. A replica that `joins` may then list only itself, to restart.
+    pub etcd_membership: bool,
+    /// The domain of the headless Service, if the replicas are the pods of a StatefulSet: `NAME-N` is at
+    /// `NAME-N.DOMAIN`.
     pub peers_dns: Option<String>,
     /// Timeouts.
     pub profile: Profile,
     /// How often snapshots are taken.
     pub snapshot: SnapshotEvery,
-    /// A session whose stream broke dies after this, unless its worker resumes it.
+    /// A session whose stream broke expires after this time, unless its worker resumes it.
     pub session_grace: Duration,
-    /// How much of etcd's history is kept; `None` for all of it, until somebody compacts.
+    /// How much history of etcd keys to keep. With `None`, all of it is kept until a client compacts.
     pub compaction: Option<AutoCompaction>,
-    /// A lease of etcd's whose keeper's connection broke ends after this, while this replica leads; `None`: after its time to
-    /// live, as in etcd.
+    /// While this replica leads, an etcd lease whose holder's connection broke expires after this time. With
+    /// `None`, it expires after its TTL, as in etcd.
     pub orphan_grace: Option<Duration>,
-    /// Clients' writes of etcd's keys are refused here from when these take so many bytes of memory, with their versions.
+    /// This replica rejects client writes once etcd keys and their history use this much memory.
     pub kv_quota_bytes: u64,
-    /// The version that status shows.
+    /// The version reported in the status.
     pub version: String,
 }
 
@@ -88,26 +92,26 @@ pub struct Listed {
     /// `host:port` for liveness links, the connections by which other replicas detect that it crashed. If it
     /// equals `peer_address`, both share one port.
     pub liveness_address: String,
-    /// `host:port` for clients. When a replica starts, this may be empty for the others; they report it when the
-    /// cluster forms.
+    /// `host:port` for clients. When a replica starts, this may be empty for the others; they report it when
+    /// the cluster forms.
     pub client_address: String,
 }
 
-/// The bound addresses. The liveness listener must be opened before anything else of the process and is closed last:
-/// its being closed is read as the process's death.
+/// The bound sockets. The process must open the liveness listener first and close it last, because peers take
+/// a closed listener to mean that the process has died.
 pub struct Listeners {
-    /// Of the liveness links.
+    /// Accepts liveness links.
     pub liveness: Listener,
-    /// Of the peer protocol.
+    /// Accepts connections of the peer protocol.
     pub peer: Listener,
 }
 
-/// The machine, real or simulated.
+/// The network and clock of the host, real or simulated.
 #[derive(Clone)]
 pub struct Surroundings {
-    /// Where to dial.
+    /// Opens outgoing connections.
     pub network: Arc<dyn Network>,
-    /// The time of day.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -146,7 +150,7 @@ pub enum ConfigError {
 }
 
 impl ReplicaConfig {
-    /// Checks the list and brings it into the order of names, which is the order of node ids.
+    /// Validates the list and sorts it by name, which is the order of node ids.
     ///
     /// # Errors
     /// [`ConfigError`] says what to change.
@@ -163,10 +167,11 @@ impl ReplicaConfig {
     }
 
     fn check(mut self, can_ask_peers: bool) -> Result<Self, ConfigError> {
-        if self.joins && self.listed.len() < 2 {
+        if self.joins && self.listed.len() < 2 && !self.etcd_membership {
             return Err(ConfigError::NobodyToJoin);
         }
-        if !self.joins && !GROUP_SIZES.contains(&self.listed.len()) {
+        let is_even = self.etcd_membership && [2, 4].contains(&self.listed.len());
+        if !self.joins && !is_even && !GROUP_SIZES.contains(&self.listed.len()) {
             return Err(ConfigError::GroupSize(self.listed.len()));
         }
         self.listed.sort_unstable();
@@ -205,20 +210,21 @@ mod tests {
         MemberName::new(name).expect("a good name")
     }
 
-    fn listed(who: &str) -> Listed {
+    fn listed(replica: &str) -> Listed {
         Listed {
-            name: name(who),
-            peer_address: format!("{who}:2380"),
-            liveness_address: format!("{who}:2382"),
-            client_address: format!("{who}:2379"),
+            name: name(replica),
+            peer_address: format!("{replica}:2380"),
+            liveness_address: format!("{replica}:2382"),
+            client_address: format!("{replica}:2379"),
         }
     }
 
     fn config(me: &str, group: &[&str]) -> ReplicaConfig {
         ReplicaConfig {
             name: name(me),
-            listed: group.iter().map(|who| listed(who)).collect(),
+            listed: group.iter().map(|replica| listed(replica)).collect(),
             joins: false,
+            etcd_membership: false,
             peers_dns: None,
             profile: Profile::Zone,
             snapshot: SnapshotEvery::default(),
@@ -231,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_can_form_a_group() {
+    fn valid_lists_are_accepted_and_sorted() {
         for group in [&["a"][..], &["c", "a", "b"], &["a", "b", "c", "d", "e"]] {
             let checked = config("a", group).checked().expect("a good list");
             assert!(checked.listed.is_sorted());
@@ -256,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_cannot() {
+    fn invalid_lists_are_rejected() {
         let mut same_port = config("a", &["a", "b", "c"]);
         same_port.listed[1].liveness_address = "a:2380".to_owned();
         let mut no_port = config("a", &["a", "b", "c"]);

@@ -8,8 +8,8 @@ use quorate_types::{Index, Revision};
 pub struct Decided {
     /// The state machine's result.
     pub outcome: Outcome,
-    /// The metadata's revision after it.
+    /// The metadata revision after the command.
     pub revision: Revision,
-    /// Where the command stands in the log: a replica that has applied this index shows its effect.
+    /// The command's log index. A replica that has applied this index shows its effect.
     pub index: Index,
 }

@@ -1,7 +1,7 @@
 //! Fatal errors of this replica: a failed disk, a broken invariant or diverged state.
 //!
-//! The first fault is kept and reported. A replica with a fault takes no proposals and serves no reads. Its process
-//! should exit, so that its peers notice at once.
+//! The first fault is kept and reported. A replica with a fault takes no proposals and serves no reads. Its
+//! process should exit, so that its peers notice at once.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ pub enum Fault {
     },
 }
 
-/// Where faults are raised and heard; cheap to clone.
+/// Records the first fault and notifies subscribers. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Faults(watch::Sender<Option<Arc<Fault>>>);
 
@@ -74,7 +74,7 @@ impl Faults {
         Self(watch::Sender::new(None))
     }
 
-    /// Raises `fault`, unless there is one already.
+    /// Records `fault`, unless an earlier one was raised.
     pub(crate) fn raise(&self, fault: Fault) {
         self.0.send_if_modified(|first| {
             let is_first = first.is_none();
@@ -85,12 +85,11 @@ impl Faults {
         });
     }
 
-    /// Whether there is one.
     pub(crate) fn is_raised(&self) -> bool {
         self.0.borrow().is_some()
     }
 
-    /// Tells of the first fault.
+    /// Subscribes to the first fault.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<Fault>>> {
         self.0.subscribe()
     }

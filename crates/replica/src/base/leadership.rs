@@ -27,6 +27,27 @@ pub struct Leader {
     pub client_address: String,
 }
 
+/// How well a replica reaches a leader, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contact {
+    /// The replica leads, or receives a leader's heartbeats.
+    Good,
+    /// Several heartbeats are missing, as they are during a failover.
+    Silent,
+    /// No leader has been heard for longer than a failover takes, or this leader has lost its majority.
+    CutOff,
+    /// No leader has confirmed a read for several seconds, whether or not heartbeats arrive.
+    Lost,
+}
+
+impl Contact {
+    /// Whether clients are better served by another replica.
+    #[must_use]
+    pub fn is_cut_off(self) -> bool {
+        matches!(self, Self::CutOff | Self::Lost)
+    }
+}
+
 /// Why leadership changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ChangeReason {
@@ -108,13 +129,13 @@ impl Role {
 pub enum Step {
     /// This replica's own evidence is complete: the leader's process is gone.
     Detected,
-    /// A majority of voters has witnessed it.
+    /// A majority of voters has reported the same evidence.
     Witnessed,
-    /// This replica stands for election.
+    /// This replica has started an election.
     Candidate,
     /// A majority has voted for it.
     Elected,
-    /// Its first entry is committed and applied: it serves.
+    /// Its first entry is committed and applied, so it serves requests.
     FirstCommit,
 }
 

@@ -1,7 +1,7 @@
 //! The replica's Prometheus metrics.
 //!
-//! Names and labels are listed in docs/reference/metrics.md, and change only with a changelog entry. Gauges are computed
-//! from the status at each scrape.
+//! Names and labels are listed in docs/reference/metrics.md, and change only with a changelog entry. Gauges
+//! are computed from the status at each scrape.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -25,9 +25,32 @@ pub(crate) struct Metrics {
     proposal_seconds: Histogram,
     orphans: OrphanCounters,
     planning: PlanningMetrics,
+    applies: ApplyCounters,
 }
 
-/// What the planner does while this replica leads.
+/// etcd's default for `--warning-apply-duration`.
+const SLOW_APPLY: Duration = Duration::from_millis(100);
+
+/// Counters of applied entries.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ApplyCounters {
+    puts: Counter,
+    slow: Counter,
+}
+
+impl ApplyCounters {
+    pub(crate) fn keys_put(&self, count: usize) {
+        self.puts.inc_by(count as u64);
+    }
+
+    pub(crate) fn entry_applied(&self, took: Duration) {
+        if took > SLOW_APPLY {
+            self.slow.inc();
+        }
+    }
+}
+
+/// Metrics of the planner, which runs while this replica leads.
 #[derive(Debug, Clone)]
 pub(crate) struct PlanningMetrics {
     seconds: Histogram,
@@ -35,14 +58,14 @@ pub(crate) struct PlanningMetrics {
 }
 
 impl PlanningMetrics {
-    /// One run, and how many works change hands by it.
+    /// Records one planner run and the number of assignments that it moved.
     pub(crate) fn planned(&self, took: Duration, moves: usize) {
         self.seconds.observe(took.as_secs_f64());
         self.moves.inc_by(moves as u64);
     }
 }
 
-/// What became of leases whose keeper's connection broke.
+/// Counts leases whose holder's connection broke, by outcome.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OrphanCounters {
     revoked: Counter,
@@ -51,17 +74,17 @@ pub(crate) struct OrphanCounters {
 }
 
 impl OrphanCounters {
-    /// Revoked by this leader.
+    /// This leader revoked the leases.
     pub(crate) fn revoked(&self, leases: usize) {
         self.revoked.inc_by(leases as u64);
     }
 
-    /// There was a sign of life within the grace, at this leader.
+    /// This leader saw the holder return within the grace period.
     pub(crate) fn renewed(&self, leases: usize) {
         self.renewed.inc_by(leases as u64);
     }
 
-    /// Their keepers broke in a burst at this replica, and nobody was told.
+    /// Many holders' connections to this replica broke at once, so it did not report them to the leader.
     pub(crate) fn spared(&self, leases: usize) {
         self.spared.inc_by(leases as u64);
     }
@@ -160,7 +183,19 @@ impl Metrics {
             "Assignments moved between workers by this replica's planner",
             planning.moves.clone(),
         );
+        let applies = ApplyCounters::default();
+        registry.register(
+            "kv_puts",
+            "Puts of etcd keys that this replica has applied",
+            applies.puts.clone(),
+        );
+        registry.register(
+            "slow_applies",
+            "Log entries that took more than 100 ms to apply",
+            applies.slow.clone(),
+        );
         Self {
+            applies,
             registry,
             leader_changes,
             proposals,
@@ -168,6 +203,10 @@ impl Metrics {
             orphans,
             planning,
         }
+    }
+
+    pub(crate) fn applies(&self) -> ApplyCounters {
+        self.applies.clone()
     }
 
     pub(crate) fn planning(&self) -> PlanningMetrics {
@@ -201,7 +240,7 @@ impl Metrics {
         }
     }
 
-    /// The counters as text, followed by `gauges`: (name, help, value, labels).
+    /// Renders `gauges` and then the counters in the Prometheus text format.
     pub(crate) fn text(&self, gauges: &[Gauge]) -> String {
         let mut text = String::new();
         for gauge in gauges {
@@ -213,11 +252,11 @@ impl Metrics {
     }
 }
 
-/// A value that is read when it is asked for.
+/// A metric whose values are computed at each scrape.
 pub(crate) struct Gauge {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
-    /// (label, value of the metric); an empty label stands for none.
+    /// The label and value of each series. The label may be empty.
     pub(crate) values: Vec<(String, f64)>,
 }
 
@@ -254,6 +293,9 @@ mod tests {
         metrics.leader_changed(ChangeReason::Crash);
         metrics.proposed(Duration::from_millis(1), &Err(Unavailable::OutcomeUnknown));
         metrics.orphans().revoked(2);
+        metrics.applies().keys_put(3);
+        metrics.applies().entry_applied(SLOW_APPLY);
+        metrics.applies().entry_applied(2 * SLOW_APPLY);
         metrics.planning().planned(Duration::from_millis(1), 3);
         let gauges = [
             Gauge::one("term", "The highest term seen", 7.0),
@@ -275,6 +317,8 @@ mod tests {
             "quorate_lease_orphans_total{outcome=\"spared\"} 0",
             "quorate_planned_moves_total 3",
             "quorate_planning_seconds_count 1",
+            "quorate_kv_puts_total 3",
+            "quorate_slow_applies_total 1",
             "quorate_term 7",
             "quorate_peer_linked{peer=\"b\"} 1",
             "# EOF",

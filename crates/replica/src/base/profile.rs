@@ -1,8 +1,10 @@
-//! Timeouts as one named choice, stretched when the disk is slower or the others are farther away than the profile assumes.
+//! Timeout presets, which are scaled up when the other replicas are farther away than the preset assumes.
 //!
-//! openraft waits `election_timeout_max` (its lease) plus a draw from `[min, max]` before a follower stands, so a silent
-//! death costs about twice the timeout. The lease cannot be chosen apart from the timeout. Rule of thumb of Raft's
-//! authors and of etcd: a timeout is at least ten times a round trip and a flush, or a busy moment looks like a death.
+//! Before a follower starts an election, openraft waits for `election_timeout_max` (its leader lease) plus a
+//! random time in `[min, max]`. A silent failure therefore costs about twice the timeout, and the lease
+//! cannot be set separately. A timeout is at least ten round trips, so that a brief overload is not taken for
+//! a failure. Disk latency does not matter: heartbeats do not wait for the disk, and elections wait for as
+//! long as it takes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +13,7 @@ use std::time::Duration;
 /// A preset of heartbeat and election timeouts, chosen by the network distance between the replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Profile {
-    /// One rack or one machine: round trips below a millisecond, and fast disks.
+    /// One rack or one machine: round trips below a millisecond.
     Lan,
     /// Availability zones of one region: round trips of a few milliseconds. The default.
     #[default]
@@ -31,8 +33,8 @@ pub struct Timing {
     pub election_max: Duration,
 }
 
-/// A timeout is at least this many times what a heartbeat's way takes (a round trip and a flush).
-const MARGIN: u32 = 10;
+/// A timeout is at least this many round trips.
+const ROUND_TRIPS_PER_TIMEOUT: u32 = 10;
 
 impl Profile {
     /// All profiles.
@@ -55,8 +57,8 @@ impl Profile {
 }
 
 impl Timing {
-    /// The shortest silence after which a follower suspects the leader. Busy hosts pause a process for tens of milliseconds
-    /// whatever the network, so only a shorter election timeout takes it below 100 ms.
+    /// The shortest silence after which a follower suspects the leader. Busy hosts pause a process for tens
+    /// of milliseconds whatever the network, so only a shorter election timeout takes it below 100 ms.
     pub(crate) fn suspicion_min(&self) -> Duration {
         (self.heartbeat * 2)
             .max(Duration::from_millis(100))
@@ -68,10 +70,10 @@ impl Timing {
         self.suspicion_min() / 5
     }
 
-    /// Stretched by a whole factor, when `way` (a round trip and a flush, 99th percentile) asks for more room.
+    /// Multiplies the timeouts by a whole factor, if they are too short for `round_trip`.
     #[must_use]
-    pub fn stretched_for(self, way: Duration) -> Self {
-        let factor = self.stretch(way);
+    pub fn stretched_for(self, round_trip: Duration) -> Self {
+        let factor = self.stretch(round_trip);
         Self {
             heartbeat: self.heartbeat * factor,
             election_min: self.election_min * factor,
@@ -79,13 +81,13 @@ impl Timing {
         }
     }
 
-    /// The factor by which these timeouts would have to grow for `way`: 1 when they fit. At most 20, because a way that
-    /// needs more is a fault to mend and not a network to adapt to.
+    /// The factor by which the timeouts must grow for `round_trip`, or 1 if they are long enough. It is at
+    /// most 20, because a network that needs more is broken and should be fixed.
     #[must_use]
-    pub fn stretch(&self, way: Duration) -> u32 {
-        let needed = way.saturating_mul(MARGIN).as_micros();
-        let have = self.election_min.as_micros().max(1);
-        u32::try_from(needed.div_ceil(have))
+    pub fn stretch(&self, round_trip: Duration) -> u32 {
+        let needed = round_trip.saturating_mul(ROUND_TRIPS_PER_TIMEOUT).as_micros();
+        let available = self.election_min.as_micros().max(1);
+        u32::try_from(needed.div_ceil(available))
             .unwrap_or(u32::MAX)
             .clamp(1, 20)
     }
@@ -122,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back() {
+    fn names_round_trip() {
         for profile in Profile::ALL {
             assert_eq!(profile.to_string().parse(), Ok(profile));
         }
@@ -130,19 +132,19 @@ mod tests {
     }
 
     #[test]
-    fn timeouts_stretch_only_when_the_way_is_long() {
+    fn timeouts_stretch_only_for_a_long_round_trip() {
         let ms = Duration::from_millis;
         let cases = [
-            ("a quick way", Profile::Zone, ms(1), 1),
+            ("a short round trip", Profile::Zone, ms(1), 1),
             ("exactly ten times", Profile::Zone, ms(25), 1),
-            ("a slow disk", Profile::Zone, ms(40), 2),
-            ("a slow disk on lan", Profile::Lan, ms(40), 5),
-            ("a dead disk is not a network", Profile::Lan, ms(60_000), 20),
+            ("a long round trip", Profile::Zone, ms(40), 2),
+            ("a long round trip on lan", Profile::Lan, ms(40), 5),
+            ("a broken network", Profile::Lan, ms(60_000), 20),
             ("nothing measured", Profile::Lan, ms(0), 1),
         ];
-        for (name, profile, way, factor) in cases {
-            assert_eq!(profile.timing().stretch(way), factor, "{name}");
-            let stretched = profile.timing().stretched_for(way);
+        for (name, profile, round_trip, factor) in cases {
+            assert_eq!(profile.timing().stretch(round_trip), factor, "{name}");
+            let stretched = profile.timing().stretched_for(round_trip);
             assert_eq!(
                 stretched.election_max,
                 profile.timing().election_max * factor,

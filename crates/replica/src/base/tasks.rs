@@ -9,7 +9,7 @@ use tokio_util::task::TaskTracker;
 /// How long a stopping replica waits for its tasks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tasks that end together. Whoever spawns one passes it [`Self::stop`], and it returns soon after the word is given.
+/// Tasks that stop together. Each task is given [`Self::stop`], and must return soon after it is cancelled.
 #[derive(Debug, Default)]
 pub(crate) struct TaskGroup {
     tasks: TaskTracker,
@@ -21,17 +21,17 @@ impl TaskGroup {
         self.tasks.spawn(task);
     }
 
-    /// The word; cheap to clone, and cancelled once.
+    /// The token that tells the tasks to stop.
     pub(crate) fn stop(&self) -> CancellationToken {
         self.stop.clone()
     }
 
-    /// For tasks that somebody else spawns: [`Self::end`] waits until each has dropped its token of this.
+    /// The tracker, for tasks that are spawned elsewhere. [`Self::end`] waits for those too.
     pub(crate) fn tasks(&self) -> TaskTracker {
         self.tasks.clone()
     }
 
-    /// Ends the tasks and waits for them, for a while.
+    /// Cancels the tasks and waits for them, for at most [`JOIN_TIMEOUT`].
     pub(crate) async fn end(&self) {
         self.stop.cancel();
         self.tasks.close();

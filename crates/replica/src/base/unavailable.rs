@@ -48,7 +48,7 @@ pub enum Unavailable {
 }
 
 impl Unavailable {
-    /// This replica does not lead; `leadership` says who does.
+    /// Builds a [`Self::NotLeader`] that names the leader, if another replica is known to lead.
     pub(crate) fn not_leader(leadership: &Leadership) -> Self {
         let leader = leadership.leader.clone().filter(|_| !leadership.is_me);
         Self::NotLeader {

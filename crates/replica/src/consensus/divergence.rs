@@ -1,8 +1,8 @@
 //! Compares state digests with the other replicas, and stops this one if it has diverged.
 //!
-//! Replicas that applied the same entries must have the same state; a bug or bad memory could break that silently. If a
-//! majority agrees on another digest at the same index, this replica stops. If no majority agrees, it logs an error and
-//! continues.
+//! Replicas that applied the same entries must have the same state; a bug or bad memory could break that
+//! silently. If a majority agrees on another digest at the same index, this replica stops. If no majority
+//! agrees, it logs an error and continues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,23 +18,22 @@ use super::transport::wire;
 use crate::base::fault::{Fault, Faults};
 use crate::state::digests::{Digest, Digests};
 
-/// Between two comparisons.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
-/// A peer that does not answer in time is not counted.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A peer that does not respond in time is not counted.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a comparison shows.
+/// The result of a comparison.
 #[derive(Debug, PartialEq, Eq)]
 enum Comparison {
     Agreed,
     /// A majority has another digest.
     WeDiverged,
-    /// Somebody has another digest, and no majority agrees against us.
-    SomebodyDiverged,
+    /// Some replica has another digest, but no majority agrees on one that differs from ours.
+    Inconclusive,
 }
 
-/// Judges the digests of `others` (of a group of `members`) against `ours`.
-fn judge(ours: Digest, others: &[Digest], members: usize) -> Comparison {
+/// Compares the digests of `others` with `ours`, in a cluster of `members` replicas.
+fn evaluate(ours: Digest, others: &[Digest], members: usize) -> Comparison {
     let mut counts: BTreeMap<Digest, usize> = BTreeMap::new();
     for digest in others {
         *counts.entry(*digest).or_default() += 1;
@@ -43,7 +42,7 @@ fn judge(ours: Digest, others: &[Digest], members: usize) -> Comparison {
     match counts.values().max() {
         None => Comparison::Agreed,
         Some(most) if *most > members / 2 => Comparison::WeDiverged,
-        Some(_) => Comparison::SomebodyDiverged,
+        Some(_) => Comparison::Inconclusive,
     }
 }
 
@@ -68,16 +67,16 @@ pub(crate) async fn compare(
         let members = members.borrow().clone();
         let mut others = Vec::new();
         for member in members.iter().filter(|member| member.node != me) {
-            if let Some(digest) = ask(&peers, member, index).await {
+            if let Some(digest) = fetch_digest(&peers, member, index).await {
                 others.push(digest);
             }
         }
-        match judge(ours, &others, members.len()) {
-            // Once all have answered, this index is done with.
+        match evaluate(ours, &others, members.len()) {
+            // Once all peers have responded, this index need not be compared again.
             Comparison::Agreed if others.len() + 1 == members.len() => compared = Some(index),
             Comparison::Agreed => {}
             Comparison::WeDiverged => faults.raise(Fault::Diverged { index }),
-            Comparison::SomebodyDiverged => tracing::error!(
+            Comparison::Inconclusive => tracing::error!(
                 index = index.0,
                 "replica states differ and no majority agrees; compare the digests in `quorate status`"
             ),
@@ -85,11 +84,11 @@ pub(crate) async fn compare(
     }
 }
 
-async fn ask(peers: &Peers, member: &Member, index: Index) -> Option<Digest> {
+async fn fetch_digest(peers: &Peers, member: &Member, index: Index) -> Option<Digest> {
     let peer = peers.get(member).ok()?;
     let mut client = peer.urgent();
     let call = client.digest(peer.request(wire::DigestRequest { index: index.0 }));
-    let response = timeout(ANSWER_TIMEOUT, call).await.ok()?.ok()?;
+    let response = timeout(RESPONSE_TIMEOUT, call).await.ok()?.ok()?;
     Some(Digest::from_be_bytes(
         response.into_inner().digest.as_ref().try_into().ok()?,
     ))
@@ -100,25 +99,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_wrong() {
+    fn a_replica_has_diverged_only_if_a_majority_agrees_against_it() {
         let (a, b, c) = (1, 2, 3);
         let cases: &[(&str, &[Digest], usize, Comparison)] = &[
-            ("nobody answers", &[], 3, Comparison::Agreed),
+            ("no peer responds", &[], 3, Comparison::Agreed),
             ("all agree", &[a, a], 3, Comparison::Agreed),
-            ("one other differs", &[a, b], 3, Comparison::SomebodyDiverged),
+            ("one other differs", &[a, b], 3, Comparison::Inconclusive),
             (
                 "one other differs, the third is silent",
                 &[b],
                 3,
-                Comparison::SomebodyDiverged,
+                Comparison::Inconclusive,
             ),
             ("both others agree against us", &[b, b], 3, Comparison::WeDiverged),
-            ("everybody differs", &[b, c], 3, Comparison::SomebodyDiverged),
+            ("all differ", &[b, c], 3, Comparison::Inconclusive),
             (
                 "two of five against us are no majority",
                 &[b, b, a, a],
                 5,
-                Comparison::SomebodyDiverged,
+                Comparison::Inconclusive,
             ),
             (
                 "three of five against us",
@@ -128,7 +127,7 @@ mod tests {
             ),
         ];
         for (name, others, members, want) in cases {
-            assert_eq!(judge(a, others, *members), *want, "{name}");
+            assert_eq!(evaluate(a, others, *members), *want, "{name}");
         }
     }
 }

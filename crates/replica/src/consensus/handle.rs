@@ -17,13 +17,16 @@ use super::failover::observations::Observations;
 use super::failover::transfer::Transfers;
 use super::liveness::peer_table::PeerTable;
 use super::membership::MemberError;
+use super::membership::copy_check::CopyCheck;
 use super::membership::plan::View;
 use super::raft::membership::{decided, effective, is_majority};
 use super::raft::types::{LogId, Raft, TypeConfig, Vote, leader_term_of, position};
+use super::raft::workarounds::disk_waits::DiskWaits;
+use super::raft::workarounds::snapshot_install::Installs;
 use super::raft::workarounds::submit::{Submitted, submit};
 use super::term::{LeaderTerm, Succession};
 use super::transport::client::Peers;
-use crate::base::fault::Fault;
+use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::Role;
 use crate::state::digests::Digests;
 
@@ -45,9 +48,13 @@ pub(crate) struct Consensus {
     pub(crate) succession: watch::Receiver<Option<Succession>>,
     pub(super) raft: Raft,
     pub(super) store: Arc<dyn Store>,
+    pub(super) disk_waits: DiskWaits,
+    pub(super) installs: Installs,
     /// The newest leader term whose first entry is applied here.
     pub(super) applied_term: watch::Receiver<Option<LeaderTerm>>,
     pub(super) crash_reports: mpsc::Sender<DownReport>,
+    pub(super) copy_check: CopyCheck,
+    pub(super) faults: Faults,
 }
 
 /// When a majority last acknowledged this leader.
@@ -62,7 +69,7 @@ pub(crate) enum Unconfirmed {
     Stopped,
 }
 
-/// How far the log has come.
+/// The indexes of the log and its replication.
 pub(crate) struct LogProgress {
     pub(crate) purged: Option<Index>,
     pub(crate) snapshot: Option<Index>,
@@ -85,6 +92,7 @@ pub(crate) struct LatestMembers {
 impl Consensus {
     /// Waits until Raft has appended or rejected `entries`, but not for the commit.
     pub(crate) async fn submit(&self, entries: Vec<Bytes>) -> Submitted {
+        self.store.room().await;
         submit(&self.raft, entries).await
     }
 
@@ -92,8 +100,8 @@ impl Consensus {
         QuorumAck(self.raft.data_metrics().borrow_watched().last_quorum_acked)
     }
 
-    /// Waits for an acknowledgement later than `before`, or until Raft stops. A new leader accepts proposals from its first
-    /// acknowledgement on, before its first entry is committed.
+    /// Waits for an acknowledgement later than `before`, or until Raft stops. A new leader accepts proposals
+    /// from its first acknowledgement on, before its first entry is committed.
     pub(crate) async fn quorum_ack_after(&self, before: QuorumAck) {
         let mut data = self.raft.data_metrics();
         while data.borrow_and_update().last_quorum_acked <= before.0 {
@@ -103,8 +111,8 @@ impl Consensus {
         }
     }
 
-    /// Confirms the leadership with a round of heartbeats, and waits until the commit index is applied. Returns the term
-    /// and that index.
+    /// Confirms the leadership with a round of heartbeats, and waits until the commit index is applied.
+    /// Returns the term and that index.
     pub(crate) async fn read_index(&self) -> Result<(Term, Index), Unconfirmed> {
         loop {
             let serving = *self.applied_term.borrow();
@@ -114,8 +122,9 @@ impl Consensus {
                 RaftError::APIError(_) => Unconfirmed::NoQuorum,
                 RaftError::Fatal(_) => Unconfirmed::Stopped,
             })?;
-            // Until the leader's first entry is applied, `workarounds::voter_log` responds on behalf of voters, so an
-            // earlier round proves nothing. That entry is applied by now, so one more round is enough.
+            // Until the leader's first entry is applied, `workarounds::voter_log` responds on behalf of
+            // voters, so an earlier round proves nothing. That entry is applied by now, so one more round is
+            // enough.
             let leader = LeaderTerm::of(read.committed_leader_id());
             if serving == Some(leader) {
                 return Ok((leader.term, Index(read.index())));
@@ -123,16 +132,16 @@ impl Consensus {
         }
     }
 
-    /// The last committed entry, if this replica leads, has committed an entry of its own term, and forms a majority with
-    /// `follower`.
+    /// The last committed entry, if this replica leads, has committed an entry of its own term, and forms a
+    /// majority with `follower`.
     pub(crate) async fn committed_with(&self, follower: NodeId) -> Option<Position> {
         let me = self.me;
         let committed = self.raft.with_raft_state(move |state| {
-            let leads = state.server_state == ServerState::Leader;
-            // Followers may already have received the second.
+            let is_leader = state.server_state == ServerState::Leader;
+            // Followers may already have been sent `cluster_committed`, so take the later of the two.
             let committed = state.local_committed().max(state.cluster_committed()).copied();
             let voters = state.membership_state.effective().membership().get_joint_config();
-            leads.then(|| begun(me, state.vote_ref(), committed))??;
+            is_leader.then(|| established_term(me, state.vote_ref(), committed))??;
             committed.filter(|_| is_majority(voters, |voter| [me, follower].contains(voter)))
         });
         Some(position(&committed.await.ok()??))
@@ -197,7 +206,8 @@ impl Consensus {
         }
     }
 
-    /// Commits one change. A change of voters goes through a joint configuration, and removed voters leave the cluster.
+    /// Commits one change. A change of voters goes through a joint configuration, and removed voters leave
+    /// the cluster.
     pub(crate) async fn change_membership(&self, edit: MembershipEdit) -> Result<(), MemberError> {
         match self.raft.change_membership(edit, false).await {
             Ok(_) => Ok(()),
@@ -250,12 +260,12 @@ impl Consensus {
         committed.saturating_sub(index(&metrics.last_applied))
     }
 
-    /// The peer address of the leader, if that is another replica which has been heard since this one started and is not
-    /// known to have crashed.
+    /// The peer address of the leader, if that is another replica which has been heard since this one started
+    /// and is not known to have crashed.
     pub(crate) fn leader_peer_address(&self) -> Option<String> {
         let term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote)?;
-        let leads = self.observed.run_of(term).is_some() && !self.observed.leader_is_dead(term);
-        if !leads || term.leader == self.me {
+        let is_leader = self.observed.boot_of(term).is_some() && !self.observed.leader_is_dead(term);
+        if !is_leader || term.leader == self.me {
             return None;
         }
         Some(self.member(term.leader)?.peer_address)
@@ -282,8 +292,9 @@ impl Consensus {
     }
 }
 
-/// The leader term of `me`, once it has committed an entry of its own: only then does it know what earlier leaders had committed.
-fn begun(me: NodeId, vote: &Vote, committed: Option<LogId>) -> Option<LeaderTerm> {
+/// The leader term of `me`, once it has committed an entry of its own. Only then does it know what earlier
+/// leaders committed.
+fn established_term(me: NodeId, vote: &Vote, committed: Option<LogId>) -> Option<LeaderTerm> {
     let last = LeaderTerm::of(committed?.committed_leader_id());
     leader_term_of(vote).filter(|leader_term| leader_term.leader == me && *leader_term == last)
 }
@@ -294,7 +305,7 @@ mod tests {
     use crate::consensus::raft::types::{LeaderId, vote};
 
     #[test]
-    fn who_knows_what_is_committed() {
+    fn a_leader_is_established_once_it_commits_its_own_entry() {
         let me = NodeId(1);
         let at = |term, node| {
             let leader = LeaderId {
@@ -312,7 +323,7 @@ mod tests {
             ("another leads", vote(Term(4), NodeId(2), true), at(4, 2), false),
         ];
         for (name, vote, committed, want) in cases {
-            assert_eq!(begun(me, &vote, committed).is_some(), want, "{name}");
+            assert_eq!(established_term(me, &vote, committed).is_some(), want, "{name}");
         }
     }
 }

@@ -4,24 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::errors::Fatal;
+use openraft::raft::AppendEntriesRequest;
 use quorate_types::{BootId, NodeId};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Status, Streaming};
 
 use super::failover::crash::DownReport;
 use super::failover::observations::Observations;
-use super::failover::vote_gate::{self, Judgement};
+use super::failover::vote_gate::{self, VoteDecision};
 use super::handle::Consensus;
 use super::liveness::peer_table::OpenConnection;
 use super::raft::membership::name_of;
 use super::raft::types::{TypeConfig, current_vote, leader_term_of};
+use super::raft::workarounds::heartbeats;
 use super::transport::caller::Caller;
 use super::transport::{convert, snapshot, wire};
 
-/// How long a voter waits for its own evidence when a candidate asks to bypass the lease. The crash or the leader's
-/// transfer may become known here just after the candidate's request arrives.
+/// How long a voter waits for its own evidence when a candidate asks to bypass the lease. The crash or the
+/// leader's transfer may become known here just after the candidate's request arrives.
 const EVIDENCE_TIMEOUT: Duration = Duration::from_millis(25);
 
 impl Consensus {
@@ -32,7 +34,24 @@ impl Consensus {
     ) -> BoxStream<'static, Result<wire::AppendResponse, Status>> {
         let open = self.peer_table.open(caller.boot);
         let requests = appends(requests, Arc::clone(&self.observed), caller.boot, open);
-        let responses = self.raft.stream_append(requests);
+        let (raft, store, installs) = (self.raft.clone(), Arc::clone(&self.store), self.installs.clone());
+        // The first request shows the kind of the stream.
+        let responses = Box::pin(requests.fuse()).into_future().map(move |(first, rest)| {
+            let is_heartbeat = first.as_ref().is_some_and(|first| first.is_heartbeat);
+            let requests = stream::iter(first).chain(rest).map(|append| append.request);
+            if is_heartbeat {
+                return heartbeats::respond(raft, store, installs, requests).boxed();
+            }
+            let requests = requests.then(move |request| {
+                let installs = installs.clone();
+                async move {
+                    installs.finished().await;
+                    request
+                }
+            });
+            raft.stream_append(requests).boxed()
+        });
+        let responses = responses.flatten_stream();
         Box::pin(responses.map(|response| response.map(convert::to_append_result).map_err(stopped)))
     }
 
@@ -46,8 +65,8 @@ impl Consensus {
             .check_candidate(candidate, request.leadership_transfer)
             .await?
         {
-            Judgement::Refuse => self.reject_vote().await,
-            Judgement::Pass { bypass_lease } => {
+            VoteDecision::Reject => self.reject_vote().await,
+            VoteDecision::Pass { bypass_lease } => {
                 request.leadership_transfer = bypass_lease;
                 let response = self.raft.vote(request).await;
                 let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -60,13 +79,18 @@ impl Consensus {
         &self,
         request: wire::VoteRequest,
     ) -> Result<wire::VoteResponse, Status> {
+        let response = self.disk_waits.unless_waiting(self.pre_vote(request)).await;
+        response.unwrap_or_else(|| Err(Status::unavailable("this replica is waiting for its disk")))
+    }
+
+    async fn pre_vote(&self, request: wire::VoteRequest) -> Result<wire::VoteResponse, Status> {
         let request = convert::from_vote_request(request)?;
         match self
             .check_candidate(request.vote.leader_id.node_id, false)
             .await?
         {
-            Judgement::Refuse => self.reject_vote().await,
-            Judgement::Pass { .. } => {
+            VoteDecision::Reject => self.reject_vote().await,
+            VoteDecision::Pass { .. } => {
                 let response = self.raft.pre_vote(request).await;
                 let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
                 Ok(convert::to_vote_response(&response))
@@ -124,22 +148,22 @@ impl Consensus {
         chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<wire::InstallSnapshotResponse, Status> {
         let _open = self.peer_table.open(caller.boot);
-        let vote = snapshot::receive(&self.raft, &self.store, chunks).await?;
+        let vote = snapshot::receive(&self.raft, &self.store, &self.installs, chunks).await?;
         Ok(wire::InstallSnapshotResponse {
             vote: Some(convert::to_vote(&vote)),
         })
     }
 
     /// Applies the vote gate, after a short wait for evidence that may be on its way.
-    async fn check_candidate(&self, candidate: NodeId, asks_bypass: bool) -> Result<Judgement, Status> {
+    async fn check_candidate(&self, candidate: NodeId, asks_bypass: bool) -> Result<VoteDecision, Status> {
         let deadline = Instant::now() + EVIDENCE_TIMEOUT;
         let mut changes = self.observed.subscribe();
         loop {
             let follows = leader_term_of(&current_vote(&self.raft).await.map_err(stopped)?);
-            let knowledge = self.observed.knowledge(follows);
-            let settled = !asks_bypass || follows.is_none() || vote_gate::knows_better(&knowledge, candidate);
+            let voter = self.observed.voter_state(follows);
+            let settled = !asks_bypass || follows.is_none() || vote_gate::may_bypass_lease(&voter, candidate);
             if settled || timeout_at(deadline, changes.changed()).await.is_err() {
-                return Ok(vote_gate::judge(&knowledge, candidate, asks_bypass));
+                return Ok(vote_gate::decide(&voter, candidate, asks_bypass));
             }
         }
     }
@@ -159,15 +183,21 @@ fn stopped(fatal: Fatal<TypeConfig>) -> Status {
     Status::unavailable(format!("this replica has stopped: {fatal}"))
 }
 
-/// The requests of one append stream, as openraft takes them. A malformed one ends the stream: the sender starts anew.
+struct Append {
+    request: AppendEntriesRequest<TypeConfig>,
+    is_heartbeat: bool,
+}
+
+/// Converts the requests of an append stream for openraft. A malformed one ends the stream, and the sender
+/// opens another.
 fn appends(
     requests: Streaming<wire::AppendRequest>,
     observed: Arc<Observations>,
     boot: BootId,
     open: OpenConnection,
-) -> impl Stream<Item = openraft::raft::AppendEntriesRequest<TypeConfig>> + Send + 'static {
+) -> impl Stream<Item = Append> + Send + 'static {
     // The guard lives as long as the stream: see `PeerTable::open`.
-    futures_util::stream::unfold(
+    stream::unfold(
         (requests, observed, open),
         move |(mut requests, observed, open)| async move {
             let request = match requests.message().await {
@@ -178,16 +208,23 @@ fn appends(
                     return None;
                 }
             };
+            let is_heartbeat = request.heartbeat;
             match convert::from_append(request) {
                 Ok(request) => {
                     if let Some(leader_term) = leader_term_of(&request.vote) {
                         observed.leader_committed(request.leader_commit.map_or(0, |last| last.index()));
-                        observed.leader_runs(leader_term, boot);
+                        observed.record_append(leader_term, boot);
                         if let Some(until) = observed.bound_until(leader_term) {
                             tokio::time::sleep_until(until).await;
                         }
                     }
-                    Some((request, (requests, observed, open)))
+                    Some((
+                        Append {
+                            request,
+                            is_heartbeat,
+                        },
+                        (requests, observed, open),
+                    ))
                 }
                 Err(status) => {
                     tracing::warn!(%status, "a peer sent an append request that cannot be decoded");

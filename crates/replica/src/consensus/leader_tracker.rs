@@ -1,8 +1,9 @@
 //! Derives [`Leadership`] and the member list from Raft's state, and records each leader change.
 //!
-//! It never names a leader that is known to have crashed, nor one that has not been heard since this replica started:
-//! the vote on disk may be for a leader that died long ago. `serving` becomes true once this replica leads and has applied
-//! the first entry of its term, so that its state includes all that earlier leaders acknowledged.
+//! It never names a leader that is known to have crashed, nor one that has not been heard since this replica
+//! started: the vote on disk may be for a leader that died long ago. `serving` becomes true once this replica
+//! leads and has applied the first entry of its term, so that its state includes all that earlier leaders
+//! acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(crate) struct LeadershipTask {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,
     pub(crate) observed: Arc<Observations>,
-    /// True while this replica leads and no majority answers it.
+    /// True while this replica leads but cannot reach a majority.
     pub(crate) isolated: watch::Receiver<bool>,
     pub(crate) timeline: Arc<Timeline>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -38,7 +39,7 @@ pub(crate) struct LeadershipTask {
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) members: watch::Sender<Vec<Member>>,
     pub(crate) last_change: watch::Sender<Option<LeaderChange>>,
-    /// This replica takes part in the forming of the group: the first leader that it sees is the group's first.
+    /// This replica is forming the cluster, so the first leader that it sees is the cluster's first.
     pub(crate) forming: bool,
 }
 
@@ -50,28 +51,35 @@ impl LeadershipTask {
         let mut leaderless_since = Some(Instant::now());
         let mut known: Option<LeaderTerm> = None;
         let mut voters = Vec::new();
+        let mut has_joined = false;
         loop {
-            let (now, members, votes) = {
+            let (now, members, new_voters) = {
                 let server = raft.borrow_and_update();
                 let alive = leader_term_of(&server.vote).filter(|leader_term| {
-                    let is_met =
-                        leader_term.leader == self.me || self.observed.run_of(*leader_term).is_some();
+                    let has_appended =
+                        leader_term.leader == self.me || self.observed.boot_of(*leader_term).is_some();
                     server.current_leader == Some(leader_term.leader)
-                        && is_met
+                        && has_appended
                         && !self.observed.leader_is_dead(*leader_term)
                 });
                 let membership = server.membership_config.membership();
-                let members: Vec<Member> = membership.nodes().map(|(_, member)| member.clone()).collect();
+                // A new member replays memberships from before it joined. It must not dial their addresses,
+                // which belong to another cluster after a recovery or a fork.
+                has_joined |= membership.get_node(&self.me).is_some();
+                let nodes = membership.nodes().filter(|_| has_joined);
+                let members: Vec<Member> = nodes.map(|(_, member)| member.clone()).collect();
                 let leads = server.state == ServerState::Leader && !*self.isolated.borrow_and_update();
                 let is_me = leads && alive.is_some_and(|leader_term| leader_term.leader == self.me);
-                let chosen = || {
+                let presumed = || {
                     let (handed_over, died) = (self.observed.transfer_by(self.me), self.observed.failed());
-                    chosen(self.me, &server.vote, membership, handed_over, died)
+                    // The vote outlasts a candidate that crashes before it leads.
+                    presumed_leader(self.me, &server.vote, membership, handed_over, died)
+                        .filter(|candidate| self.observed.is_linked(candidate.leader))
                 };
                 (
                     self.view(
                         Term(server.vote.leader_id.term),
-                        alive.or_else(chosen),
+                        alive.or_else(presumed),
                         is_me,
                         &members,
                     ),
@@ -85,28 +93,28 @@ impl LeadershipTask {
             if now.serving {
                 self.timeline.mark(Step::FirstCommit);
             }
-            // Who begins to vote, or ceases to, changes the members as well: whoever shows them has to look again.
-            let revoted = std::mem::replace(&mut voters, votes.clone()) != votes;
+            // Notify subscribers when only the voters change too, because they may show who votes.
+            let voters_changed = std::mem::replace(&mut voters, new_voters.clone()) != new_voters;
             self.members
-                .send_if_modified(|old| std::mem::replace(old, members.clone()) != members || revoted);
-            // A leader counts once it is settled: our own leadership when we serve, another's as soon as we know.
+                .send_if_modified(|old| std::mem::replace(old, members.clone()) != members || voters_changed);
+            // This replica counts as the leader once it serves, and another replica as soon as it is known.
             let settled = now.leader.as_ref().filter(|_| !now.is_me || now.serving);
             let settled = settled.map(|leader| LeaderTerm {
                 term: now.term,
                 leader: leader.node,
             });
-            // Before it is published: whoever has waited for a leader may ask at once how it came to be one.
+            // Record the change before publishing the leader, because a waiter may read it at once.
             let change = match settled > known {
                 true => {
                     let took = leaderless_since.map(|since| since.elapsed()).unwrap_or_default();
-                    self.note(std::mem::replace(&mut known, settled), settled, took)
+                    self.record_change(std::mem::replace(&mut known, settled), settled, took)
                 }
                 false => None,
             };
             self.leadership
                 .send_if_modified(|old| std::mem::replace(old, now.clone()) != now);
             if let Some(change) = change {
-                self.tell(&change);
+                self.log_change(&change);
             }
             if settled.is_some() {
                 leaderless_since = None;
@@ -145,8 +153,13 @@ impl LeadershipTask {
         }
     }
 
-    /// Notes how a new leader came to be one, and gives it; `None` when nothing has changed.
-    fn note(&self, old: Option<LeaderTerm>, new: Option<LeaderTerm>, took: Duration) -> Option<LeaderChange> {
+    /// Records a leader change and returns it, or `None` if the leader has not changed.
+    fn record_change(
+        &self,
+        old: Option<LeaderTerm>,
+        new: Option<LeaderTerm>,
+        took: Duration,
+    ) -> Option<LeaderChange> {
         let steps = self.timeline.steps();
         self.timeline.clear();
         let new = new?;
@@ -162,8 +175,8 @@ impl LeadershipTask {
         Some(change)
     }
 
-    /// Counts and logs it.
-    fn tell(&self, change: &LeaderChange) {
+    /// Counts and logs a leader change.
+    fn log_change(&self, change: &LeaderChange) {
         self.metrics.leader_changed(change.reason);
         tracing::info!(
             term = change.term.0,
@@ -175,7 +188,7 @@ impl LeadershipTask {
         );
     }
 
-    /// `None` when this replica has just started and finds a leader in place: nothing has changed then.
+    /// `None` if this replica has just started and found an existing leader, which is not a change.
     fn reason(&self, old: Option<LeaderTerm>, new: LeaderTerm) -> Option<ChangeReason> {
         let Some(old) = old else {
             return self.forming.then_some(ChangeReason::Formation);
@@ -189,10 +202,13 @@ impl LeadershipTask {
     }
 }
 
-/// Whom this replica, `me`, has made the leader by voting for it, from its `vote`, its own last transfer and the last leader that `died`. In a group of up
-/// to three a candidate and one other voter are a majority, so clients can be sent there a round trip before the new leader is heard, which holds
-/// their calls until it serves. Only after a transfer to it, and a death: otherwise candidates may still be many.
-fn chosen(
+/// The candidate that this replica's `vote` has made the leader, if any.
+///
+/// With up to three voters, a candidate and one other voter are a majority. Clients can then be redirected a
+/// round trip before the new leader is heard, and it holds their requests until it serves. This applies only
+/// after this replica's own transfer to the candidate (`handed_over`), or after a leader has failed (`died`).
+/// Otherwise there may be several candidates.
+fn presumed_leader(
     me: NodeId,
     vote: &Vote,
     membership: &Membership,
@@ -200,18 +216,19 @@ fn chosen(
     died: Option<LeaderTerm>,
 ) -> Option<LeaderTerm> {
     let candidate = LeaderTerm::of(&vote.leader_id);
-    let is_heir = handed_over.is_some_and(|(from, to)| candidate.leader == to && candidate.term > from.term);
-    let follows_a_death =
+    let is_transfer_target =
+        handed_over.is_some_and(|(from, to)| candidate.leader == to && candidate.term > from.term);
+    let follows_a_crash =
         died.is_some_and(|dead| candidate.leader != dead.leader && candidate.term > dead.term);
     let [voters] = &membership.get_joint_config()[..] else {
         return None;
     };
-    let is_enough = voters.len() <= 3 && voters.contains(&me) && voters.contains(&candidate.leader);
-    let is_chosen = !vote.committed && candidate.leader != me && (is_heir || follows_a_death);
-    (is_chosen && is_enough).then_some(candidate)
+    let is_majority = voters.len() <= 3 && voters.contains(&me) && voters.contains(&candidate.leader);
+    let is_presumed = !vote.committed && candidate.leader != me && (is_transfer_target || follows_a_crash);
+    (is_presumed && is_majority).then_some(candidate)
 }
 
-/// Why `new` leads after `old`, from whom `old` handed over to, if it did, and the last death.
+/// Why `new` replaced `old`, given the target of `old`'s transfer, if any, and the last leader that crashed.
 fn reason(
     old: LeaderTerm,
     new: LeaderTerm,
@@ -221,7 +238,7 @@ fn reason(
     match handed_to {
         Some(to) if to == new.leader => ChangeReason::Transfer,
         _ if died == Some(old) => ChangeReason::Crash,
-        // A slow follower was asked first and wins while the leader already asks the next one.
+        // A slow first target won after the leader had moved on to the next one.
         Some(_) => ChangeReason::Transfer,
         None => ChangeReason::Timeout,
     }
@@ -233,7 +250,7 @@ mod tests {
 
     use quorate_types::{Incarnation, MemberName};
 
-    use super::{ChangeReason, LeaderTerm, Member, Membership, NodeId, Term, chosen, reason};
+    use super::{ChangeReason, LeaderTerm, Member, Membership, NodeId, Term, presumed_leader, reason};
     use crate::consensus::raft::types::vote;
 
     fn leader_term(term: u64, leader: u64) -> LeaderTerm {
@@ -243,7 +260,7 @@ mod tests {
         }
     }
 
-    /// A group that changes from one set of voters to another, or has one set.
+    /// A membership with one voter set, or a joint one with two.
     fn voters(sets: &[&[u64]]) -> Membership {
         let sets: Vec<BTreeSet<NodeId>> = sets
             .iter()
@@ -263,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_handed_the_lead_has_it_with_the_old_leaders_vote() {
+    fn a_transfer_target_leads_once_it_has_the_old_leaders_vote() {
         let (three, five): (&[&[u64]], &[&[u64]]) = (&[&[1, 2, 3]], &[&[1, 2, 3, 4, 5]]);
         let handed = Some((leader_term(6, 1), NodeId(2)));
         type Case<'a> = (
@@ -282,12 +299,18 @@ mod tests {
                 true,
             ),
             ("of two", &[&[1, 2]], (7, 2, false), handed, true),
-            ("it has told us already", three, (7, 2, true), handed, false),
+            (
+                "the vote is already committed",
+                three,
+                (7, 2, true),
+                handed,
+                false,
+            ),
             ("we still lead", three, (6, 1, true), handed, false),
-            ("another one stands", three, (7, 3, false), handed, false),
+            ("another candidate", three, (7, 3, false), handed, false),
             ("five need a third vote", five, (7, 2, false), handed, false),
             (
-                "so may a changing group",
+                "so may a joint configuration",
                 &[&[1, 2, 3], &[2, 3, 4]],
                 (7, 2, false),
                 handed,
@@ -300,7 +323,7 @@ mod tests {
                 handed,
                 false,
             ),
-            ("nobody was asked to", three, (7, 2, false), None, false),
+            ("no transfer", three, (7, 2, false), None, false),
             (
                 "a later term of ours",
                 three,
@@ -311,13 +334,13 @@ mod tests {
         ];
         for (name, sets, (term, node, is_committed), transfer, want) in cases {
             let vote = vote(Term(*term), NodeId(*node), *is_committed);
-            let got = chosen(NodeId(1), &vote, &voters(sets), *transfer, None);
+            let got = presumed_leader(NodeId(1), &vote, &voters(sets), *transfer, None);
             assert_eq!(got, want.then_some(leader_term(*term, *node)), "{name}");
         }
     }
 
     #[test]
-    fn whoever_has_our_vote_leads_after_a_death() {
+    fn after_a_crash_the_candidate_with_our_vote_leads() {
         let (three, five): (&[&[u64]], &[&[u64]]) = (&[&[1, 2, 3]], &[&[1, 2, 3, 4, 5]]);
         let dead = Some(leader_term(6, 3));
         type Case<'a> = (
@@ -339,24 +362,24 @@ mod tests {
                 false,
             ),
             (
-                "the dead one is back, and stands",
+                "the crashed leader is back and campaigns",
                 three,
                 (7, 3, false),
                 dead,
                 false,
             ),
             ("the vote is from before", three, (5, 2, false), dead, false),
-            ("nobody died", three, (7, 2, false), None, false),
+            ("no crash", three, (7, 2, false), None, false),
         ];
         for (name, sets, (term, node, is_committed), died, want) in cases {
             let vote = vote(Term(*term), NodeId(*node), *is_committed);
-            let got = chosen(NodeId(1), &vote, &voters(sets), None, *died);
+            let got = presumed_leader(NodeId(1), &vote, &voters(sets), None, *died);
             assert_eq!(got, want.then_some(leader_term(*term, *node)), "{name}");
         }
     }
 
     #[test]
-    fn the_reason_is_what_became_of_the_old_leader() {
+    fn the_reason_depends_on_how_the_old_leader_ended() {
         let (older, old, new) = (leader_term(1, 3), leader_term(2, 1), leader_term(3, 2));
         let cases = [
             ("nothing was seen", None, None, ChangeReason::Timeout),
@@ -371,7 +394,7 @@ mod tests {
                 ChangeReason::Transfer,
             ),
             (
-                "it died before anybody took over",
+                "it died before another took over",
                 Some(3),
                 Some(old),
                 ChangeReason::Crash,

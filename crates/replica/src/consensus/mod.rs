@@ -1,8 +1,9 @@
 //! The consensus layer: a replicated log with a leader. Only this layer uses openraft.
 //!
-//! [`Setup`] starts it, and the higher layers call it through [`Consensus`]. They also send their own calls over
-//! [`transport`], and use the rules of [`membership`].
+//! [`Setup`] starts it, and the higher layers call it through [`Consensus`]. They also send their own calls
+//! over [`transport`], and use the rules of [`membership`].
 
+mod copies;
 mod divergence;
 pub(crate) mod failover;
 mod handle;

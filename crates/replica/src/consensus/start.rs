@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 use super::divergence;
 use super::failover::crash::{CrashElection, DownReport};
 use super::failover::detector::FailureDetector;
+use super::failover::disk_check::DiskCheck;
 use super::failover::observations::Observations;
-use super::failover::self_check::SelfCheck;
+use super::failover::quorum_check::QuorumCheck;
 use super::failover::timeline::Timeline;
 use super::failover::transfer::TransferTask;
 use super::handle::Consensus;
@@ -23,12 +24,15 @@ use super::liveness::Identity;
 use super::liveness::links::Links;
 use super::liveness::locator::Locator;
 use super::liveness::peer_table::PeerTable;
+use super::membership::copy_check::{CopyCheck, CopyCheckTask};
 use super::membership::removed::Removed;
 use super::raft::config::config;
 use super::raft::log::RaftLog;
 use super::raft::state_machine::StateMachine;
 use super::raft::types::Raft;
+use super::raft::workarounds::disk_waits::DiskWaits;
 use super::raft::workarounds::log_size;
+use super::raft::workarounds::snapshot_install::Installs;
 use super::transport::caller::Caller;
 use super::transport::client::{PeerNetwork, Peers};
 use crate::base::config::SnapshotEvery;
@@ -40,7 +44,8 @@ use crate::base::tasks::TaskGroup;
 use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
 
-/// Crash reports that may wait for the election task. A further one is dropped, and the election timeout applies.
+/// Crash reports that may wait for the election task. A further one is dropped, and the election timeout
+/// applies.
 const CRASH_REPORTS_MAX: usize = 64;
 
 /// What consensus is started with.
@@ -49,6 +54,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) incarnation: Incarnation,
     /// This replica is forming the cluster, so the first leader that it sees is the cluster's first.
     pub(crate) forming: bool,
+    pub(crate) copy_check: CopyCheck,
     pub(crate) timing: Timing,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) peers_dns: Option<String>,
@@ -79,7 +85,13 @@ impl Setup<'_> {
             incarnation: self.incarnation,
         };
         let (applied_term_sender, applied_term) = watch::channel(None);
-        let peers = Peers::new(caller, Arc::clone(self.network), applied_term.clone());
+        let stored_indexes = Arc::clone(&self.peer_table.stored_indexes);
+        let peers = Peers::new(
+            caller,
+            Arc::clone(self.network),
+            stored_indexes,
+            applied_term.clone(),
+        );
         // Only a replica that has voted before can have promised a leader its lease.
         let silence = match self.store.log_state().vote {
             Some(_) if !self.forming => self.timing.election_max,
@@ -98,14 +110,21 @@ impl Setup<'_> {
         let raft_fault = |why: String| Fault::Raft { why };
         let config = config(self.identity.cluster, self.timing, self.snapshot);
         let config = Arc::new(config.map_err(|error| raft_fault(error.to_string()))?);
+        let disk_waits = DiskWaits::new(self.timing.election_max);
+        let replication_paused = watch::Sender::new(false);
         let network = PeerNetwork {
             peers: Arc::clone(&peers),
             members: self.members.subscribe(),
+            disk_waits: disk_waits.clone(),
+            replication_paused: replication_paused.subscribe(),
         };
-        let raft = Raft::new(me, config, network, RaftLog::new(Arc::clone(self.store)), state).await;
+        let log = RaftLog::new(me, Arc::clone(self.store), disk_waits.clone());
+        let raft = Raft::new(me, config, network, log, state).await;
         let raft = raft.map_err(|fatal| raft_fault(fatal.to_string()))?;
         let tasks = self.tasks;
-        tasks.spawn(log_size::run(raft.clone(), log_parts, tasks.stop()));
+        tasks.spawn(log_size::cut_by_bytes(raft.clone(), log_parts, tasks.stop()));
+        let keep = self.snapshot.keep;
+        tasks.spawn(log_size::cut_by_entries(raft.clone(), keep, tasks.stop()));
         tasks.spawn(watch_raft(raft.clone(), self.faults.clone(), tasks.stop()));
 
         let (transfers, transfer_task) = TransferTask::new(
@@ -130,10 +149,14 @@ impl Setup<'_> {
             succession,
             raft,
             store: Arc::clone(self.store),
+            disk_waits,
+            installs: Installs::default(),
             applied_term,
             crash_reports,
+            copy_check: self.copy_check.clone(),
+            faults: self.faults.clone(),
         };
-        self.start_failover(&consensus, isolated, reported);
+        self.start_failover(&consensus, isolated, replication_paused, reported);
         self.start_peer_checks(&consensus);
         Ok(consensus)
     }
@@ -143,6 +166,7 @@ impl Setup<'_> {
         &self,
         consensus: &Consensus,
         isolated: watch::Sender<bool>,
+        replication_paused: watch::Sender<bool>,
         reported: mpsc::Receiver<DownReport>,
     ) {
         let Consensus {
@@ -164,15 +188,22 @@ impl Setup<'_> {
             last_change: self.last_change.clone(),
         };
         self.tasks.spawn(tracker.run(self.tasks.stop()));
-        let self_check = SelfCheck {
+        let quorum_check = QuorumCheck {
+            raft: raft.clone(),
+            observed: Arc::clone(observed),
+            timing: self.timing,
+            replication_paused,
+            isolated,
+        };
+        self.tasks.spawn(quorum_check.run(self.tasks.stop()));
+        let disk_check = DiskCheck {
             raft: raft.clone(),
             store: Arc::clone(self.store),
             timing: self.timing,
             leadership: self.leadership.subscribe(),
             transfers: consensus.transfers.clone(),
-            isolated,
         };
-        self.tasks.spawn(self_check.run(self.tasks.stop()));
+        self.tasks.spawn(disk_check.run(self.tasks.stop()));
         let detector = FailureDetector {
             me: *me,
             raft: raft.clone(),
@@ -193,7 +224,8 @@ impl Setup<'_> {
         self.tasks.spawn(crash.run(reported, self.tasks.stop()));
     }
 
-    /// Starts the liveness links, and the checks for this replica's removal and for diverged state.
+    /// Starts the liveness links, and the checks for this replica's removal, for a copied directory and for
+    /// diverged state.
     fn start_peer_checks(&self, consensus: &Consensus) {
         let Consensus { me, raft, peers, .. } = consensus;
         let links = Links {
@@ -223,6 +255,14 @@ impl Setup<'_> {
             faults: self.faults.clone(),
         };
         self.tasks.spawn(removed.run(self.tasks.stop()));
+        let copy_check = CopyCheckTask {
+            check: self.copy_check.clone(),
+            raft: raft.clone(),
+            peers: Arc::clone(peers),
+            members: self.members.subscribe(),
+            faults: self.faults.clone(),
+        };
+        self.tasks.spawn(copy_check.run(self.tasks.stop()));
         self.tasks.spawn(divergence::compare(
             *me,
             Arc::clone(&consensus.digests),
@@ -234,9 +274,10 @@ impl Setup<'_> {
     }
 }
 
-/// Raises openraft's end, unless somebody asked for it.
+/// Raises a fault if openraft stops without being asked to.
 async fn watch_raft(raft: Raft, faults: Faults, stop: CancellationToken) {
-    // The metrics that rarely change: those that tell why it ended do so at every turn. Both end with openraft's task.
+    // Both metrics channels close with openraft's task. Wait on the one that rarely changes, and then read
+    // the error from the other.
     let mut server = raft.server_metrics();
     let ended = async { while server.changed().await.is_ok() {} };
     tokio::select! {

@@ -4,8 +4,8 @@ use std::fmt;
 
 use quorate_types::{NodeId, Term};
 
-/// A term and its leader. In openraft two candidates of one term are ordered by node id, so the term alone does not
-/// identify a leadership.
+/// A term and its leader. In openraft two candidates of one term are ordered by node id, so the term alone
+/// does not identify a leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LeaderTerm {
     pub(crate) term: Term,

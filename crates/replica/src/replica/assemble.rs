@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_host::Clock;
 use quorate_store::Identity as Directory;
+use quorate_types::BootId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -23,8 +24,9 @@ use crate::services::leases::lessor::Lessor;
 use crate::services::leases::sessions::Sessions;
 use crate::services::members::forward::MemberChanges;
 use crate::services::members::manager::MemberManagerTask;
+use crate::services::members::publisher::Publisher;
 use crate::services::roles::Roles;
-use crate::services::timestamps::{TimestampKeeper, Timestamps};
+use crate::services::timestamps::{TimestampOracle, Timestamps};
 use crate::services::{LeaderServices, compaction};
 use crate::state::applied::AppliedState;
 use crate::state::watch::WatchHub;
@@ -32,6 +34,7 @@ use crate::state::watch::WatchHub;
 /// Every task that this starts ends with `inner.work`.
 pub(super) fn assemble(
     identity: Directory,
+    boot: BootId,
     consensus: Consensus,
     applied_state: AppliedState,
     inner: &Shared,
@@ -83,9 +86,20 @@ pub(super) fn assemble(
         proposer: proposer.clone(),
         barrier: barrier.clone(),
         applied_state: applied_state.clone(),
+        etcd_membership: inner.config.etcd_membership,
     };
     let (member_manager, managing) = members_task.start(stop());
     work.spawn(managing);
+    let publisher = Publisher {
+        configured: inner.formation.own().clone(),
+        etcd_membership: inner.config.etcd_membership,
+        boot,
+        local: member_manager.clone(),
+        consensus: consensus.clone(),
+        members: members.clone(),
+        leadership: leadership.clone(),
+    };
+    work.spawn(publisher.run(stop()));
     let member_changes = MemberChanges {
         forwarder: forwarder.clone(),
         local: member_manager.clone(),
@@ -117,7 +131,7 @@ pub(super) fn assemble(
     };
     let timestamps = Timestamps {
         barrier: barrier.clone(),
-        keeper: Arc::new(TimestampKeeper::new(Arc::clone(clock))),
+        oracle: Arc::new(TimestampOracle::new(Arc::clone(clock))),
         leadership: leadership.clone(),
     };
     let (ids, id_task) = Ids::new(proposer.clone());
@@ -144,16 +158,16 @@ pub(super) fn assemble(
         succession: consensus.succession.clone(),
         leases: lessor,
         planning: inner.metrics.planning(),
-        timestamps: Arc::clone(&timestamps.keeper),
+        timestamps: Arc::clone(&timestamps.oracle),
     };
     work.spawn(services.run(leadership.clone(), stop()));
     if let Some(setting) = inner.config.compaction {
-        let versions = compaction::OfReplica {
+        let history = compaction::ReplicaHistory {
             applied_state: applied_state.clone(),
             proposer: proposer.clone(),
             leadership: leadership.clone(),
         };
-        work.spawn(compaction::run(setting, versions, stop()));
+        work.spawn(compaction::run(setting, history, stop()));
     }
 
     Group {

@@ -12,7 +12,7 @@ impl Replica {
     /// # Errors
     /// Same as [`Replica::read`].
     pub async fn backup(&self, deadline: Instant) -> Result<Backup, Unavailable> {
-        self.backed_up(false, deadline).await
+        self.take_backup(false, deadline).await
     }
 
     /// Like [`Replica::backup`], but on any replica: a follower first gets a read index from the leader.
@@ -20,10 +20,10 @@ impl Replica {
     /// # Errors
     /// Same as [`Replica::read_anywhere`].
     pub async fn backup_anywhere(&self, deadline: Instant) -> Result<Backup, Unavailable> {
-        self.backed_up(true, deadline).await
+        self.take_backup(true, deadline).await
     }
 
-    async fn backed_up(&self, anywhere: bool, deadline: Instant) -> Result<Backup, Unavailable> {
+    async fn take_backup(&self, anywhere: bool, deadline: Instant) -> Result<Backup, Unavailable> {
         let inner = self.inner();
         loop {
             let image = match anywhere {

@@ -1,8 +1,8 @@
 //! [`Replica`]: starting, the public methods, and stopping.
 //!
-//! [`Replica::start`] returns as soon as the replica responds to its peers. It forms or joins a cluster in the background,
-//! and requests fail as unavailable until then. A fault stops the replica; its owner learns of it from [`Replica::fault`]
-//! and should exit, so that the peers notice at once.
+//! [`Replica::start`] returns as soon as the replica responds to its peers. It forms or joins a cluster in
+//! the background, and requests fail as unavailable until then. A fault stops the replica; its owner learns
+//! of it from [`Replica::fault`] and should exit, so that the peers notice at once.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -27,7 +27,7 @@ use super::start::Start;
 use crate::base::config::{Listeners, ReplicaConfig, Surroundings};
 use crate::base::decided::Decided;
 use crate::base::fault::{Fault, Faults};
-use crate::base::leadership::Leadership;
+use crate::base::leadership::{Contact, Leadership};
 use crate::base::metrics::Metrics;
 use crate::base::tasks::TaskGroup;
 use crate::base::unavailable::Unavailable;
@@ -37,7 +37,7 @@ use crate::consensus::liveness::listener;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::{MemberChange, MemberError};
 use crate::requests::read_index::contact::LeaderContact;
-use crate::services::leases::kv::{Asked, KeeperNews, KvLeaseTime, LeaseRequest};
+use crate::services::leases::kv::{KeeperNews, KvLeaseTime, LeaseAction, LeaseRequest};
 use crate::services::leases::sessions::Sessions;
 use crate::services::members::forward::no_leader;
 use crate::services::roles::Roles;
@@ -45,12 +45,13 @@ use crate::services::timestamps::NoTimestamps;
 use crate::state::quota::KvSpace;
 use crate::state::watch::Watcher;
 
-/// How long a stopping leader tries to hand over before it stops all the same.
+/// How long a stopping leader tries to transfer leadership before it stops anyway.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A stopping leader goes on as a follower for so long after its successor's first commit. The clients move over just then, what they
-/// send needs a majority, and the end of a process takes processor and disk from whoever shares them: the p90
-/// of their gap was 15 ms with it and 18 to 23 without, on two cores (40 rounds each, twice).
-const STAYS_ON: Duration = Duration::from_millis(150);
+/// A stopping leader keeps running as a follower for this long after its successor's first commit. Clients
+/// are moving over then, their writes need a majority, and an exiting process takes CPU and disk from its
+/// neighbours. On two cores, the p90 of the clients' gap was 15 ms with this delay and 18 to 23 ms without
+/// (40 rounds each, twice).
+const LINGER_AFTER_TRANSFER: Duration = Duration::from_millis(150);
 
 /// A handle to a running replica. Cheap to clone.
 #[derive(Clone)]
@@ -76,7 +77,8 @@ impl Replica {
         listeners: Listeners,
         surroundings: Surroundings,
     ) -> BoxFuture<'static, Self> {
-        // The body of a public `async fn` is compiled in each crate that awaits it, and this one reaches all of Raft.
+        // The body of a public `async fn` is compiled in each crate that awaits it, and this one reaches all
+        // of Raft.
         Box::pin(Self::launch(config, store, listeners, surroundings))
     }
 
@@ -91,9 +93,8 @@ impl Replica {
         let formation = Formation::new(&config, facts.incarnation, facts.identity.as_ref(), boot);
         let others = config.listed.iter().filter(|listed| listed.name != config.name);
         let others = others.map(|listed| listed.liveness_address.as_str());
-        // The median of the few flushes that there are at a start: one hiccup must not slow down all elections until the next one.
-        let way = farthest(&*surroundings.network, others).await + store.stats().flush_p50;
-        let timing = config.profile.timing().stretched_for(way);
+        let round_trip = farthest(&*surroundings.network, others).await;
+        let timing = config.profile.timing().stretched_for(round_trip);
         let inner = Arc::new(Shared {
             timing,
             formation: Arc::clone(&formation),
@@ -107,6 +108,7 @@ impl Replica {
             last_change: watch::Sender::default(),
             reporter: Reporter::default(),
             auth_warnings: OnceLock::new(),
+            kv_watch_counter: OnceLock::new(),
             stopping: watch::Sender::new(false),
             work: TaskGroup::default(),
             liveness: TaskGroup::default(),
@@ -229,6 +231,26 @@ impl Replica {
         self.group()?.forwarder.propose(&command, deadline).await
     }
 
+    /// Like [`Self::propose_anywhere_bounded`], under the request id of a proxy, which may send the command
+    /// to several replicas. The id's client is registered on first use.
+    ///
+    /// # Errors
+    /// As [`Self::propose_anywhere`].
+    #[doc(hidden)]
+    pub fn propose_proxied<'a>(
+        &'a self,
+        command: &'a Command,
+        request: RequestId,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Outcome, Unavailable>> {
+        Box::pin(async move {
+            self.group()?
+                .forwarder
+                .propose_proxied(command, request, deadline)
+                .await
+        })
+    }
+
     /// Linearizable read on any replica: returns a state that includes every write acknowledged before this
     /// call. If there is no leader, waits for one until `deadline`.
     ///
@@ -276,12 +298,12 @@ impl Replica {
         lease: i64,
         deadline: Instant,
     ) -> Result<Option<KvLeaseTime>, Unavailable> {
-        let question = LeaseRequest {
+        let request = LeaseRequest {
             lease,
             connection,
-            asked: Asked::Renew,
+            action: LeaseAction::Renew,
         };
-        self.group()?.leases.ask(question, deadline).await
+        self.group()?.leases.ask(request, deadline).await
     }
 
     /// Reports an event on a lease holder's connection to the leader. If there is no leader, waits for one
@@ -291,8 +313,8 @@ impl Replica {
     /// # Errors
     /// [`Unavailable`]. It is safe to retry.
     pub async fn keeper_news(&self, news: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
-        let question = news.question();
-        self.group()?.leases.ask(question, deadline).await?;
+        let request = news.into_request();
+        self.group()?.leases.ask(request, deadline).await?;
         Ok(())
     }
 
@@ -312,12 +334,12 @@ impl Replica {
         lease: i64,
         deadline: Instant,
     ) -> Result<Option<KvLeaseTime>, Unavailable> {
-        let question = LeaseRequest {
+        let request = LeaseRequest {
             lease,
             connection: 0,
-            asked: Asked::Time,
+            action: LeaseAction::TimeToLive,
         };
-        self.group()?.leases.ask(question, deadline).await
+        self.group()?.leases.ask(request, deadline).await
     }
 
     /// Confirms with a majority that this replica was the leader at some point after this call began, and
@@ -374,7 +396,8 @@ impl Replica {
         self.group()?.hub.watch(from)
     }
 
-    /// Returns whether this replica's data directory belongs to a cluster, but its state is not loaded yet. Cheap once it is.
+    /// Returns whether this replica's data directory belongs to a cluster, but its state is not loaded yet.
+    /// Cheap once it is.
     #[must_use]
     pub fn is_loading(&self) -> bool {
         matches!(self.group(), Err(Unavailable::NotLeader { .. }))
@@ -389,7 +412,7 @@ impl Replica {
             if let Some(group) = self.inner.formation.group() {
                 return group.applied_state.subscribe_kv();
             }
-            // The last change comes when there is a group; the sender lives as long as this replica.
+            // The last change is sent when the group is set, and the sender lives as long as this replica.
             let _ = waiting.changed().await;
         }
     }
@@ -414,14 +437,20 @@ impl Replica {
         self.inner.contact.lost()
     }
 
+    /// Subscribes to how well this replica reaches a leader.
+    #[must_use]
+    pub fn contact(&self) -> watch::Receiver<Contact> {
+        self.inner.contact.state()
+    }
+
     /// Subscribes to the list of members. Subscribers are also notified when the set of voters changes.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Vec<Member>> {
         self.inner.members.subscribe()
     }
 
-    /// Returns the client addresses of the other members that are listed by host name, each with the IP address at which
-    /// this replica is connected to that member. DNS may still return an older one.
+    /// Returns the client addresses of the other members that are listed by host name, each with the IP
+    /// address at which this replica is connected to that member. DNS may still return an older one.
     #[must_use]
     pub fn client_ips(&self) -> Vec<(String, IpAddr)> {
         let locate = |member: &Member| {
@@ -538,13 +567,27 @@ impl Replica {
     /// # Errors
     /// The fault that stopped the replica.
     pub async fn ready(&self) -> Result<(), Arc<Fault>> {
+        self.wait_until(Self::is_ready).await
+    }
+
+    /// Like [`Self::ready`], but also returns on a learner that has caught up and waits for an operator to
+    /// promote it.
+    ///
+    /// # Errors
+    /// The fault that stopped the replica.
+    pub async fn started(&self) -> Result<(), Arc<Fault>> {
+        self.wait_until(|replica| replica.is_ready() || replica.awaits_promotion())
+            .await
+    }
+
+    async fn wait_until(&self, condition: fn(&Self) -> bool) -> Result<(), Arc<Fault>> {
         let mut fault = self.fault();
         let mut leadership = self.leadership();
         loop {
             if let Some(fault) = fault.borrow().clone() {
                 return Err(fault);
             }
-            if self.is_ready() {
+            if condition(self) {
                 return Ok(());
             }
             tokio::select! {
@@ -574,14 +617,14 @@ impl Replica {
                         )
                         .await;
                     }
-                    tokio::time::sleep(STAYS_ON).await;
+                    tokio::time::sleep(LINGER_AFTER_TRANSFER).await;
                 }
                 Err(TransferError::NobodyElse) => {
                     return tracing::info!(
                         "no other voter can be reached; stopping without a leadership transfer"
                     );
                 }
-                // Somebody else has just taken over.
+                // Another replica has just taken over.
                 Err(TransferError::NotLeader) => return,
                 Err(error) => {
                     return tracing::warn!(%error, "the leadership transfer failed; stopping anyway");

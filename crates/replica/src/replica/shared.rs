@@ -35,9 +35,11 @@ pub(crate) struct Shared {
     pub(crate) reporter: Reporter,
     /// Shown in the status while authentication is on.
     pub(crate) auth_warnings: OnceLock<Vec<String>>,
-    /// Readiness is off: the replica is about to stop.
+    /// Counts the etcd watches on this replica, for the metrics.
+    pub(crate) kv_watch_counter: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
+    /// True once the replica is about to stop, and so is no longer ready.
     pub(crate) stopping: watch::Sender<bool>,
-    /// Tasks that work for clients and for the group.
+    /// All tasks except the liveness listener.
     pub(crate) work: TaskGroup,
     /// The liveness listener, which outlives everything.
     pub(crate) liveness: TaskGroup,

@@ -1,6 +1,7 @@
 //! Forms or joins a cluster, and then starts all layers.
 //!
-//! The identity is on disk before any peer learns of it. Any failure here is a fault, which stops the replica.
+//! The identity is on disk before any peer learns of it. Any failure here is a fault, which stops the
+//! replica.
 
 use std::sync::Arc;
 
@@ -9,13 +10,15 @@ use quorate_types::BootId;
 use tokio::sync::watch;
 
 use super::assemble::assemble;
-use super::formation::Place;
+use super::formation::Placement;
+use super::formation::copy_gate::CopyGate;
 use super::formation::first_entry::{begin_log, first_candidate};
 use super::shared::Shared;
 use crate::base::config::Surroundings;
 use crate::base::fault::Fault;
 use crate::consensus::Setup;
 use crate::consensus::liveness::Identity;
+use crate::consensus::membership::copy_check::CopyCheck;
 use crate::state::applied::AppliedState;
 
 /// The background task that makes a replica a member.
@@ -27,7 +30,7 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// Finds the group and becomes part of it; a failure stops the replica.
+    /// Forms or joins a cluster. A failure stops the replica.
     pub(crate) async fn run(self) {
         let faults = self.inner.faults.clone();
         if let Err(fault) = self.form().await {
@@ -37,25 +40,24 @@ impl Start {
 
     async fn form(self) -> Result<(), Fault> {
         let store = &self.inner.store;
-        let place = self
+        let placement = self
             .inner
             .formation
-            .find_place(&**store, &self.surroundings.network)
+            .find_placement(&**store, &self.surroundings.network)
             .await?;
         if store.facts().identity.is_none() {
             store
-                .save_identity(place.directory.clone())
+                .save_identity(placement.directory.clone())
                 .await
                 .map_err(Fault::Store)?;
-            self.inner.formation.belongs_to(place.directory.cluster);
+            self.inner.formation.belongs_to(placement.directory.cluster);
         }
         let identity = Identity {
-            cluster: place.directory.cluster,
-            node: place.directory.node,
+            cluster: placement.directory.cluster,
+            node: placement.directory.node,
             boot: self.boot,
             feature_level_max: FEATURE_LEVEL_MAX,
         };
-        self.identity.send_replace(Some(identity));
         let (formation, network) = (
             Arc::clone(&self.inner.formation),
             Arc::clone(&self.surroundings.network),
@@ -63,26 +65,48 @@ impl Start {
         let (faults, stop) = (self.inner.faults.clone(), self.inner.work.stop());
         self.inner.work.spawn(async move {
             tokio::select! {
-                Some(fault) = formation.look_around(identity.cluster, &network) => faults.raise(fault),
+                Some(fault) = formation.check_peers_cluster(identity.cluster, &network) => faults.raise(fault),
                 () = stop.cancelled() => {}
                 else => {}
             }
         });
-        self.join(place, identity).await
+        let check = CopyCheck {
+            me: identity,
+            started: self.inner.started,
+            store: Arc::clone(store),
+            peer_table: Arc::clone(&self.inner.peer_table),
+        };
+        let gate = CopyGate {
+            formation: &self.inner.formation,
+            check: &check,
+            network: &self.surroundings.network,
+            timing: self.inner.timing,
+        };
+        gate.pass().await?;
+        self.identity.send_replace(Some(identity));
+        self.join(placement, identity, check).await
     }
 
-    async fn join(self, place: Place, identity: Identity) -> Result<(), Fault> {
+    async fn join(
+        self,
+        placement: Placement,
+        identity: Identity,
+        copy_check: CopyCheck,
+    ) -> Result<(), Fault> {
         let inner = &self.inner;
-        if let Some(members) = &place.initial {
+        if let Some(members) = &placement.initial {
             begin_log(&*inner.store, members).await.map_err(Fault::Store)?;
             tracing::info!(cluster = %identity.cluster, "forming a new cluster");
         }
-        let applied_state = AppliedState::new(Machine::genesis()).with_kv_quota(inner.config.kv_quota_bytes);
+        let applied_state = AppliedState::new(Machine::genesis())
+            .with_kv_quota(inner.config.kv_quota_bytes)
+            .with_counters(inner.metrics.applies());
         let Surroundings { network, clock } = &self.surroundings;
         let setup = Setup {
             identity,
-            incarnation: place.directory.incarnation,
-            forming: place.initial.is_some(),
+            incarnation: placement.directory.incarnation,
+            forming: placement.initial.is_some(),
+            copy_check,
             timing: inner.timing,
             snapshot: inner.config.snapshot,
             peers_dns: inner.config.peers_dns.clone(),
@@ -100,10 +124,18 @@ impl Start {
             last_change: &inner.last_change,
         };
         let consensus = setup.start().await?;
-        let group = assemble(place.directory, consensus.clone(), applied_state, inner, clock);
+        let group = assemble(
+            placement.directory,
+            self.boot,
+            consensus.clone(),
+            applied_state,
+            inner,
+            clock,
+        );
         inner.formation.settle(Arc::new(group));
-        // One founder campaigns at once, unless another already has. The others wait for their election timeout.
-        let goes_first = place
+        // One founder campaigns at once, unless another already has. The others wait for their election
+        // timeout.
+        let goes_first = placement
             .initial
             .is_some_and(|members| first_candidate(&members) == identity.node);
         if goes_first && !inner.formation.has_candidate() {

@@ -76,7 +76,7 @@ pub struct Status {
     pub watchers: usize,
     /// The configured profile.
     pub profile: Profile,
-    /// The timeouts in use: those of the profile, increased if the network or disk was slow at startup.
+    /// The timeouts in use: those of the profile, increased if the network was slow at startup.
     pub timing: Timing,
     /// The median duration of recent log flushes.
     pub flush_p50: Duration,
@@ -105,13 +105,15 @@ pub struct PeerStatus {
     pub matched: Option<Index>,
 }
 
-/// Free works of a kind that the metrics count.
-const FREE_WORKS_COUNTED_MAX: usize = 100_000;
-/// Beyond so many election timeouts without a word from the leader, a replica is cut off. An ordinary election, of two of them and a
-/// little, must not count as that.
+/// The metrics count at most this many unassigned items of each kind.
+const UNASSIGNED_COUNTED_MAX: usize = 100_000;
+/// A replica that has not heard the leader for this many election timeouts is cut off. An ordinary election,
+/// which takes a little over two, must not count as that.
 const SILENCE_TIMEOUTS: u32 = 4;
-/// A profile that would have to stretch by more than this for what was measured is too tight: worth a warning.
+/// A warning is shown if the timeouts would have to grow by more than this factor for a measured latency.
 const STRETCH_WARNING: u32 = 1;
+/// A learner that has run for this long was probably forgotten.
+const LEARNER_WARNING_AFTER: Duration = Duration::from_secs(5 * 60);
 
 impl Replica {
     /// Returns the current status.
@@ -163,14 +165,74 @@ impl Replica {
                 .warnings
                 .extend(Some(self.waiting().borrow().clone()).filter(|waiting| !waiting.is_empty()));
         }
+        status.warnings.extend(self.put_warnings());
         warn(&mut status);
+        if status.uptime >= LEARNER_WARNING_AFTER && self.awaits_promotion() {
+            status.warnings.push(format!(
+                "this replica has caught up but is still a learner, so it adds no fault tolerance; run `quorate member \
+                 promote {}`, or remove it",
+                status.name
+            ));
+        }
         status.warnings.extend_from_slice(self.auth_warnings());
         status
+    }
+
+    /// Why this replica rejects puts. `helm test` and the console recognize these warnings by their first
+    /// words.
+    fn put_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let space = self.kv_space();
+        if space.is_full() {
+            warnings.push(format!(
+                "puts are rejected, because keys and their history have reached the quota of {} bytes; delete \
+                 keys and compact, or raise quota_backend_bytes",
+                space.quota_bytes
+            ));
+        }
+        let alarms = self.stale_image().map(|image| image.kv_alarms());
+        if let Some(alarm) = alarms.unwrap_or_default().first() {
+            warnings.push(format!(
+                "puts are rejected, because the {} alarm is raised; fix its cause, and run `etcdctl alarm disarm`",
+                alarm.kind
+            ));
+        }
+        warnings
     }
 
     /// Returns whether this replica is ready to serve clients, and if not, why.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
+        self.check_readiness(true)
+    }
+
+    /// Whether this replica is a learner that has caught up, and that the leader will not promote by itself.
+    pub(crate) fn awaits_promotion(&self) -> bool {
+        let Ok(group) = self.group() else {
+            return false;
+        };
+        if self.check_readiness(false) != Readiness::Ready {
+            return false;
+        }
+        // In this order, because the leader removes the pending member after the promotion.
+        let pending = group.applied_state.image().pending_members();
+        let members = group.consensus.latest_members().members;
+        let Some((own, false)) = members
+            .iter()
+            .find(|(member, _)| member.node == group.identity.node)
+        else {
+            return false;
+        };
+        let replaces_voter = members
+            .iter()
+            .any(|(member, is_voter)| *is_voter && member.name == own.name);
+        !replaces_voter
+            && !pending
+                .iter()
+                .any(|pending| pending.new.promote && pending.started_as(own))
+    }
+
+    fn check_readiness(&self, must_vote: bool) -> Readiness {
         let not_ready = |why: String| Readiness::NotReady { why };
         let inner = self.inner();
         if let Some(fault) = &*self.fault().borrow() {
@@ -191,10 +253,10 @@ impl Replica {
                 "this replica is the leader but has not committed an entry in its term yet".to_owned(),
             );
         }
-        if group.consensus.role() == Role::Learner {
+        if must_vote && group.consensus.role() == Role::Learner {
             return not_ready("this replica is a learner and cannot vote".to_owned());
         }
-        // Whoever is cut off goes on believing in the leader, and cannot know what it lacks.
+        // A replica that is cut off keeps its last leader, and cannot know which entries it lacks.
         let leader_term = LeaderTerm {
             term: leadership.term,
             leader: leader.node,
@@ -232,6 +294,12 @@ impl Replica {
         self.readiness() == Readiness::Ready
     }
 
+    /// Sets the function that counts the etcd watches on this replica. Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_kv_watch_counter(&self, count: Box<dyn Fn() -> usize + Send + Sync>) {
+        let _ = self.inner().kv_watch_counter.set(count);
+    }
+
     /// Returns the metrics in the OpenMetrics text format, for Prometheus.
     #[must_use]
     pub fn metrics_text(&self) -> String {
@@ -250,6 +318,10 @@ impl Replica {
                 space.quota_bytes as f64,
             ));
         }
+        if let Some(count) = self.inner().kv_watch_counter.get() {
+            let help = "Number of etcd watches on this replica, including those of locks and elections";
+            gauges.push(Gauge::one("kv_watches", help, count() as f64));
+        }
         self.inner().metrics.text(&gauges)
     }
 }
@@ -264,7 +336,8 @@ fn fill(status: &mut Status, group: &Group, peer_table: &PeerTable) {
     status.snapshot = log.snapshot;
     status.purged = log.purged;
 
-    // Of the image like everything beside it, not of Raft's metrics, which come later: replicas are compared by index and digest.
+    // Taken from the image, like the digests, because replicas are compared by index and digest. Raft's
+    // metrics lag behind.
     let image = group.applied_state.image();
     status.applied = image.position();
     // What is applied is committed and in the log, though the metrics may not say so yet.
@@ -296,7 +369,7 @@ fn fill(status: &mut Status, group: &Group, peer_table: &PeerTable) {
         .collect();
 }
 
-/// Adds what an operator should know.
+/// Adds warnings about slow networks, slow disks and unreachable peers.
 fn warn(status: &mut Status) {
     let slowest = status
         .peers
@@ -304,21 +377,26 @@ fn warn(status: &mut Status) {
         .filter_map(|peer| peer.round_trip)
         .max()
         .unwrap_or_default();
-    let way = slowest + status.flush_p99;
-    let stretch = status.timing.stretch(way);
-    if stretch > STRETCH_WARNING {
+    if status.timing.stretch(slowest) > STRETCH_WARNING {
         status.warnings.push(format!(
-            "a round trip and a log flush take {:.1} ms (99th percentile), which is too slow for the \
-             election timeout of {} ms; use a faster disk, or a profile with longer timeouts than {}",
-            way.as_secs_f64() * 1e3,
+            "a round trip takes {:.1} ms, which is too slow for the election timeout of {} ms; use a \
+             profile with longer timeouts than {}",
+            slowest.as_secs_f64() * 1e3,
             status.timing.election_min.as_millis(),
             status.profile
+        ));
+    }
+    if status.timing.stretch(status.flush_p99) > STRETCH_WARNING {
+        status.warnings.push(format!(
+            "a log flush takes {:.1} ms (99th percentile), which delays writes and failovers; use a faster \
+             disk",
+            status.flush_p99.as_secs_f64() * 1e3
         ));
     }
     if status.timing != status.profile.timing() {
         status.warnings.push(format!(
             "the timeouts of profile {} were increased to an election timeout of {} ms, because a round \
-             trip and a log flush were slow when this replica started",
+             trip was slow when this replica started",
             status.profile,
             status.timing.election_min.as_millis()
         ));
@@ -335,7 +413,7 @@ fn warn(status: &mut Status) {
 #[expect(clippy::cast_precision_loss, reason = "metrics are doubles")]
 fn free_works(image: &Image) -> Gauge {
     let free = |kind: &WorkKind| {
-        let count = image.free_works(*kind).take(FREE_WORKS_COUNTED_MAX).count();
+        let count = image.free_works(*kind).take(UNASSIGNED_COUNTED_MAX).count();
         (
             format!("kind=\"{}\"", kind.to_string().replace(' ', "_")),
             count as f64,

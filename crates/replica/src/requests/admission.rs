@@ -12,11 +12,11 @@ use crate::base::unavailable::Unavailable;
 pub(crate) struct AdmissionControl {
     count: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
-    /// What there is too much of when there is no room.
+    /// The text of the error when a limit is reached.
     what: &'static str,
 }
 
-/// A place in a room.
+/// One admitted write. Dropping it releases its share of the limits.
 pub(crate) struct Permit {
     _one: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
@@ -31,7 +31,7 @@ impl AdmissionControl {
         }
     }
 
-    /// A place for one more proposal of `bytes`, held until its outcome is known.
+    /// Admits a proposal of `bytes`. Hold the permit until the outcome is known.
     pub(crate) fn admit(&self, bytes: usize) -> Result<Permit, Unavailable> {
         let too_large = Unavailable::TooLarge { bytes };
         if bytes > PROPOSAL_BYTES_MAX {
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn count_and_bytes_are_bounded_and_places_come_back() {
+    fn count_and_bytes_are_bounded_and_permits_are_released() {
         let overloaded = Unavailable::Overloaded { what: "tests" };
         let cases = [
             ("many small ones", 1, PROPOSALS_IN_FLIGHT_MAX),
@@ -66,19 +66,23 @@ mod tests {
             ),
         ];
         for (name, bytes, fit) in cases {
-            let room = AdmissionControl::new("tests");
-            let mut places: Vec<Permit> = std::iter::from_fn(|| room.admit(bytes).ok()).collect();
-            assert_eq!(places.len(), fit, "{name}");
-            assert_eq!(room.admit(bytes).map(|_| ()), Err(overloaded.clone()), "{name}");
-            places.pop();
-            assert!(room.admit(bytes).is_ok(), "{name}");
+            let admission = AdmissionControl::new("tests");
+            let mut permits: Vec<Permit> = std::iter::from_fn(|| admission.admit(bytes).ok()).collect();
+            assert_eq!(permits.len(), fit, "{name}");
+            assert_eq!(
+                admission.admit(bytes).map(|_| ()),
+                Err(overloaded.clone()),
+                "{name}"
+            );
+            permits.pop();
+            assert!(admission.admit(bytes).is_ok(), "{name}");
         }
     }
 
     #[test]
-    fn what_no_log_takes_is_too_large() {
+    fn an_oversized_proposal_is_rejected() {
         let bytes = PROPOSAL_BYTES_MAX + 1;
-        let refused = AdmissionControl::new("tests").admit(bytes).map(|_| ());
-        assert_eq!(refused, Err(Unavailable::TooLarge { bytes }));
+        let rejected = AdmissionControl::new("tests").admit(bytes).map(|_| ());
+        assert_eq!(rejected, Err(Unavailable::TooLarge { bytes }));
     }
 }

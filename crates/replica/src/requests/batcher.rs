@@ -1,14 +1,14 @@
 //! A bounded FIFO queue that is emptied in batches. Writes, reads and lease requests all use it.
 //!
-//! There is one batching rule: whenever fewer batches than allowed are in flight, everything that waits is sent as the
-//! next batch. No request waits for a timer. Batches grow by themselves as the load rises.
+//! There is one batching rule: whenever fewer batches than allowed are in flight, everything that waits is
+//! sent as the next batch. No request waits for a timer. Batches grow by themselves as the load rises.
 
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 use crate::base::unavailable::Unavailable;
 
-/// Batches of writes in flight at once, at the leader and at each follower that forwards. With two, one batch can be
-/// replicated while the other is synced or applied. Reads and lease requests have one.
+/// Batches of writes in flight at once, at the leader and at each follower that forwards. With two, one batch
+/// can be replicated while the other is synced or applied. Reads and lease requests have one.
 pub(crate) const WRITE_BATCHES_IN_FLIGHT_MAX: usize = 2;
 
 /// The end of the queue that requests are added to. Cheap to clone.

@@ -1,7 +1,7 @@
 //! Converts forwarded proposals and their results to and from the peer protocol.
 //!
-//! A result that is too large to send is omitted, and the follower looks it up in its own state. A leader that is stopping
-//! is reported as not the leader, because the follower is not stopping.
+//! A result that is too large to send is omitted, and the follower looks it up in its own state. A leader
+//! that is stopping is reported as not the leader, because the follower is not stopping.
 
 use std::time::Duration;
 
@@ -17,43 +17,43 @@ use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::convert::required;
 use crate::consensus::transport::wire;
 
-/// Proposals in one message at most.
+/// The limit on proposals in one message.
 pub(crate) const PROPOSALS_PER_MESSAGE_MAX: usize = 1_024;
-/// A larger answer does not travel. It leaves room for its envelope in one message between replicas.
-const ANSWER_BYTES_MAX: usize = APPEND_BYTES_MAX;
-/// However long a follower would wait: the leader holds nothing longer than this.
-const PATIENCE_MAX: Duration = Duration::from_secs(60);
+/// A larger result is omitted. The limit leaves space for the envelope in a peer message.
+const RESULT_BYTES_MAX: usize = APPEND_BYTES_MAX;
+/// The leader caps a follower's timeout at this.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// What a follower asks to be proposed.
+/// A command that a follower forwards to the leader.
 #[derive(Debug, Clone)]
 pub(crate) struct Proposal {
     pub(crate) entry: Bytes,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
-/// What became of a proposal at the leader.
+/// The result of a proposal that the leader has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Proposed {
     pub(crate) index: Index,
-    /// `None` when the answer is too large to travel.
+    /// `None` if the outcome is too large to send.
     pub(crate) outcome: Option<Outcome>,
 }
 
-/// Which proposal of a stream, and what became of it.
-pub(crate) type Answered = (usize, Result<Proposed, Unavailable>);
+/// A proposal's position in its stream, and its result.
+pub(crate) type IndexedResult = (usize, Result<Proposed, Unavailable>);
 
-pub(crate) fn to_patience(patience: Duration) -> u32 {
-    u32::try_from(patience.as_millis()).unwrap_or(u32::MAX)
+pub(crate) fn to_timeout_ms(timeout: Duration) -> u32 {
+    u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn from_patience(patience_ms: u32) -> Duration {
-    Duration::from_millis(patience_ms.into()).min(PATIENCE_MAX)
+pub(crate) fn from_timeout_ms(timeout_ms: u32) -> Duration {
+    Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX)
 }
 
 pub(crate) fn to_proposals(proposals: Vec<Proposal>) -> wire::ProposeRequest {
     let to_wire = |proposal: Proposal| wire::Proposal {
         entry: proposal.entry,
-        patience_ms: to_patience(proposal.patience),
+        patience_ms: to_timeout_ms(proposal.timeout),
     };
     wire::ProposeRequest {
         proposals: proposals.into_iter().map(to_wire).collect(),
@@ -68,15 +68,15 @@ pub(crate) fn from_proposals(request: wire::ProposeRequest) -> Result<Vec<Propos
     }
     let from_wire = |proposal: wire::Proposal| Proposal {
         entry: proposal.entry,
-        patience: from_patience(proposal.patience_ms),
+        timeout: from_timeout_ms(proposal.patience_ms),
     };
     Ok(request.proposals.into_iter().map(from_wire).collect())
 }
 
-/// One message for all of these; more when they are large.
-pub(crate) fn to_proposed(said: Vec<Answered>) -> impl Iterator<Item = wire::ProposeResponse> + Send {
-    let proposed = said.into_iter().map(to_answer).collect();
-    batches(proposed, wire::Proposed::encoded_len, ANSWER_BYTES_MAX)
+/// Encodes results into one message, or several if they are large.
+pub(crate) fn to_proposed(results: Vec<IndexedResult>) -> impl Iterator<Item = wire::ProposeResponse> + Send {
+    let proposed = results.into_iter().map(to_result).collect();
+    batches(proposed, wire::Proposed::encoded_len, RESULT_BYTES_MAX)
         .into_iter()
         .map(|proposed| wire::ProposeResponse { proposed })
 }
@@ -86,12 +86,12 @@ pub(crate) fn batches<T>(items: Vec<T>, bytes_of: impl Fn(&T) -> usize, bytes_ma
     let mut batches: Vec<Vec<T>> = Vec::new();
     let mut bytes = 0;
     for item in items {
-        let more = bytes_of(&item);
-        bytes += more;
+        let item_bytes = bytes_of(&item);
+        bytes += item_bytes;
         match batches.last_mut() {
             Some(batch) if bytes <= bytes_max => batch.push(item),
             _ => {
-                bytes = more;
+                bytes = item_bytes;
                 batches.push(vec![item]);
             }
         }
@@ -99,16 +99,16 @@ pub(crate) fn batches<T>(items: Vec<T>, bytes_of: impl Fn(&T) -> usize, bytes_ma
     batches
 }
 
-fn to_answer((place, said): Answered) -> wire::Proposed {
+fn to_result((position, result): IndexedResult) -> wire::Proposed {
     use wire::proposed::Result as Wire;
-    let result = match said {
+    let result = match result {
         Ok(Proposed { index, outcome }) => {
             let answer = outcome
                 .map(|outcome| encode_outcome(&outcome))
                 .unwrap_or_default();
             Wire::Decided(wire::Decided {
                 index: index.0,
-                answer: if answer.len() > ANSWER_BYTES_MAX {
+                answer: if answer.len() > RESULT_BYTES_MAX {
                     Bytes::new()
                 } else {
                     answer
@@ -118,19 +118,19 @@ fn to_answer((place, said): Answered) -> wire::Proposed {
         Err(unavailable) => Wire::Unavailable(to_unavailable(&unavailable)),
     };
     wire::Proposed {
-        place: place as u64,
+        place: position as u64,
         result: Some(result),
     }
 }
 
-pub(crate) fn from_proposed(response: wire::ProposeResponse) -> Result<Vec<Answered>, Status> {
-    response.proposed.into_iter().map(from_answer).collect()
+pub(crate) fn from_proposed(response: wire::ProposeResponse) -> Result<Vec<IndexedResult>, Status> {
+    response.proposed.into_iter().map(from_result).collect()
 }
 
-fn from_answer(proposed: wire::Proposed) -> Result<Answered, Status> {
+fn from_result(proposed: wire::Proposed) -> Result<IndexedResult, Status> {
     use wire::proposed::Result as Wire;
-    let place = usize::try_from(proposed.place).unwrap_or(usize::MAX);
-    let said = match required(proposed.result, "result")? {
+    let position = usize::try_from(proposed.place).unwrap_or(usize::MAX);
+    let result = match required(proposed.result, "result")? {
         Wire::Decided(wire::Decided { index, answer }) => {
             let unreadable = || {
                 Status::invalid_argument("the response cannot be decoded; the peer may run a newer release")
@@ -146,7 +146,7 @@ fn from_answer(proposed: wire::Proposed) -> Result<Answered, Status> {
         }
         Wire::Unavailable(unavailable) => Err(from_unavailable(unavailable)?),
     };
-    Ok((place, said))
+    Ok((position, result))
 }
 
 pub(crate) fn to_unavailable(unavailable: &Unavailable) -> wire::Unavailable {
@@ -166,7 +166,7 @@ pub(crate) fn to_unavailable(unavailable: &Unavailable) -> wire::Unavailable {
         Unavailable::Overloaded { .. } => Why::Overloaded(wire::Blank {}),
         Unavailable::TooLarge { bytes } => Why::TooLarge(*bytes as u64),
         Unavailable::TimedOut => Why::TimedOut(wire::Blank {}),
-        // It is the answering replica that stops, not the asking one: to ask another is all that follows.
+        // The responder is stopping, not the caller, which only needs to try another replica.
         Unavailable::Stopped => not_leader(Term(0), None),
     };
     wire::Unavailable { why: Some(why) }
@@ -201,9 +201,9 @@ mod tests {
     use crate::consensus::term::LeaderTerm;
     use crate::requests::read_index::conditional::{Conditional, from_read_index, to_read_index};
 
-    /// What the asker reads of these.
-    fn travelled(said: Vec<Answered>) -> Vec<Answered> {
-        let read = to_proposed(said).map(|message| from_proposed(message).expect("complete"));
+    /// Encodes and decodes `results`.
+    fn round_trip(results: Vec<IndexedResult>) -> Vec<IndexedResult> {
+        let read = to_proposed(results).map(|message| from_proposed(message).expect("complete"));
         read.flatten().collect()
     }
 
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_becomes_of_a_proposal_reads_back() {
+    fn proposal_results_round_trip() {
         let leader = Leader {
             node: NodeId(3),
             client_address: "c:1".to_owned(),
@@ -238,9 +238,9 @@ mod tests {
                 "accepted",
                 decided(Ok(Reply::IdsAllocated { first: 1, count: 2 })),
             ),
-            ("refused", decided(Err(Refusal::DatabaseLimit))),
+            ("rejected", decided(Err(Refusal::DatabaseLimit))),
             (
-                "too large to travel",
+                "too large to send",
                 Ok(Proposed {
                     index: Index(0),
                     outcome: None,
@@ -254,7 +254,7 @@ mod tests {
                 }),
             ),
             (
-                "nobody leads",
+                "no leader",
                 Err(Unavailable::NotLeader {
                     term: Term(5),
                     leader: None,
@@ -270,10 +270,10 @@ mod tests {
             ("too large", Err(Unavailable::TooLarge { bytes: 9 })),
             ("timed out", Err(Unavailable::TimedOut)),
         ];
-        for (place, (name, said)) in cases.into_iter().enumerate() {
+        for (position, (name, result)) in cases.into_iter().enumerate() {
             assert_eq!(
-                travelled(vec![(place, said.clone())]),
-                [(place, said.clone())],
+                round_trip(vec![(position, result.clone())]),
+                [(position, result.clone())],
                 "{name}"
             );
             for if_follows in [
@@ -283,53 +283,53 @@ mod tests {
                     leader: NodeId(3),
                 }),
             ] {
-                let said = said.clone().map(|proposed| Conditional {
-                    said: proposed.index,
+                let result = result.clone().map(|proposed| Conditional {
+                    value: proposed.index,
                     if_follows,
                 });
-                let read = from_read_index(to_read_index(said.clone())).expect(name);
-                assert_eq!(read, said, "{name}");
+                let read = from_read_index(to_read_index(result.clone())).expect(name);
+                assert_eq!(read, result, "{name}");
             }
         }
     }
 
     #[test]
-    fn an_answer_that_is_too_large_is_left_out() {
+    fn an_oversized_result_is_omitted() {
         let sizes = [
-            ("fits", ANSWER_BYTES_MAX / 2, true),
-            ("too large", ANSWER_BYTES_MAX, false),
+            ("fits", RESULT_BYTES_MAX / 2, true),
+            ("too large", RESULT_BYTES_MAX, false),
         ];
-        for (case, bytes, travels) in sizes {
+        for (case, bytes, is_sent) in sizes {
             let name = "x".repeat(bytes);
-            let said = Ok(Proposed {
+            let result = Ok(Proposed {
                 index: Index(1),
                 outcome: Some(Err(Refusal::DatabaseNotFound { name })),
             });
-            let read = travelled(vec![(0, said)]);
+            let read = round_trip(vec![(0, result)]);
             let outcome = &read[0].1.as_ref().expect("decided").outcome;
-            assert_eq!(outcome.is_some(), travels, "{case}");
+            assert_eq!(outcome.is_some(), is_sent, "{case}");
         }
     }
 
     #[test]
-    fn what_a_stopping_leader_says_does_not_stop_the_asker() {
-        let said = from_read_index(to_read_index(Err(Unavailable::Stopped))).expect("complete");
+    fn a_stopping_leader_is_reported_as_not_leader() {
+        let result = from_read_index(to_read_index(Err(Unavailable::Stopped))).expect("complete");
         assert!(
-            matches!(said, Err(Unavailable::NotLeader { leader: None, .. })),
-            "{said:?}"
+            matches!(result, Err(Unavailable::NotLeader { leader: None, .. })),
+            "{result:?}"
         );
     }
 
     #[test]
-    fn patience_is_bounded() {
+    fn the_timeout_is_bounded() {
         let cases = [
             ("none", Duration::ZERO, Duration::ZERO),
             ("some", Duration::from_millis(1_500), Duration::from_millis(1_500)),
             ("below the unit", Duration::from_micros(999), Duration::ZERO),
-            ("too much", Duration::from_secs(u64::MAX), PATIENCE_MAX),
+            ("too much", Duration::from_secs(u64::MAX), TIMEOUT_MAX),
         ];
-        for (name, patience, want) in cases {
-            assert_eq!(from_patience(to_patience(patience)), want, "{name}");
+        for (name, timeout, want) in cases {
+            assert_eq!(from_timeout_ms(to_timeout_ms(timeout)), want, "{name}");
         }
     }
 

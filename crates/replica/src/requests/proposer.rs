@@ -1,10 +1,12 @@
 //! Appends commands to the log in the order in which they arrived, and returns their outcomes.
 //!
-//! Proposals go to Raft in batches ([`super::batcher`]). They are held until their deadline during an election, while a
-//! new leader waits for its first acknowledgement, and while a new cluster agrees on its feature level. A batch is
-//! submitted only after Raft has appended the one before it, so a held proposal is never overtaken.
+//! Proposals go to Raft in batches ([`super::batcher`]). They are held until their deadline during an
+//! election, while a new leader waits for its first acknowledgement, and while a new cluster agrees on its
+//! feature level. A batch is submitted only after Raft has appended the one before it, so a held proposal is
+//! never overtaken.
 //!
-//! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same request id.
+//! A proposal whose outcome is unknown is not retried here. Only its sender can do that, with the same
+//! request id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,19 +29,19 @@ use crate::base::metrics::Metrics;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::{Applied, Consensus, QuorumAck, Results, Submitted};
 
-/// What there is too much of when a proposal is refused for load.
+/// The text of the error when a proposal is rejected for overload.
 const IN_FLIGHT: &str = "too many proposals in flight";
-/// While nobody leads, a held proposal looks again at least this often.
+/// While there is no leader, a held batch is retried at least this often.
 const HOLD_RECHECK: Duration = Duration::from_millis(2);
 
-/// Takes proposals; cheap to clone.
+/// Accepts proposals. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: batcher::BatchQueue<Queued>,
-    /// For what is not held.
-    first: batcher::BatchQueue<Queued>,
+    /// The queue for proposals that a new cluster does not hold.
+    exempt: batcher::BatchQueue<Queued>,
     admission: AdmissionControl,
-    /// True while this replica leads and no majority answers it.
+    /// True while this replica leads but cannot reach a majority.
     isolated: watch::Receiver<bool>,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
@@ -52,14 +54,14 @@ struct Queued {
 }
 
 impl Queued {
-    fn answer(self, outcome: Result<Applied, Unavailable>) {
-        // Nobody listens any more when the caller gave up; the outcome stands all the same.
+    fn respond(self, outcome: Result<Applied, Unavailable>) {
+        // The caller may have given up. That does not change the outcome.
         let _ = self.outcome.send(outcome);
     }
 }
 
 impl Proposer {
-    /// The handle and the task behind it.
+    /// Returns the handle and its background task.
     pub(crate) fn new(
         consensus: Consensus,
         leadership: watch::Receiver<Leadership>,
@@ -68,10 +70,10 @@ impl Proposer {
         metrics: Arc<Metrics>,
     ) -> (Self, ProposerTask) {
         let (queue, receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
-        let (first, first_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
+        let (exempt, exempt_receiver) = batch_queue(PROPOSALS_IN_FLIGHT_MAX, IN_FLIGHT);
         let proposer = Self {
             queue,
-            first,
+            exempt,
             admission: AdmissionControl::new(IN_FLIGHT),
             isolated: consensus.isolated.clone(),
             clock,
@@ -84,27 +86,25 @@ impl Proposer {
                 leadership,
                 settled,
                 queue: receiver,
-                first: first_receiver,
+                exempt: exempt_receiver,
             },
         )
     }
 
-    /// The same for what a new cluster does not hold: the raising of its level.
-    pub(crate) fn unheld(&self) -> Self {
+    /// Returns a proposer whose commands a new cluster does not hold. It is used to raise the feature level.
+    pub(crate) fn bypassing_hold(&self) -> Self {
         Self {
-            queue: self.first.clone(),
+            queue: self.exempt.clone(),
             ..self.clone()
         }
     }
 
-    /// What a command that is proposed now is stamped with, Unix milliseconds.
+    /// The wall clock time that proposals are stamped with, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.clock.unix_ms()
     }
 
-    /// Proposes `command` and waits for its outcome.
-    ///
-    /// The command is stamped here, with the wall clock of now.
+    /// Stamps `command` with the current wall clock time, proposes it, and waits for its outcome.
     pub(crate) async fn propose(
         &self,
         command: &Command,
@@ -128,7 +128,7 @@ impl Proposer {
     }
 
     async fn enqueue(&self, entry: Bytes, deadline: Instant) -> Result<Decided, Unavailable> {
-        let _place = self.admission.admit(entry.len())?;
+        let _permit = self.admission.admit(entry.len())?;
         let (outcome, decided) = oneshot::channel();
         self.queue.join(Queued {
             entry,
@@ -142,7 +142,8 @@ impl Proposer {
                 Ok(Ok(applied)) => applied?,
                 Ok(Err(_)) | Err(_) => return Err(Unavailable::OutcomeUnknown),
             },
-            // No majority answers: whoever has one may lead already, and the caller finds out sooner than we do.
+            // Another replica may already lead the majority. The caller can find that out sooner than this
+            // replica.
             Ok(_) = isolated.wait_for(|isolated| *isolated) => return Err(Unavailable::OutcomeUnknown),
         };
         let outcome = applied.outcome.expect("the entry of a command has an outcome");
@@ -158,26 +159,27 @@ impl Proposer {
 pub(crate) struct ProposerTask {
     consensus: Consensus,
     leadership: watch::Receiver<Leadership>,
-    /// False while the cluster is so new that its members have not agreed on their features.
+    /// False until the members of a new cluster have agreed on a feature level.
     settled: watch::Receiver<bool>,
     queue: Batches<Queued>,
-    first: Batches<Queued>,
+    exempt: Batches<Queued>,
 }
 
 impl ProposerTask {
-    /// Proposes until `stop`; whoever waits for an outcome then has none.
+    /// Proposes until `stop`. Proposals that are still waiting then get no outcome.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut batches = JoinSet::new();
         loop {
-            // A deposed leader's batches may stay undecided for long. They must not keep later callers from being
-            // redirected.
-            let takes = batches.len() < WRITE_BATCHES_IN_FLIGHT_MAX || !self.leadership.borrow().serving;
+            // A deposed leader's batches may stay undecided for long. They must not keep later callers from
+            // being redirected.
+            let has_capacity =
+                batches.len() < WRITE_BATCHES_IN_FLIGHT_MAX || !self.leadership.borrow().serving;
             let is_held = self.is_held();
             let batch = tokio::select! {
-                batch = self.queue.next(), if takes && !is_held => batch,
-                batch = self.first.next(), if takes => batch,
+                batch = self.queue.next(), if has_capacity && !is_held => batch,
+                batch = self.exempt.next(), if has_capacity => batch,
                 Ok(()) = self.settled.changed(), if is_held => continue,
-                Ok(()) = self.leadership.changed(), if is_held || !takes => continue,
+                Ok(()) = self.leadership.changed(), if is_held || !has_capacity => continue,
                 Some(_) = batches.join_next() => continue,
                 () = stop.cancelled() => break,
             };
@@ -193,7 +195,8 @@ impl ProposerTask {
         batches.shutdown().await;
     }
 
-    /// Whether proposals wait for a new cluster's features. Not where another replica leads: their callers are sent on.
+    /// Whether proposals must wait for a new cluster's feature level. If another replica leads, they are
+    /// redirected instead.
     fn is_held(&self) -> bool {
         let leadership = self.leadership.borrow();
         !*self.settled.borrow() && (leadership.is_me || leadership.leader.is_none())
@@ -213,17 +216,17 @@ impl ProposerTask {
             };
             if let Some(failure) = failure {
                 for queued in batch {
-                    queued.answer(Err(failure.clone()));
+                    queued.respond(Err(failure.clone()));
                 }
                 return None;
             }
-            let is_fresh = {
+            let is_new_leader = {
                 let leadership = self.leadership.borrow();
                 leadership.is_me && !leadership.serving
             };
             tokio::select! {
                 _ = timeout(HOLD_RECHECK, self.leadership.changed()) => {}
-                () = self.consensus.quorum_ack_after(acknowledged), if is_fresh => {}
+                () = self.consensus.quorum_ack_after(acknowledged), if is_new_leader => {}
                 () = sleep_until(deadline) => {}
             }
             acknowledged = self.consensus.quorum_ack();
@@ -233,7 +236,7 @@ impl ProposerTask {
             let now = Instant::now();
             for queued in batch.extract_if(.., |queued| queued.deadline <= now || queued.outcome.is_closed())
             {
-                queued.answer(Err(Unavailable::not_leader(&self.leadership.borrow())));
+                queued.respond(Err(Unavailable::not_leader(&self.leadership.borrow())));
             }
         }
         None
@@ -254,11 +257,11 @@ async fn respond(batch: Vec<Queued>, mut results: Results) {
         && let Some(ready) = results.next().await
     {
         for (result, queued) in ready.into_iter().zip(&mut waiting) {
-            queued.answer(result.ok_or(Unavailable::OutcomeUnknown));
+            queued.respond(result.ok_or(Unavailable::OutcomeUnknown));
         }
     }
     // The results end early when Raft stops.
     for queued in waiting {
-        queued.answer(Err(Unavailable::OutcomeUnknown));
+        queued.respond(Err(Unavailable::OutcomeUnknown));
     }
 }

@@ -23,7 +23,8 @@ pub(crate) async fn deposed(leadership: &mut watch::Receiver<Leadership>, leader
     let _ = leadership.wait_for(|now| leads(now) != Some(leader)).await;
 }
 
-/// Whether the peer's own checks rejected the call, so that nothing was executed. A broken connection has other codes.
+/// Whether the peer's own checks rejected the call, so that nothing was executed. A broken connection has
+/// other codes.
 pub(crate) fn is_rejection(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -31,10 +32,10 @@ pub(crate) fn is_rejection(status: &Status) -> bool {
     )
 }
 
-/// The error for a request whose deadline has passed. `open` is true if an attempt may have been executed.
-pub(crate) fn deadline_error(open: bool, leadership: &Leadership) -> Unavailable {
+/// The error for a request whose deadline has passed.
+pub(crate) fn deadline_error(maybe_executed: bool, leadership: &Leadership) -> Unavailable {
     match &leadership.leader {
-        _ if open => Unavailable::OutcomeUnknown,
+        _ if maybe_executed => Unavailable::OutcomeUnknown,
         Some(_) => Unavailable::TimedOut,
         None => Unavailable::not_leader(leadership),
     }
@@ -62,35 +63,40 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_says_what_it_was_waiting_for() {
-        let nobody = Leadership {
+    fn the_deadline_error_depends_on_the_leader_and_on_earlier_attempts() {
+        let without_leader = Leadership {
             term: Term(4),
             ..Leadership::default()
         };
-        let somebody = Leadership {
+        let with_leader = Leadership {
             leader: Some(Leader {
                 node: NodeId(2),
                 client_address: "b:1".to_owned(),
             }),
-            ..nobody.clone()
+            ..without_leader.clone()
         };
         let no_leader = Unavailable::NotLeader {
             term: Term(4),
             leader: None,
         };
         let cases = [
-            ("nobody leads", false, &nobody, no_leader),
-            ("somebody leads", false, &somebody, Unavailable::TimedOut),
-            ("lost, nobody leads", true, &nobody, Unavailable::OutcomeUnknown),
+            ("no leader", false, &without_leader, no_leader),
+            ("a known leader", false, &with_leader, Unavailable::TimedOut),
             (
-                "lost, somebody leads",
+                "lost, no leader",
                 true,
-                &somebody,
+                &without_leader,
+                Unavailable::OutcomeUnknown,
+            ),
+            (
+                "lost, a known leader",
+                true,
+                &with_leader,
                 Unavailable::OutcomeUnknown,
             ),
         ];
-        for (name, open, leadership, want) in cases {
-            assert_eq!(deadline_error(open, leadership), want, "{name}");
+        for (name, maybe_executed, leadership, want) in cases {
+            assert_eq!(deadline_error(maybe_executed, leadership), want, "{name}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Evicts clients that have long been idle, and the least recently used ones above the limit, with their cached results.
+//! Evicts clients that have long been idle, and the least recently used ones above the limit, with their
+//! cached results.
 
 use std::time::Duration;
 
@@ -8,18 +9,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::LeaderServices;
 
-/// Between two looks.
+/// The interval between checks for idle clients.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How long the leader waits for one eviction.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Evicts until `end`.
 pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
-    let mut looks = interval(INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = looks.tick() => {}
+            _ = ticks.tick() => {}
             () = end.cancelled() => return,
         }
         let idle = services.applied_state.image().clients_to_evict();
@@ -31,7 +32,7 @@ pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
         match services.proposer.propose(&command, None, deadline).await {
             Ok(_) => tracing::info!(clients = count, "evicted idle clients"),
-            // The next look sees what is left.
+            // The next check finds the remaining clients.
             Err(error) => tracing::debug!(%error, "could not evict idle clients"),
         }
     }

@@ -1,7 +1,8 @@
 //! Allocates ids from ranges that are reserved through the log.
 //!
-//! A range belongs to one proposer, even after a change of leader, so no id is issued twice and no read barrier is needed. The next
-//! range is fetched ahead of need. Ids have no order, and the unused rest of a range is lost.
+//! A range belongs to one proposer, even after a change of leader, so no id is issued twice and no read
+//! barrier is needed. The next range is fetched ahead of need. Ids have no order, and the unused rest of a
+//! range is lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,73 +17,74 @@ use tokio_util::sync::CancellationToken;
 use crate::base::unavailable::Unavailable;
 use crate::requests::proposer::Proposer;
 
-/// A span holds what so many requests take that are like the one which needs it.
-const REQUESTS_PER_SPAN: u64 = 1_000;
-/// How long the next span is waited for. If it does not come, the next request asks again.
+/// A range is sized for this many requests like the one that triggered it.
+const REQUESTS_PER_RANGE: u64 = 1_000;
+/// The timeout for prefetching a range. After a failure, the next request triggers another prefetch.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Gives out ids; cheap to clone.
+/// Allocates ids. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Ids {
     proposer: Proposer,
-    /// Who finds too few takes a span, and whoever comes meanwhile waits for a part of it.
-    spans: Arc<Mutex<Spans>>,
-    /// The size of the next span. There is room for one wish, since one span is fetched at a time; a further one is dropped, and the next request
-    /// repeats it.
-    wanted: mpsc::Sender<u64>,
+    /// A caller that finds too few ids holds the lock while it fetches a range. Later callers wait and share
+    /// it.
+    ranges: Arc<Mutex<Ranges>>,
+    /// Requests a prefetch of the given size. The capacity is 1, because one range is fetched at a time. A
+    /// further request is dropped, and the next allocation repeats it.
+    prefetch: mpsc::Sender<u64>,
 }
 
-/// Ours, and not given out yet.
+/// The reserved ids that have not been issued yet.
 #[derive(Debug, Default)]
-struct Spans {
-    now: Range<u64>,
+struct Ranges {
+    current: Range<u64>,
     next: Range<u64>,
 }
 
-/// Fetches the next span.
+/// Prefetches the next range.
 pub(crate) struct IdTask {
     proposer: Proposer,
-    spans: Arc<Mutex<Spans>>,
-    wanted: mpsc::Receiver<u64>,
+    ranges: Arc<Mutex<Ranges>>,
+    prefetch: mpsc::Receiver<u64>,
 }
 
 impl Ids {
-    /// The handle and the task behind it.
+    /// Returns the handle and its background task.
     pub(crate) fn new(proposer: Proposer) -> (Self, IdTask) {
-        let (wishes, wanted) = mpsc::channel(1);
-        let spans = Arc::default();
+        let (sender, prefetch) = mpsc::channel(1);
+        let ranges = Arc::default();
         let task = IdTask {
             proposer: proposer.clone(),
-            spans: Arc::clone(&spans),
-            wanted,
+            ranges: Arc::clone(&ranges),
+            prefetch,
         };
         let ids = Self {
             proposer,
-            spans,
-            wanted: wishes,
+            ranges,
+            prefetch: sender,
         };
         (ids, task)
     }
 
-    /// Takes `count` consecutive ids and gives the first.
+    /// Allocates `count` consecutive ids and returns the first.
     pub(crate) async fn take(
         &self,
         count: u64,
         deadline: Instant,
     ) -> Result<Result<u64, Refusal>, Unavailable> {
-        let spans = timeout_at(deadline, self.spans.lock()).await;
-        let mut spans = spans.map_err(|_| Unavailable::TimedOut)?;
-        if let Some(first) = spans.cut(count) {
-            if spans.next.is_empty() {
-                // It is full while one is fetched, and closed when the replica stops.
-                let _ = self.wanted.try_send(span_for(count));
+        let ranges = timeout_at(deadline, self.ranges.lock()).await;
+        let mut ranges = ranges.map_err(|_| Unavailable::TimedOut)?;
+        if let Some(first) = ranges.allocate(count) {
+            if ranges.next.is_empty() {
+                // The channel is full during a prefetch, and closed when the replica stops.
+                let _ = self.prefetch.try_send(range_size_for(count));
             }
             return Ok(Ok(first));
         }
-        match fetch(&self.proposer, span_for(count), deadline).await? {
-            Ok(span) => {
-                spans.now = span.start + count..span.end;
-                Ok(Ok(span.start))
+        match fetch(&self.proposer, range_size_for(count), deadline).await? {
+            Ok(range) => {
+                ranges.current = range.start + count..range.end;
+                Ok(Ok(range.start))
             }
             Err(refusal) => Ok(Err(refusal)),
         }
@@ -93,15 +95,15 @@ impl IdTask {
     /// Fetches until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let fetching = async {
-            while let Some(count) = self.wanted.recv().await {
-                // The wish was repeated while the span was on its way.
-                if !self.spans.lock().await.next.is_empty() {
+            while let Some(count) = self.prefetch.recv().await {
+                // The request was repeated while the range was being fetched.
+                if !self.ranges.lock().await.next.is_empty() {
                     continue;
                 }
                 let deadline = Instant::now() + FETCH_TIMEOUT;
-                // An error means that another replica leads, or will: whoever needs ids there finds out.
-                if let Ok(Ok(span)) = fetch(&self.proposer, count, deadline).await {
-                    self.spans.lock().await.next = span;
+                // An error means that the leader is changing. The next allocation finds that out itself.
+                if let Ok(Ok(range)) = fetch(&self.proposer, count, deadline).await {
+                    self.ranges.lock().await.next = range;
                 }
             }
         };
@@ -112,7 +114,7 @@ impl IdTask {
     }
 }
 
-/// Takes `count` ids from the log.
+/// Reserves `count` ids through the log.
 async fn fetch(
     proposer: &Proposer,
     count: u64,
@@ -121,41 +123,43 @@ async fn fetch(
     let command = Command::AllocId(AllocId { count });
     let decided = match proposer.propose(&command, None, deadline).await {
         Ok(decided) => decided,
-        // Whatever became of the span, nobody was given anything of it.
+        // Whether or not the range was reserved, none of its ids was issued.
         Err(Unavailable::OutcomeUnknown) => return Err(Unavailable::TimedOut),
         Err(unavailable) => return Err(unavailable),
     };
     match decided.outcome {
         Ok(Reply::IdsAllocated { first, count }) => Ok(Ok(first..first + count)),
-        Ok(other) => unreachable!("an allocation answers with ids, not with {other:?}"),
+        Ok(other) => unreachable!("an allocation returns ids, not {other:?}"),
         Err(refusal) => Ok(Err(refusal)),
     }
 }
 
-impl Spans {
-    /// Takes `count` ids off a span; `None` when both have fewer, or none are wanted, which the machine refuses.
-    fn cut(&mut self, count: u64) -> Option<u64> {
-        if let Some(first) = cut(&mut self.now, count) {
+impl Ranges {
+    /// Takes `count` ids from one range. Returns `None` if neither has enough, or if `count` is 0, which the
+    /// state machine rejects.
+    fn allocate(&mut self, count: u64) -> Option<u64> {
+        if let Some(first) = allocate(&mut self.current, count) {
             return Some(first);
         }
-        let first = cut(&mut self.next, count)?;
-        self.now = std::mem::take(&mut self.next);
+        let first = allocate(&mut self.next, count)?;
+        self.current = std::mem::take(&mut self.next);
         Some(first)
     }
 }
 
-fn cut(span: &mut Range<u64>, count: u64) -> Option<u64> {
-    if !(1..=span.end - span.start).contains(&count) {
+fn allocate(range: &mut Range<u64>, count: u64) -> Option<u64> {
+    if !(1..=range.end - range.start).contains(&count) {
         return None;
     }
-    let first = span.start;
-    span.start += count;
+    let first = range.start;
+    range.start += count;
     Some(first)
 }
 
-/// How many ids to allocate for a request. One that wants too many, or none, goes to the machine as it is.
-fn span_for(count: u64) -> u64 {
-    let many = count.saturating_mul(REQUESTS_PER_SPAN);
+/// The size of the range to reserve for a request. A `count` that is 0 or too large is passed on unchanged,
+/// for the state machine to reject.
+fn range_size_for(count: u64) -> u64 {
+    let many = count.saturating_mul(REQUESTS_PER_RANGE);
     many.min(IDS_PER_REQUEST_MAX).max(count)
 }
 
@@ -164,12 +168,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_id_of_a_span_is_given_once() {
-        let mut spans = Spans {
-            now: 10..20,
+    fn each_id_of_a_range_is_issued_once() {
+        let mut ranges = Ranges {
+            current: 10..20,
             next: 50..60,
         };
-        let wanted = [
+        let cases = [
             ("of the one in use", 3, Some(10)),
             ("none", 0, None),
             ("more than either has", 11, None),
@@ -179,13 +183,13 @@ mod tests {
             ("all of it", 6, Some(54)),
             ("nothing is left", 1, None),
         ];
-        for (name, count, want) in wanted {
-            assert_eq!(spans.cut(count), want, "{name}");
+        for (name, count, want) in cases {
+            assert_eq!(ranges.allocate(count), want, "{name}");
         }
     }
 
     #[test]
-    fn spans_fit_requests() {
+    fn the_range_size_follows_the_request() {
         let all = IDS_PER_REQUEST_MAX;
         let cases = [
             (0, 0),
@@ -197,7 +201,7 @@ mod tests {
             (u64::MAX, u64::MAX),
         ];
         for (count, want) in cases {
-            assert_eq!(span_for(count), want, "{count}");
+            assert_eq!(range_size_for(count), want, "{count}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The leader's services: leases, timestamps, ids, membership changes, planning and compaction.
 //!
-//! [`LeaderServices`] runs the background jobs of one term. Apart from reserving timestamps, none starts before the term's
-//! first entry is applied, and all end before those of a later term start. A job acts only through proposals, so one that
-//! briefly outlives its term does no harm.
+//! [`LeaderServices`] runs the background jobs of one term. Apart from reserving timestamps, none starts
+//! before the term's first entry is applied, and all end before those of a later term start. A job acts only
+//! through proposals, so one that briefly outlives its term does no harm.
 
 pub(crate) mod client_eviction;
 pub(crate) mod compaction;
@@ -31,9 +31,9 @@ use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 use crate::state::watch::WatchHub;
 use leases::lessor::Lessor;
-use timestamps::TimestampKeeper;
+use timestamps::TimestampOracle;
 
-/// What the duties work with.
+/// The dependencies of the leader's background jobs.
 #[derive(Clone)]
 pub(crate) struct LeaderServices {
     pub(crate) me: NodeId,
@@ -47,32 +47,33 @@ pub(crate) struct LeaderServices {
     pub(crate) succession: watch::Receiver<Option<Succession>>,
     pub(crate) leases: Arc<Lessor>,
     pub(crate) planning: PlanningMetrics,
-    pub(crate) timestamps: Arc<TimestampKeeper>,
+    pub(crate) timestamps: Arc<TimestampOracle>,
 }
 
 impl LeaderServices {
-    /// Claims and renounces until `stop`.
+    /// Starts the jobs whenever this replica becomes the leader, and stops them when its term ends. Runs
+    /// until `stop`.
     pub(crate) async fn run(self, mut leadership: watch::Receiver<Leadership>, stop: CancellationToken) {
         loop {
             let term = tokio::select! {
-                leads = leadership.wait_for(|leadership| leadership.is_me) => match leads {
+                elected = leadership.wait_for(|leadership| leadership.is_me) => match elected {
                     Ok(leadership) => leadership.term,
                     Err(_) => return,
                 },
                 () = stop.cancelled() => return,
             };
             let (mut services, end) = (JoinSet::new(), CancellationToken::new());
-            let renounced = |leadership: &Leadership| !leadership.is_me || leadership.term != term;
+            let is_deposed = |leadership: &Leadership| !leadership.is_me || leadership.term != term;
             self.reserve(term, &mut services, &end);
             let leader_term = async {
-                let settled = |leadership: &Leadership| leadership.serving || renounced(leadership);
+                let settled = |leadership: &Leadership| leadership.serving || is_deposed(leadership);
                 if leadership
                     .wait_for(settled)
                     .await
-                    .is_ok_and(|now| !renounced(&now))
+                    .is_ok_and(|now| !is_deposed(&now))
                 {
                     self.claim(term, &mut services, &end);
-                    let _ = leadership.wait_for(renounced).await;
+                    let _ = leadership.wait_for(is_deposed).await;
                 }
             };
             tokio::select! {
@@ -83,8 +84,8 @@ impl LeaderServices {
         }
     }
 
-    /// Begins with the time for timestamps, before the term's first entry is applied: so the reservation is committed right behind that
-    /// entry, and callers wait no longer than writers do.
+    /// Starts reserving timestamps before the term's first entry is applied. The reservation then commits
+    /// right after that entry, and timestamp requests wait no longer than writes do.
     fn reserve(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
         self.timestamps.claim(term, &self.applied_state.image());
         services.spawn(timestamps::run(self.clone(), end.clone()));
@@ -92,8 +93,14 @@ impl LeaderServices {
 
     fn claim(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
-        self.leases.claim(term, &self.applied_state.image());
-        services.spawn(leases::lessor::run(self.clone(), term, end.clone()));
+        let image = self.applied_state.image();
+        self.leases.claim(term, &image);
+        services.spawn(leases::lessor::run(
+            self.clone(),
+            term,
+            image.revision(),
+            end.clone(),
+        ));
         services.spawn(leases::handover::run(self.clone(), term, end.clone()));
         services.spawn(client_eviction::run(self.clone(), end.clone()));
         services.spawn(feature_level::run(self.clone(), end.clone()));

@@ -1,15 +1,18 @@
 //! The timers of role elections, and the proposals and waits of their clients.
 //!
-//! Every replica notes on its monotonic clock when it first saw each candidate's latest heartbeat. That is after the
-//! heartbeat was sent, so an expiry counted from there is never early. A new leader keeps its timers, so leader changes
-//! do not extend a dead holder's grant.
+//! Every replica notes on its monotonic clock when it first saw each candidate's latest heartbeat. That is
+//! after the heartbeat was sent, so an expiry counted from there is never early. A new leader keeps its
+//! timers, so leader changes do not extend a dead holder's grant.
+//!
+//! The state machine times a preemption by log time, which stalls after a wall clock was ahead. The leader
+//! therefore also times it on its monotonic clock, and proposes a transfer when it is overdue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use quorate_machine::{Command, ExpireRoleCandidate, Outcome, Role, role_expiry_ms};
+use quorate_machine::{Command, ExpireRoleCandidate, Outcome, Role, TransferRole, role_expiry_ms};
 use quorate_types::ClusterId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -21,7 +24,7 @@ use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 
-/// Between two checks of the timers. An expiry is late by at most twice this.
+/// The interval between checks of the timers. An expiry is late by at most twice this.
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -89,7 +92,8 @@ impl Roles {
             let changes = self.applied_state.image().role_holder_changes();
             self.holder_changes
                 .send_if_modified(|known| std::mem::replace(known, changes) != changes);
-            // Each image makes the next write copy what it changes. A cluster without roles should not pay for that.
+            // Each image makes the next write copy what it changes. A cluster without roles should not pay
+            // for that.
             if changes == 0 {
                 sleep(CHECK_INTERVAL).await;
             }
@@ -101,13 +105,21 @@ impl Roles {
 
     async fn expire(&self, leadership: watch::Receiver<Leadership>) {
         let (mut revisions, mut timers) = (self.applied_state.subscribe(), Timers::default());
+        let mut preemptions = Preemptions::default();
         loop {
             let roles = self.applied_state.image().roles();
             // The time is read after the state, so that it is later than every heartbeat in there.
-            let due = timers.update(&roles, Instant::now());
+            let now = Instant::now();
+            let (due, overdue) = (timers.update(&roles, now), preemptions.update(&roles, now));
             let is_leader = leadership.borrow().serving;
             if is_leader {
                 join_all(due.into_iter().map(|expiry| self.propose_expiry(expiry))).await;
+                join_all(
+                    overdue
+                        .into_iter()
+                        .map(|transfer| self.propose_preemption(transfer)),
+                )
+                .await;
             }
             sleep(CHECK_INTERVAL).await;
             if roles.is_empty() && revisions.changed().await.is_err() {
@@ -127,6 +139,52 @@ impl Roles {
             // The next check finds it again.
             Err(error) => tracing::debug!(%error, role, "could not expire a candidate"),
         }
+    }
+
+    async fn propose_preemption(&self, transfer: TransferRole) {
+        let role = transfer.role.clone();
+        let (command, deadline) = (Command::TransferRole(transfer), Instant::now() + PROPOSE_TIMEOUT);
+        if let Err(error) = self.proposer.propose(&command, None, deadline).await {
+            // The candidate's next heartbeat makes it overdue again.
+            tracing::debug!(%error, role, "could not preempt a holder");
+        }
+    }
+}
+
+/// By token and standby: since when the standby has been eligible during that grant, and its latest sequence.
+#[derive(Default)]
+struct Preemptions(BTreeMap<(u64, Bytes), (Instant, u64)>);
+
+impl Preemptions {
+    /// Returns a transfer for each holder that a standby should have preempted with its latest heartbeat.
+    fn update(&mut self, roles: &[Role], now: Instant) -> Vec<TransferRole> {
+        let (before, mut overdue) = (std::mem::take(&mut self.0), Vec::new());
+        for role in roles {
+            let (status, standbys) = (role.status(), role.standbys());
+            let Some(holder) = role.holding_candidate().filter(|_| !status.stop_requested) else {
+                continue;
+            };
+            let mut is_overdue = false;
+            for standby in &standbys {
+                let key = (status.token, standby.id.clone());
+                let (since, sequence) = before.get(&key).copied().unwrap_or((now, standby.sequence));
+                self.0.insert(key, (since, standby.sequence));
+                let has_waited = |delay_ms| now.duration_since(since) >= Duration::from_millis(delay_ms);
+                // Only a new heartbeat counts, so a dead standby stops no holder.
+                is_overdue |= standby.sequence != sequence
+                    && standby.priority > holder.priority
+                    && standby.preempt_after_ms.is_some_and(has_waited);
+            }
+            if is_overdue {
+                overdue.push(TransferRole {
+                    role: role.name.clone(),
+                    token: status.token,
+                    to: standbys[0].name.clone(),
+                    revoke: false,
+                });
+            }
+        }
+        overdue
     }
 }
 
@@ -158,9 +216,50 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
-    use quorate_machine::RoleCandidate;
+    use quorate_machine::{RoleCandidate, RoleHolder};
 
     use super::*;
+
+    #[test]
+    fn a_preemption_is_overdue_at_the_first_heartbeat_after_the_delay() {
+        let (start, mut preemptions) = (Instant::now(), Preemptions::default());
+        // The time, the token, the standby's sequence and priority, and whether a transfer is due.
+        let steps = [
+            (0, 7, 1, 110, false),
+            (1_999, 7, 2, 110, false),
+            (2_500, 7, 2, 110, false),
+            (2_600, 7, 3, 100, false),
+            (2_700, 7, 4, 110, true),
+            (2_800, 8, 5, 110, false),
+            (4_800, 8, 6, 110, true),
+        ];
+        for (at_ms, token, sequence, priority, is_due) in steps {
+            let candidate = |name: &'static str, priority| RoleCandidate {
+                id: Bytes::from(name),
+                name: name.to_owned(),
+                priority,
+                preempt_after_ms: Some(2_000),
+                eligible_since_ms: Some(0),
+                sequence,
+                ..RoleCandidate::default()
+            };
+            let mut role = Role::default();
+            role.candidates
+                .extend([candidate("a", 100), candidate("b", priority)]);
+            role.holder = Some(RoleHolder {
+                candidate: Bytes::from("a"),
+                token,
+                ..RoleHolder::default()
+            });
+            let due = preemptions.update(&[role], start + Duration::from_millis(at_ms));
+            let due: Vec<_> = due.iter().map(|due| (due.token, due.to.as_str())).collect();
+            assert_eq!(
+                due,
+                Vec::from_iter(is_due.then_some((token, "b"))),
+                "at {at_ms} ms"
+            );
+        }
+    }
 
     #[test]
     fn a_candidate_expires_a_ttl_and_a_tenth_after_its_heartbeat_was_first_seen() {

@@ -1,11 +1,11 @@
 //! The applied state: the state machine, images of it for readers, and notifications of changes.
 //!
-//! An image never changes, and includes every write that was acknowledged here before it was requested. Waiters are
-//! notified of a revision or an index only after readers can see it.
+//! An image never changes, and includes every write that was acknowledged here before it was requested.
+//! Waiters are notified of a revision or an index only after readers can see it.
 //!
-//! An image is taken at the first read and cached until more entries are applied. While one exists, a write must copy
-//! what it changes, so a replica that only writes takes none. A reader that finds no cached image waits for the entry
-//! that is being applied; other readers take no lock.
+//! An image is taken at the first read and cached until more entries are applied. While one exists, a write
+//! must copy what it changes, so a replica that only writes takes none. A reader that finds no cached image
+//! waits for the entry that is being applied; other readers take no lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,43 +20,45 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::block_in_place;
 
 use super::quota::{KvSpace, QuotaGauge};
+use crate::base::metrics::ApplyCounters;
 
 /// Compacted changes that are freed while the machine is locked: about a millisecond of work.
 const FREE_STEP_CHANGES: usize = 1_024;
-/// Between two such steps, so that entries are applied meanwhile.
+/// The pause between two such steps, in which entries can be applied.
 const FREE_PAUSE: Duration = Duration::from_millis(1);
 
-/// Where entries are applied and everybody reads; cheap to clone.
+/// The state machine, shared by the task that applies entries and by all readers. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct AppliedState {
-    applied: Arc<Applied>,
+    applied: Arc<Shared>,
     revision: watch::Sender<Revision>,
     kv_leases: watch::Sender<Revision>,
     kv_revision: watch::Sender<Revision>,
-    /// The cluster has features beyond the first ones, or knows that it cannot have them yet.
+    /// True once the feature level has been raised, or is known not to be raisable yet.
     settled: watch::Sender<bool>,
-    awaited: Arc<Mutex<Awaited>>,
+    index_waiters: Arc<Mutex<IndexWaiters>>,
     kv_space: Arc<QuotaGauge>,
+    pub(crate) counters: ApplyCounters,
 }
 
-struct Applied {
+struct Shared {
     machine: Mutex<Machine>,
-    /// What was taken since the last entries were published.
-    taken: ArcSwapOption<Image>,
-    /// Entries that readers see; the last one's index and 1.
+    /// The image that readers have taken since the last publish, if any.
+    cached_image: ArcSwapOption<Image>,
+    /// The number of entries visible to readers: the last index plus 1.
     entries: AtomicU64,
     kv_auth_is_on: AtomicBool,
 }
 
-/// Who waits for an index. Not a watch channel: each batch of entries would wake everybody who waits for a later one.
+/// The tasks that wait for an index. A watch channel would wake all of them after every batch of entries.
 #[derive(Default)]
-struct Awaited {
-    /// By index; the number tells apart those who wait for the same one.
+struct IndexWaiters {
+    /// Keyed by index, and by a counter that separates waiters for the same index.
     waiters: BTreeMap<(Index, u64), oneshot::Sender<()>>,
     next: u64,
 }
 
-/// Leaves the list when its owner gives up.
+/// Removes its entry from [`IndexWaiters`] when the wait is cancelled.
 struct Waiter<'a> {
     applied_state: &'a AppliedState,
     key: (Index, u64),
@@ -64,7 +66,7 @@ struct Waiter<'a> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.applied_state.awaited().waiters.remove(&self.key);
+        self.applied_state.index_waiters().waiters.remove(&self.key);
     }
 }
 
@@ -77,7 +79,7 @@ pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Frees compacted history in steps, until none is left or the replica is gone.
-async fn free_compacted(applied: Weak<Applied>) {
+async fn free_compacted(applied: Weak<Shared>) {
     loop {
         tokio::time::sleep(FREE_PAUSE).await;
         if !applied
@@ -89,7 +91,7 @@ async fn free_compacted(applied: Weak<Applied>) {
     }
 }
 
-impl Applied {
+impl Shared {
     /// Returns whether more is left.
     fn free_step(&self) -> bool {
         let mut machine = match self.machine.try_lock() {
@@ -98,9 +100,10 @@ impl Applied {
             Err(TryLockError::Poisoned(_)) => return false,
         };
         let finished = machine.free_compacted(FREE_STEP_CHANGES);
-        // The cached image would keep everything in memory. It is replaced and not cleared, because a long change relies on it.
-        let is_cached = self.taken.load().is_some();
-        let old = is_cached.then(|| self.taken.swap(Some(Arc::new(machine.image()))));
+        // The cached image would keep everything in memory. It is replaced and not cleared, because a long
+        // change relies on it.
+        let is_cached = self.cached_image.load().is_some();
+        let old = is_cached.then(|| self.cached_image.swap(Some(Arc::new(machine.image()))));
         let has_more = machine.has_compacted();
         drop(machine);
         drop((finished, old));
@@ -115,39 +118,47 @@ impl AppliedState {
             revision: watch::Sender::new(image.revision()),
             kv_leases: watch::Sender::new(image.kv_lease_revision()),
             kv_revision: watch::Sender::new(image.kv_revision()),
-            applied: Arc::new(Applied {
+            applied: Arc::new(Shared {
                 machine: Mutex::new(machine),
-                taken: ArcSwapOption::empty(),
+                cached_image: ArcSwapOption::empty(),
                 entries: AtomicU64::new(0),
                 kv_auth_is_on: AtomicBool::new(false),
             }),
             settled: watch::Sender::new(false),
-            awaited: Arc::default(),
+            index_waiters: Arc::default(),
             kv_space: Arc::new(QuotaGauge::new(u64::MAX)),
+            counters: ApplyCounters::default(),
         };
         applied_state.publish();
         applied_state
     }
 
-    /// The same, where etcd's keys may take so many bytes.
+    /// Sets the memory quota for etcd keys.
     pub(crate) fn with_kv_quota(mut self, quota_bytes: u64) -> Self {
         self.kv_space = Arc::new(QuotaGauge::new(quota_bytes));
         self.publish();
         self
     }
 
-    /// The machine, for whoever applies entries. Readers may wait for it, so it is held for one entry at a time.
+    /// Sets the metrics in which applied entries are counted.
+    pub(crate) fn with_counters(self, counters: ApplyCounters) -> Self {
+        Self { counters, ..self }
+    }
+
+    /// Locks the machine to apply an entry. Readers may wait for the lock, so hold it for one entry at a
+    /// time.
     pub(crate) fn machine(&self) -> MutexGuard<'_, Machine> {
-        // A panic of the machine ends the replica; until then nobody reads what it has left.
+        // A panic in the machine stops the replica, and nothing reads the state that it leaves behind.
         self.applied
             .machine
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes a change that can take seconds, and publishes it. Heartbeats and votes must not wait for it: other tasks move to another
-    /// thread, and readers use the image from before instead of blocking their threads on the machine.
-    pub(crate) fn change_at_length<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
+    /// Makes a change that can take seconds, and publishes it. Heartbeats and votes must not wait for it:
+    /// other tasks move to another thread, and readers use the image from before instead of blocking their
+    /// threads on the machine.
+    pub(crate) fn change_blocking<T>(&self, change: impl FnOnce(&mut Machine) -> T) -> T {
         blocking(|| {
             drop(self.image());
             let mut machine = self.machine();
@@ -157,30 +168,42 @@ impl AppliedState {
                 tokio::spawn(free_compacted(Arc::downgrade(&self.applied)));
             }
             drop(machine);
-            // Here, because freeing that image can take as long as the change.
+            // Publish on this thread, because freeing the old image can take as long as the change.
             self.publish();
             changed
         })
     }
 
-    /// Has readers see what was applied. Watchers learn of it by [`Self::announce`], which comes after the answers.
+    /// Makes applied entries visible to readers. [`Self::announce`] notifies watchers later, after the
+    /// responses.
     pub(crate) fn publish(&self) {
         let machine = self.machine();
-        // First: whoever learns of the entries must not meet the image of before.
-        let old = self.applied.taken.swap(None);
-        // Gone again before anything is written.
+        // Clear the cache first, so that a reader that sees the new index cannot get the old image.
+        let old = self.applied.cached_image.swap(None);
+        // This image is dropped before the next write, so it causes no copying.
         let image = machine.image();
         let (auth_is_on, kv_bytes) = (image.kv_auth().is_on(), image.kv_bytes());
         self.applied.kv_auth_is_on.store(auth_is_on, Ordering::Release);
         self.kv_space.note(kv_bytes);
-        // Last: whoever learns of the entries finds all the rest.
+        // Store the index last, so that a reader that sees it also sees everything above.
         let entries = image.position().map_or(0, |position| position.0 + 1);
         self.applied.entries.store(entries, Ordering::Release);
         drop(machine);
         drop(old);
     }
 
-    /// Wakes the watchers, if their keyspace's revision has moved, and those who wait for an index that is reached.
+    /// Counts the etcd keys that were put since the last [`Self::announce`].
+    pub(crate) fn count_puts(&self) {
+        let from = self.kv_revision.borrow().next();
+        let history = self.machine().image().kv_history(from);
+        for set in history.into_iter().flatten() {
+            let puts = set.changes.iter().filter(|change| change.after.is_some());
+            self.counters.keys_put(puts.count());
+        }
+    }
+
+    /// Wakes the watchers of each keyspace whose revision has changed, and the waiters whose index is
+    /// applied.
     pub(crate) fn announce(&self) {
         let (position, level, revision, kv_revision, leases) = {
             let machine = self.machine();
@@ -193,12 +216,12 @@ impl AppliedState {
             self.settle();
         }
         if let Some(reached) = position {
-            let mut awaited = self.awaited();
-            let later = awaited.waiters.split_off(&(Index(reached.0 + 1), 0));
-            let reached = std::mem::replace(&mut awaited.waiters, later);
-            drop(awaited);
+            let mut index_waiters = self.index_waiters();
+            let later = index_waiters.waiters.split_off(&(Index(reached.0 + 1), 0));
+            let reached = std::mem::replace(&mut index_waiters.waiters, later);
+            drop(index_waiters);
             for waiter in reached.into_values() {
-                // It may have given up.
+                // The waiter may have given up.
                 let _ = waiter.send(());
             }
         }
@@ -217,43 +240,44 @@ impl AppliedState {
 
     /// Waits until readers see the effect of the entry at `index`. Cancel-safe.
     pub(crate) async fn reached(&self, index: Index) {
-        let (reached, waits) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let _waiter = {
-            let mut awaited = self.awaited();
-            // Under the lock: what is published after this look is announced after we are in the list.
+            let mut index_waiters = self.index_waiters();
+            // Checked under the lock, so an entry published after this check is announced after the insert
+            // below.
             if self.has_reached(index) {
                 return;
             }
-            awaited.next += 1;
-            let key = (index, awaited.next);
-            awaited.waiters.insert(key, reached);
+            index_waiters.next += 1;
+            let key = (index, index_waiters.next);
+            index_waiters.waiters.insert(key, sender);
             Waiter {
                 applied_state: self,
                 key,
             }
         };
-        // The sender lives in the list, which this replica holds: it is not dropped unsent.
-        let _ = waits.await;
+        // `self` owns the sender, so it cannot be dropped without sending.
+        let _ = receiver.await;
     }
 
-    fn awaited(&self) -> MutexGuard<'_, Awaited> {
+    fn index_waiters(&self) -> MutexGuard<'_, IndexWaiters> {
         // Nothing panics while it holds the lock.
-        self.awaited.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What readers see now.
+    /// Returns an image of the published state.
     pub(crate) fn image(&self) -> Image {
-        if let Some(image) = &*self.applied.taken.load() {
+        if let Some(image) = &*self.applied.cached_image.load() {
             return Image::clone(image);
         }
         let machine = self.machine();
         let image = machine.image();
-        // While the machine is ours: nobody applies anything that this would hide.
-        self.applied.taken.store(Some(Arc::new(image.clone())));
+        // Cached under the machine's lock, so the image cannot hide an entry that is applied concurrently.
+        self.applied.cached_image.store(Some(Arc::new(image.clone())));
         image
     }
 
-    /// What readers see now, who have waited for the entry at `index`.
+    /// Returns an image for a reader that has already waited for the entry at `index`.
     pub(crate) fn image_with(&self, index: Index) -> Image {
         let image = self.image();
         debug_assert!(
@@ -268,33 +292,33 @@ impl AppliedState {
         self.applied.kv_auth_is_on.load(Ordering::Acquire)
     }
 
-    /// The room for etcd's keys, without taking the image.
+    /// The memory use and quota of etcd keys, without taking the image.
     pub(crate) fn kv_space(&self) -> KvSpace {
         self.kv_space.space()
     }
 
-    /// True from when the cluster is no longer so new that its members have not agreed on their features.
+    /// Becomes true once the members of a new cluster have agreed on a feature level.
     pub(crate) fn settled(&self) -> watch::Receiver<bool> {
         self.settled.subscribe()
     }
 
-    /// The members have agreed.
+    /// Records that the members have agreed on a feature level.
     pub(crate) fn settle(&self) {
         self.settled
             .send_if_modified(|settled| !std::mem::replace(settled, true));
     }
 
-    /// Tells when a lease of etcd's was granted or has ended.
+    /// Changes whenever an etcd lease is granted or ends.
     pub(crate) fn kv_leases(&self) -> watch::Receiver<Revision> {
         self.kv_leases.subscribe()
     }
 
-    /// Tells of announced revisions.
+    /// Subscribes to the revision of the coordinator metadata.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Revision> {
         self.revision.subscribe()
     }
 
-    /// Tells of announced revisions of etcd's keyspace.
+    /// Subscribes to the revision of etcd's keyspace.
     pub(crate) fn subscribe_kv(&self) -> watch::Receiver<Revision> {
         self.kv_revision.subscribe()
     }
@@ -312,7 +336,7 @@ mod tests {
         let applied_state = AppliedState::new(Machine::genesis());
         let (applying, reading) = (applied_state.clone(), applied_state.clone());
         let apply = move || {
-            applying.change_at_length(|machine| {
+            applying.change_blocking(|machine| {
                 machine.skip(Index(0)).expect("the next one");
                 let (read, has_read) = std::sync::mpsc::channel();
                 tokio::spawn(async move { read.send(reading.image().position()) });
@@ -350,7 +374,7 @@ mod tests {
         let mut oldest = Weak::new();
         for (index, command) in (0..).zip(commands) {
             let applied = applied_state
-                .change_at_length(|machine| machine.apply(Index(index), &command.encode(0, None)));
+                .change_blocking(|machine| machine.apply(Index(index), &command.encode(0, None)));
             assert!(applied.expect("the next entry").outcome.is_ok());
             if index == 1 {
                 let mut history = applied_state
@@ -371,7 +395,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_an_index_is_woken_by_it_and_by_later_ones() {
+    async fn a_waiter_is_woken_by_its_index_or_a_later_one() {
         let applied_state = AppliedState::new(Machine::genesis());
         let waits = |index: u64| {
             let applied_state = applied_state.clone();
@@ -382,7 +406,11 @@ mod tests {
             assert!(waiter.now_or_never().is_none(), "nothing is applied yet");
         }
         drop(one_more);
-        assert_eq!(applied_state.awaited().waiters.len(), 3, "who gives up leaves");
+        assert_eq!(
+            applied_state.index_waiters().waiters.len(),
+            3,
+            "a cancelled waiter is removed"
+        );
         for index in 0..2 {
             applied_state.machine().skip(Index(index)).expect("the next one");
         }
@@ -394,12 +422,12 @@ mod tests {
         assert!((&mut two).now_or_never().is_none());
         waits(1).now_or_never().expect("reached already");
         drop(two);
-        assert!(applied_state.awaited().waiters.is_empty());
+        assert!(applied_state.index_waiters().waiters.is_empty());
     }
 
-    /// They are told of the index by a number, and of the effect by an image: a race, so it is run many times.
+    /// The index and the image are published separately. This checks for a race, so it repeats many times.
     #[test]
-    fn who_knows_of_an_index_sees_its_effect() {
+    fn an_image_includes_every_published_index() {
         const ENTRIES: u64 = 200_000;
         let applied_state = AppliedState::new(Machine::genesis());
         std::thread::scope(|scope| {
@@ -422,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_see_what_is_published_and_keep_what_they_took() {
+    fn an_image_shows_published_entries_and_never_changes() {
         let applied_state = AppliedState::new(Machine::genesis());
         let (before, again) = (applied_state.image(), applied_state.image());
         assert_eq!((before.position(), again.position()), (None, None));

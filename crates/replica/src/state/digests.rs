@@ -7,18 +7,18 @@ use quorate_types::Index;
 
 /// A digest is remembered at each multiple of this many entries.
 const EVERY: u64 = 1_024;
-/// Digests that are remembered: replicas compare while the slowest is at most this many steps behind.
+/// The number of digests kept. Replicas can compare while the slowest is at most this many intervals behind.
 const KEPT: usize = 64;
 
 /// See `quorate_machine::Image::digest`.
 pub(crate) type Digest = u128;
 
-/// The digests of the last fixed indexes.
+/// The digests at the most recent multiples of [`EVERY`].
 #[derive(Debug, Default)]
 pub(crate) struct Digests(Mutex<BTreeMap<Index, Digest>>);
 
 impl Digests {
-    /// Notes the digest after the entry at `index`, if that is one of the fixed ones.
+    /// Records the digest after the entry at `index`, if that is a multiple of [`EVERY`].
     pub(crate) fn note(&self, index: Index, digest: impl FnOnce() -> Digest) {
         if !index.0.is_multiple_of(EVERY) {
             return;
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_fixed_indexes_are_remembered_and_not_for_ever() {
+    fn only_recent_digests_at_fixed_indexes_are_kept() {
         let digests = Digests::default();
         digests.note(Index(EVERY + 1), || unreachable!("not a fixed index"));
         for step in 0..=KEPT as u64 {

@@ -1,51 +1,51 @@
 //! Tracks the memory of etcd keys against the quota, and warns before it is reached.
 //!
-//! The quota is checked before a write is proposed. An entry in the log is always applied, so that replicas with
-//! different quotas keep the same state.
+//! The quota is checked before a write is proposed. An entry in the log is always applied, so that replicas
+//! with different quotas keep the same state.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The share of the quota from which on there is a warning, percent.
+/// A warning is logged when this percentage of the quota is used.
 const WARN_PERCENT: u64 = 80;
 
-/// What etcd's keys and their versions take in memory, and may take.
+/// The memory use and quota of etcd keys, including their history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KvSpace {
-    /// Bytes that they take, roughly.
+    /// The approximate memory in use.
     pub taken_bytes: u64,
-    /// Bytes from which on clients' writes are to be refused.
+    /// Client writes are rejected at or above this size.
     pub quota_bytes: u64,
 }
 
 impl KvSpace {
-    /// Whether clients' writes are to be refused.
+    /// Whether client writes must be rejected.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.fill() == Fill::Full
+        self.usage() == Usage::Full
     }
 
-    fn fill(&self) -> Fill {
+    fn usage(&self) -> Usage {
         let Self {
             taken_bytes,
             quota_bytes,
         } = *self;
         match taken_bytes {
-            taken if taken >= quota_bytes => Fill::Full,
-            taken if taken >= quota_bytes / 100 * WARN_PERCENT => Fill::Nearly,
-            _ => Fill::Room,
+            taken if taken >= quota_bytes => Usage::Full,
+            taken if taken >= quota_bytes / 100 * WARN_PERCENT => Usage::NearlyFull,
+            _ => Usage::Normal,
         }
     }
 }
 
-/// How full it is.
+/// How much of the quota is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fill {
-    Room,
-    Nearly,
+enum Usage {
+    Normal,
+    NearlyFull,
     Full,
 }
 
-/// The same, kept up to date by whoever applies entries.
+/// The current [`KvSpace`], updated as entries are applied.
 pub(crate) struct QuotaGauge {
     taken_bytes: AtomicU64,
     quota_bytes: u64,
@@ -70,28 +70,28 @@ impl QuotaGauge {
         }
     }
 
-    /// Takes note of what is taken now, and tells operators when that is news to them.
+    /// Records the current memory use, and logs when it crosses a threshold.
     pub(crate) fn note(&self, taken_bytes: u64) {
         let before = self
             .with(self.taken_bytes.swap(taken_bytes, Ordering::Relaxed))
-            .fill();
-        let fill = self.with(taken_bytes).fill();
+            .usage();
+        let usage = self.with(taken_bytes).usage();
         let (taken_mb, quota_mb) = (taken_bytes / 1_000_000, self.quota_bytes / 1_000_000);
-        match fill {
-            _ if fill == before => {}
-            Fill::Full => tracing::warn!(
+        match usage {
+            _ if usage == before => {}
+            Usage::Full => tracing::warn!(
                 taken_mb,
                 quota_mb,
                 "etcd keys have reached the memory quota; puts are rejected until you compact old revisions \
                  (delete keys first if needed) or raise quota_backend_bytes"
             ),
-            Fill::Nearly if before == Fill::Room => tracing::warn!(
+            Usage::NearlyFull if before == Usage::Normal => tracing::warn!(
                 taken_mb,
                 quota_mb,
                 "etcd keys are close to the memory quota; compact old revisions, or set \
                  auto_compaction_retention"
             ),
-            Fill::Nearly | Fill::Room => {
+            Usage::NearlyFull | Usage::Normal => {
                 tracing::info!(
                     taken_mb,
                     quota_mb,
@@ -107,23 +107,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_nearly_full_before_it_is_full() {
+    fn usage_is_nearly_full_from_80_percent() {
         let cases = [
-            (0, 1_000, Fill::Room),
-            (799, 1_000, Fill::Room),
-            (800, 1_000, Fill::Nearly),
-            (999, 1_000, Fill::Nearly),
-            (1_000, 1_000, Fill::Full),
-            (u64::MAX, 1_000, Fill::Full),
-            (u64::MAX / 2, u64::MAX, Fill::Room),
-            (0, 0, Fill::Full),
+            (0, 1_000, Usage::Normal),
+            (799, 1_000, Usage::Normal),
+            (800, 1_000, Usage::NearlyFull),
+            (999, 1_000, Usage::NearlyFull),
+            (1_000, 1_000, Usage::Full),
+            (u64::MAX, 1_000, Usage::Full),
+            (u64::MAX / 2, u64::MAX, Usage::Normal),
+            (0, 0, Usage::Full),
         ];
         for (taken_bytes, quota_bytes, want) in cases {
-            let gauged = QuotaGauge::new(quota_bytes);
-            gauged.note(taken_bytes);
-            let space = gauged.space();
-            assert_eq!((space.taken_bytes, space.fill()), (taken_bytes, want));
-            assert_eq!(space.is_full(), want == Fill::Full);
+            let gauge = QuotaGauge::new(quota_bytes);
+            gauge.note(taken_bytes);
+            let space = gauge.space();
+            assert_eq!((space.taken_bytes, space.usage()), (taken_bytes, want));
+            assert_eq!(space.is_full(), want == Usage::Full);
         }
     }
 }

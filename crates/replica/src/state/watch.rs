@@ -1,8 +1,8 @@
 //! Watches of the coordinator metadata, which can be resumed on any replica.
 //!
-//! A watcher gets each change once and in order, and only after readers of this replica can see it. There is no queue for
-//! each watcher: one that is behind reads pages of the replicated history, and is cancelled if that has been compacted.
-//! A slow watcher therefore delays nothing.
+//! A watcher gets each change once and in order, and only after readers of this replica can see it. There is
+//! no queue for each watcher: one that is behind reads pages of the replicated history, and is cancelled if
+//! that has been compacted. A slow watcher therefore delays nothing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,36 +16,36 @@ use tokio::sync::watch;
 use super::applied::AppliedState;
 use crate::base::unavailable::Unavailable;
 
-/// Change sets that are read from history at once: bounds what one watcher holds in memory.
+/// The number of change sets read from history at once. It bounds the memory of one watcher.
 const HISTORY_PAGE: usize = 256;
 
-/// Gives out watchers, at most [`WATCHERS_MAX`]; cheap to clone.
+/// Creates watchers, at most [`WATCHERS_MAX`] at a time. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct WatchHub {
     applied_state: AppliedState,
-    seats: Arc<AtomicUsize>,
+    slots: Arc<AtomicUsize>,
 }
 
-/// One watch.
+/// A stream of metadata changes, in revision order.
 pub struct Watcher {
     next: Revision,
     applied_state: AppliedState,
     announced: watch::Receiver<Revision>,
     /// Read from history and not delivered yet.
     page: VecDeque<Arc<ChangeSet>>,
-    _seat: Seat,
+    _slot: Slot,
 }
 
-/// Why a watch cannot go on.
+/// Why a watch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Cancelled {
-    /// Read the state and watch from its revision.
+    /// The requested changes were compacted. Read the state again, and watch from its revision.
     #[error("changes below revision {floor} are no longer kept; read the state again and watch from there")]
     Compacted {
         /// The first revision that is still kept.
         floor: Revision,
     },
-    /// Watch at another replica.
+    /// This replica has stopped. Resume the watch on another one.
     #[error("this replica has stopped; resume the watch on another one")]
     Stopped,
 }
@@ -54,20 +54,20 @@ impl WatchHub {
     pub(crate) fn new(applied_state: AppliedState) -> Self {
         Self {
             applied_state,
-            seats: Arc::default(),
+            slots: Arc::default(),
         }
     }
 
-    /// Watchers now.
+    /// The number of open watchers.
     pub(crate) fn watchers(&self) -> usize {
-        self.seats.load(Ordering::Relaxed)
+        self.slots.load(Ordering::Relaxed)
     }
 
     /// A watcher that begins with the changes of revision `from`.
     pub(crate) fn watch(&self, from: Revision) -> Result<Watcher, Unavailable> {
-        let seat = Seat(Arc::clone(&self.seats));
-        if self.seats.fetch_add(1, Ordering::Relaxed) >= WATCHERS_MAX {
-            // Dropping the seat gives the place back.
+        let slot = Slot(Arc::clone(&self.slots));
+        if self.slots.fetch_add(1, Ordering::Relaxed) >= WATCHERS_MAX {
+            // Dropping `slot` undoes the increment.
             return Err(Unavailable::Overloaded { what: "watchers" });
         }
         Ok(Watcher {
@@ -75,7 +75,7 @@ impl WatchHub {
             announced: self.applied_state.subscribe(),
             applied_state: self.applied_state.clone(),
             page: VecDeque::new(),
-            _seat: seat,
+            _slot: slot,
         })
     }
 }
@@ -87,13 +87,14 @@ impl Watcher {
         self.next
     }
 
-    /// Everything that this replica has announced is delivered.
+    /// Whether every change that this replica has announced has been delivered.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.page.is_empty() && self.next > *self.announced.borrow()
     }
 
-    /// Everything that this replica has announced is delivered, and it is not behind the watcher, who may come from another one.
+    /// Like [`Self::is_synced`], but false if the watcher is ahead of this replica, as it can be after moving
+    /// from another one.
     #[must_use]
     pub fn is_abreast(&self) -> bool {
         self.page.is_empty() && self.next == self.announced.borrow().next()
@@ -127,7 +128,7 @@ impl Watcher {
             })?;
         self.page.extend(history.take(HISTORY_PAGE));
         if self.page.is_empty() {
-            // The image is at or past `next`, and below the floor was told above: this should not be.
+            // Unexpected: the image is at or past `next`, and a compacted revision was reported above.
             tracing::warn!(
                 next = self.next.0,
                 head = image.revision().0,
@@ -144,11 +145,11 @@ impl Watcher {
     }
 }
 
-/// A watcher's place among [`WATCHERS_MAX`].
+/// Counts one watcher against [`WATCHERS_MAX`] until it is dropped.
 #[derive(Debug)]
-struct Seat(Arc<AtomicUsize>);
+struct Slot(Arc<AtomicUsize>);
 
-impl Drop for Seat {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_that_arrives_has_what_a_watcher_waits_for() {
+    async fn a_watcher_gets_the_changes_in_an_installed_snapshot() {
         let applied_state = AppliedState::new(Machine::genesis());
         create(&mut applied_state.machine(), 0..10);
         applied_state.publish();
@@ -183,7 +184,7 @@ mod tests {
         let known = *applied_state.subscribe().borrow();
         let mut watcher = WatchHub::new(applied_state.clone())
             .watch(known.next())
-            .expect("a seat");
+            .expect("below the limit");
         assert!(watcher.is_synced());
 
         let mut ahead = Machine::genesis();
@@ -202,13 +203,14 @@ mod tests {
         assert!(watcher.is_synced());
     }
 
-    /// Watchers come at any moment with a revision that is kept: a race, so it is run many times.
+    /// Watchers start at retained revisions while entries are applied. This checks for a race, so it repeats
+    /// many times.
     #[test]
-    fn what_is_kept_is_delivered_to_whoever_comes() {
+    fn a_new_watcher_gets_every_retained_change() {
         const BATCHES: u64 = 100_000;
         let applied_state = AppliedState::new(Machine::genesis());
         let hub = WatchHub::new(applied_state.clone());
-        let over = AtomicBool::new(false);
+        let done = AtomicBool::new(false);
         let runtime = || {
             tokio::runtime::Builder::new_current_thread()
                 .enable_time()
@@ -219,19 +221,19 @@ mod tests {
             for _ in 0..4 {
                 scope.spawn(|| {
                     runtime().block_on(async {
-                        let mut turn = 0;
-                        while !over.load(Ordering::Relaxed) {
-                            turn += 1;
+                        let mut iteration = 0;
+                        while !done.load(Ordering::Relaxed) {
+                            iteration += 1;
                             let known = *applied_state.subscribe().borrow();
-                            let from = Revision((known.0 + 1).saturating_sub(turn % 3).max(1));
-                            let mut watcher = hub.watch(from).expect("a seat");
-                            for number in 0..turn % 20 {
+                            let from = Revision((known.0 + 1).saturating_sub(iteration % 3).max(1));
+                            let mut watcher = hub.watch(from).expect("below the limit");
+                            for number in 0..iteration % 20 {
                                 let next = watcher.next();
                                 let next =
                                     tokio::time::timeout(std::time::Duration::from_millis(100), next).await;
                                 match next {
                                     Ok(Ok(set)) => assert_eq!(set.revision.0, from.0 + number),
-                                    // A thread that the machine holds up for a tenth of a second comes too late indeed.
+                                    // A thread that stalls for 100 ms can really fall behind the compaction.
                                     Ok(Err(why)) => {
                                         let floor = applied_state.image().history_floor();
                                         assert!(
@@ -257,7 +259,7 @@ mod tests {
                 applied_state.publish();
                 applied_state.announce();
             }
-            over.store(true, Ordering::Relaxed);
+            done.store(true, Ordering::Relaxed);
         });
     }
 }

@@ -1,4 +1,4 @@
-//! A follower that is far behind is not ready, and takes up a snapshot where it broke off.
+//! A follower that is far behind is not ready, and resumes an interrupted snapshot transfer.
 
 use futures_util::future::join_all;
 use quorate_replica::machine::{AllocId, Command, KvOp, KvPut, KvTxn};
@@ -23,7 +23,7 @@ fn put(number: usize) -> Command {
 }
 
 #[tokio::test]
-async fn a_snapshot_of_several_chunks_goes_on_where_it_broke_off() {
+async fn an_interrupted_snapshot_transfer_resumes() {
     for (name, had_halves) in [("half", 1), ("all of it", 2)] {
         let mut group = Group::new(3);
         group.snapshot = SnapshotEvery {
@@ -83,7 +83,7 @@ async fn a_follower_that_lacks_few_but_large_entries_is_not_ready() {
 }
 
 #[tokio::test]
-async fn a_follower_is_not_ready_before_it_has_about_caught_up() {
+async fn a_follower_is_not_ready_until_it_has_nearly_caught_up() {
     // Three times as many as a ready replica may lack.
     const THOUSANDS: u64 = 15;
     for (name, entries) in [("from the log", 1_000_000), ("from a snapshot", 10_000)] {

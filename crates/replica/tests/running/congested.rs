@@ -1,4 +1,5 @@
-//! A follower catches up over a slow link that carries all of the leader's traffic, and the leader keeps serving.
+//! A follower catches up over a slow link that carries all of the leader's traffic, and the leader keeps
+//! serving.
 
 use std::time::Duration;
 

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use quorate_replica::machine::{AllocId, Command};
-use quorate_replica::{Profile, Readiness, Replica};
+use quorate_replica::{Contact, Profile, Readiness, Replica, SnapshotEvery};
+use quorate_store::MemoryDisk;
 use tokio::time::sleep;
 
 use crate::harness::{soon, until};
@@ -15,6 +16,11 @@ use crate::paused;
 fn lost(replicas: &[Replica]) -> Vec<usize> {
     let is_lost = |index: &usize| *replicas[*index].leader_lost().borrow();
     (0..replicas.len()).filter(is_lost).collect()
+}
+
+fn cut_off(replicas: &[Replica]) -> Vec<usize> {
+    let is_cut_off = |index: &usize| replicas[*index].contact().borrow().is_cut_off();
+    (0..replicas.len()).filter(is_cut_off).collect()
 }
 
 fn not_ready(replicas: &[Replica]) -> Vec<usize> {
@@ -46,10 +52,67 @@ fn a_replica_without_a_working_leader_notices() {
             network.hold(is_held);
             sleep(Duration::from_secs(seconds)).await;
             assert_eq!(lost(&replicas), want, "{name}");
+            assert_eq!(cut_off(&replicas), want, "{name}");
             assert_eq!(not_ready(&replicas), want, "{name}");
             network.hold(|_| false);
             until(name, || lost(&replicas).is_empty().then_some(())).await;
+            until(name, || cut_off(&replicas).is_empty().then_some(())).await;
             until(name, || not_ready(&replicas).is_empty().then_some(())).await;
+        });
+    }
+}
+
+#[test]
+fn only_the_partitioned_replica_is_cut_off_and_within_about_a_second() {
+    for (size, victim) in [(3, 0), (3, 2), (5, 0), (5, 4)] {
+        paused::run(async {
+            let network = HeldNetwork::new();
+            let replicas = paused::cluster(&network, &vec![Profile::Zone; size]).await;
+            network.hold(move |flow| flow.caller == victim || flow.callee == victim);
+            for elapsed_ms in (10..5_000).step_by(10) {
+                sleep(Duration::from_millis(10)).await;
+                let found = cut_off(&replicas);
+                let is_right = match elapsed_ms {
+                    ..900 => found.is_empty(),
+                    900..1_200 => found.is_empty() || found == [victim],
+                    _ => found == [victim],
+                };
+                assert!(
+                    is_right,
+                    "{found:?} of {size} after {elapsed_ms} ms without {victim}"
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn slow_disks_cut_no_replica_off() {
+    for size in [3, 5] {
+        paused::run(async {
+            let network = HeldNetwork::new();
+            let disks: Vec<_> = (0..size).map(|_| MemoryDisk::new()).collect();
+            let stores: Vec<_> = disks.iter().map(paused::store).collect();
+            let profiles = vec![Profile::Zone; size];
+            let replicas = paused::cluster_on(&network, &profiles, &stores, SnapshotEvery::default()).await;
+            let contacts: Vec<_> = replicas.iter().map(Replica::contact).collect();
+            for _ in 0..4 {
+                disks.iter().for_each(|disk| disk.stall(true));
+                let write = Command::AllocId(AllocId { count: 1 });
+                let sync = async {
+                    sleep(Duration::from_secs(4)).await;
+                    disks.iter().for_each(|disk| disk.stall(false));
+                };
+                let (written, ()) = tokio::join!(replicas[0].propose(&write, None, soon()), sync);
+                written.unwrap();
+            }
+            for contact in contacts {
+                assert_eq!(
+                    (*contact.borrow(), contact.has_changed().unwrap()),
+                    (Contact::Good, false),
+                    "{size}"
+                );
+            }
         });
     }
 }

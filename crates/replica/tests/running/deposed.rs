@@ -1,7 +1,8 @@
 //! A leader that was replaced without noticing serves no stale read, whatever reaches it afterwards.
 //!
-//! Three whole replicas run on a paused clock. The old leader has longer timeouts than its followers, which stands for a process
-//! that was frozen: it still believes that it leads when its successor has acknowledged a write.
+//! Three whole replicas run on a paused clock. The old leader has longer timeouts than its followers, which
+//! stands for a process that was frozen: it still believes that it leads when its successor has acknowledged
+//! a write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,8 @@ fn touches_old(flow: Flow) -> bool {
     flow.caller == OLD || flow.callee == OLD
 }
 
-/// Cuts [`OLD`] off while the acknowledgements of its last entry are in flight, and lets its successor commit a write.
+/// Cuts [`OLD`] off while the acknowledgements of its last entry are in flight, and lets its successor commit
+/// a write.
 async fn depose(network: &Arc<HeldNetwork>) -> Vec<Replica> {
     let replicas = paused::cluster(network, &[Profile::Zone, Profile::Lan, Profile::Lan]).await;
     let serves = |index: &usize| replicas[*index].leadership().borrow().serving;
@@ -45,7 +47,8 @@ async fn depose(network: &Arc<HeldNetwork>) -> Vec<Replica> {
     replicas
 }
 
-/// Whether a read at the deposed leader misses the new leader's write, while `meanwhile` opens parts of the network.
+/// Whether a read at the deposed leader misses the new leader's write, while `meanwhile` opens parts of the
+/// network.
 fn reads_stale(meanwhile: impl AsyncFnOnce(&HeldNetwork)) -> bool {
     paused::run(async {
         let network = HeldNetwork::new();
@@ -56,14 +59,15 @@ fn reads_stale(meanwhile: impl AsyncFnOnce(&HeldNetwork)) -> bool {
     })
 }
 
-/// The followers respond to the old leader again, with their new votes. The new leader's entries do not reach it.
+/// The followers respond to the old leader again, with their new votes. The new leader's entries do not reach
+/// it.
 async fn followers_respond(network: &HeldNetwork) {
     sleep(SETTLE).await;
     network.hold(|flow| flow.callee == OLD);
 }
 
-/// The old acknowledgements arrive one after the other. The first commits the entry, so the old leader sends its commit index to the
-/// other follower. The second must not count as the response to that later request.
+/// The old acknowledgements arrive one after the other. The first commits the entry, so the old leader sends
+/// its commit index to the other follower. The second must not count as the response to that later request.
 async fn old_acknowledgements_arrive(network: &HeldNetwork) {
     sleep(SETTLE).await;
     for last in [1, 2] {

@@ -1,4 +1,5 @@
-//! Empty replicas form no second cluster beside the survivors of one that has grown. Times are those of a paused clock.
+//! Empty replicas form no second cluster beside the survivors of one that has grown. Times are those of a
+//! paused clock.
 
 use std::time::Duration;
 

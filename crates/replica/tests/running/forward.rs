@@ -1,18 +1,20 @@
-//! Writes and reads at any replica, in whole groups: forwarded, over crashes and changes of the leader, and without one.
+//! Writes and reads at any replica: forwarded, across crashes and leader changes, and without a leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::harness::{Group, PATIENCE, database, soon};
+use crate::harness::{Group, TIMEOUT, database, soon, until};
+use crate::held_network::HeldNetwork;
+use crate::paused;
 use futures_util::future::join_all;
 use quorate_replica::machine::{AllocId, Command, Outcome, Refusal, Reply};
-use quorate_replica::{Replica, Unavailable};
+use quorate_replica::{Profile, Replica, Unavailable};
 use quorate_types::limits::{CLIENT_IDLE_MS, PROPOSALS_IN_FLIGHT_MAX};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Ids that one write takes.
+/// The number of ids that one write allocates.
 const COUNT: u64 = 3;
 
 fn ids() -> Command {
@@ -30,51 +32,51 @@ async fn allocate(replica: &Replica) -> u64 {
     first(replica.propose_anywhere(ids(), soon()).await.unwrap().0)
 }
 
-/// Every write took its own ids, and nothing else took any: none acted twice, and none was executed without an answer.
+/// Asserts that the allocated ids have no gaps, so no write was executed twice or without a response.
 fn assert_once(mut firsts: Vec<u64>, writes: usize) {
-    assert_eq!(firsts.len(), writes, "all are answered");
+    assert_eq!(firsts.len(), writes, "every write has a response");
     firsts.sort_unstable();
     for pair in firsts.windows(2) {
-        assert_eq!(pair[1], pair[0] + COUNT, "neither a gap nor a double");
+        assert_eq!(pair[1], pair[0] + COUNT, "no gap and no duplicate");
     }
 }
 
-/// Writers that write again and again, and count the answers.
+/// Concurrent writers that count their completed writes.
 struct Writers {
     tasks: JoinSet<Vec<u64>>,
-    answered: Arc<AtomicUsize>,
+    completed: Arc<AtomicUsize>,
     writes: usize,
 }
 
 impl Writers {
     fn start(replicas: &[&Replica], writers: usize, each: usize) -> Self {
-        let answered = Arc::new(AtomicUsize::new(0));
+        let completed = Arc::new(AtomicUsize::new(0));
         let mut tasks = JoinSet::new();
         for writer in 0..writers {
-            let (replica, answered) = (replicas[writer % replicas.len()].clone(), Arc::clone(&answered));
+            let (replica, completed) = (replicas[writer % replicas.len()].clone(), Arc::clone(&completed));
             tasks.spawn(async move {
                 let mut firsts = Vec::new();
                 for _ in 0..each {
                     firsts.push(allocate(&replica).await);
-                    answered.fetch_add(1, Ordering::Relaxed);
+                    completed.fetch_add(1, Ordering::Relaxed);
                 }
                 firsts
             });
         }
         Self {
             tasks,
-            answered,
+            completed,
             writes: writers * each,
         }
     }
 
-    async fn wait_for(&self, answered: usize) {
+    async fn wait_for(&self, completed: usize) {
         let enough = async {
-            while self.answered.load(Ordering::Relaxed) < answered {
+            while self.completed.load(Ordering::Relaxed) < completed {
                 sleep(Duration::from_micros(100)).await;
             }
         };
-        timeout(PATIENCE, enough).await.expect("writes go on");
+        timeout(TIMEOUT, enough).await.expect("writes go on");
     }
 
     async fn finish(mut self) -> (Vec<u64>, usize) {
@@ -86,8 +88,9 @@ impl Writers {
     }
 }
 
-/// Crashes all but `left`, which notices it. Its links must be up before: a process that it never met proves nothing by
-/// being gone.
+/// Crashes all replicas but `left`, and waits until it knows no leader. Its links must be up first, because
+/// only a broken link is evidence of a crash. The leader crashes last, so that no election can begin in
+/// between.
 async fn crash_all_but(group: &mut Group, left: usize) {
     let linked = async {
         loop {
@@ -98,8 +101,11 @@ async fn crash_all_but(group: &mut Group, left: usize) {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(PATIENCE, linked).await.expect("links come up");
-    for other in (0..3).filter(|other| *other != left) {
+    timeout(TIMEOUT, linked).await.expect("links come up");
+    let leader = group.leader().await;
+    let mut others: Vec<usize> = (0..3).filter(|other| *other != left).collect();
+    others.sort_by_key(|other| *other == leader);
+    for other in others {
         group.crash(other);
     }
     no_leader_known(group.replica(left)).await;
@@ -107,7 +113,7 @@ async fn crash_all_but(group: &mut Group, left: usize) {
 
 async fn no_leader_known(replica: &Replica) {
     let mut leadership = replica.leadership();
-    timeout(PATIENCE, leadership.wait_for(|now| now.leader.is_none()))
+    timeout(TIMEOUT, leadership.wait_for(|now| now.leader.is_none()))
         .await
         .expect("it notices")
         .unwrap();
@@ -131,7 +137,7 @@ async fn every_replica_takes_writes_and_reads() {
         let own = group.replica(index).read_stale().unwrap().image;
         assert!(
             own.describe_database(&name).is_ok(),
-            "who writes here sees it here"
+            "a write is visible at the replica that took it"
         );
         assert!(own.position() >= Some(position));
         for other in 0..3 {
@@ -144,13 +150,13 @@ async fn every_replica_takes_writes_and_reads() {
             .await;
         assert!(
             matches!(again.unwrap().0, Err(Refusal::DatabaseExists { .. })),
-            "a refusal travels as well"
+            "a rejection is forwarded too"
         );
     }
 }
 
 #[tokio::test]
-async fn one_replica_alone_forwards_to_nobody() {
+async fn a_single_replica_serves_without_forwarding() {
     let group = Group::started(1).await;
     let writers = Writers::start(&[group.replica(0)], 20, 5);
     let (firsts, writes) = writers.finish().await;
@@ -167,13 +173,13 @@ async fn writes_in_flight_at_a_follower_survive_the_crash_of_the_leader() {
         let writers = Writers::start(&[group.replica(follower)], 200, 5);
         writers.wait_for(100).await;
         group.crash(leader);
-        let answered = writers.answered.load(Ordering::Relaxed);
-        assert!(answered < 1_000, "writes were in flight");
+        let completed = writers.completed.load(Ordering::Relaxed);
+        assert!(completed < 1_000, "writes were in flight");
         let crashed = Instant::now();
-        writers.wait_for(answered + 200).await;
+        writers.wait_for(completed + 200).await;
         println!("round {round}: went on within {:?}", crashed.elapsed());
         let (mut firsts, writes) = writers.finish().await;
-        // What was executed without an answer would show as a gap before the next one.
+        // A write that was executed without a response would show as a gap before the next one.
         firsts.push(allocate(group.replica(follower)).await);
         assert_once(firsts, writes + 1);
         group.start(leader).await;
@@ -189,7 +195,7 @@ async fn writes_at_every_replica_survive_planned_changes_of_the_leader() {
     for round in 1..=5 {
         writers.wait_for(round * 300).await;
         let leader = group.leader().await;
-        // It may have lost the lead between the two lines; the next round hands over again.
+        // It may have lost the leadership between the two lines. The next round transfers again.
         let _ = group.replica(leader).hand_over(None, soon()).await;
     }
     let (firsts, writes) = writers.finish().await;
@@ -232,7 +238,7 @@ async fn reads_survive_the_crash_of_the_leader_and_are_not_stale_after_it() {
 }
 
 #[tokio::test]
-async fn without_a_leader_they_wait_for_one_or_for_the_deadline() {
+async fn without_a_leader_requests_wait_for_one_or_for_the_deadline() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let (left, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -256,8 +262,34 @@ async fn without_a_leader_they_wait_for_one_or_for_the_deadline() {
     read.await.unwrap().unwrap();
 }
 
+#[test]
+fn a_candidate_that_crashes_before_it_leads_is_not_taken_for_the_leader() {
+    paused::run(async {
+        let network = HeldNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+        let node = |index: usize| replicas[index].identity().unwrap().1;
+        // With equal logs the higher node id is the candidate. It never learns that it has the vote.
+        let (voter, candidate) = if node(1) < node(2) { (1, 2) } else { (2, 1) };
+        network.hold(move |flow| flow.caller == candidate && flow.callee == voter && flow.is_response);
+        replicas[0].stop().await;
+        let named = || Some(replicas[voter].leadership().borrow().leader.as_ref()?.node);
+        until("a vote", || named().filter(|named| *named == node(candidate))).await;
+
+        replicas[candidate].stop().await;
+        let deadline = Instant::now() + Duration::from_secs(2);
+        let error = replicas[voter]
+            .propose_anywhere(ids(), deadline)
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(error, Unavailable::NotLeader { leader: None, .. }),
+            "{error:?}"
+        );
+    });
+}
+
 #[tokio::test]
-async fn what_a_crowd_writes_needs_several_clients_and_is_refused_by_none() {
+async fn many_concurrent_writes_use_several_clients_and_all_succeed() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let follower = group.replica((leader + 1) % 3);
@@ -267,7 +299,7 @@ async fn what_a_crowd_writes_needs_several_clients_and_is_refused_by_none() {
 }
 
 #[tokio::test]
-async fn what_is_too_much_is_refused_at_once() {
+async fn writes_beyond_the_limit_are_rejected_at_once() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let left = (leader + 1) % 3;
@@ -276,10 +308,10 @@ async fn what_is_too_much_is_refused_at_once() {
     let deadline = Instant::now() + Duration::from_secs(2);
     let writes = (0..PROPOSALS_IN_FLIGHT_MAX + 10).map(|_| replica.propose_anywhere(ids(), deadline));
     let outcomes = join_all(writes).await;
-    let refused = outcomes
+    let rejected = outcomes
         .iter()
         .filter(|outcome| matches!(outcome, Err(Unavailable::Overloaded { .. })));
-    assert_eq!(refused.count(), 10);
+    assert_eq!(rejected.count(), 10);
     let waited = outcomes
         .iter()
         .filter(|outcome| matches!(outcome, Err(Unavailable::NotLeader { .. })));
@@ -287,7 +319,7 @@ async fn what_is_too_much_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_replica_that_was_forgotten_as_a_client_registers_again() {
+async fn a_replica_that_was_evicted_as_a_client_registers_again() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let follower = group.replica((leader + 1) % 3);
@@ -301,7 +333,7 @@ async fn a_replica_that_was_forgotten_as_a_client_registers_again() {
         .await
         .unwrap()
         .clients_to_evict();
-    // The leader's own duty may be faster.
+    // The leader's own eviction task may be faster.
     group
         .propose(leader, Command::EvictClients { clients: idle })
         .await

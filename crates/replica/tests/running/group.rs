@@ -1,9 +1,9 @@
-//! Whole groups in one process: forming, proposing, reading, watching, crashing.
+//! Whole clusters in one process: forming, proposing, reading, watching and crashing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::harness::{Group, PATIENCE, database, soon};
+use crate::harness::{Group, TIMEOUT, database, soon};
 use quorate_replica::machine::{AllocId, Command, Refusal, Reply, RequestId, Worker, WorkerKind};
 use quorate_replica::{ChangeReason, SnapshotEvery, Unavailable};
 use quorate_types::ClientId;
@@ -41,19 +41,19 @@ async fn three_replicas_form_in_any_order_and_agree() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        assert!(timeout(PATIENCE, same).await.unwrap(), "replica {index}");
+        assert!(timeout(TIMEOUT, same).await.unwrap(), "replica {index}");
     }
 }
 
 #[tokio::test]
-async fn a_replica_that_is_far_from_the_others_waits_longer_for_them() {
+async fn a_distant_replica_uses_longer_timeouts() {
     let mut group = Group::new(3);
-    group.way = Duration::from_millis(60);
-    // The others are not there yet: that they refuse it says how far away they are.
+    group.dial_delay = Duration::from_millis(60);
+    // The others have not started, but their refused connections still show the round trip.
     group.start(0).await;
     let status = group.replica(0).status();
     assert!(
-        status.timing.election_min >= group.way * 10,
+        status.timing.election_min >= group.dial_delay * 10,
         "{:?}",
         status.timing
     );
@@ -72,14 +72,14 @@ async fn a_follower_redirects_to_the_leader() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let follower = (leader + 1) % 3;
-    let knows = group
+    let view = group
         .replica(follower)
         .leadership()
         .wait_for(|l| l.leader.is_some())
         .await
         .map(|l| l.clone());
     assert_eq!(
-        knows.unwrap().leader.unwrap().client_address,
+        view.unwrap().leader.unwrap().client_address,
         group.listed[leader].client_address
     );
     let error = group
@@ -107,7 +107,7 @@ async fn a_follower_redirects_to_the_leader() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_disk_stands_still_hands_over() {
+async fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     group.disk(leader).stall(true);
@@ -121,7 +121,7 @@ async fn a_leader_whose_disk_stands_still_hands_over() {
             }
         }
     };
-    let next = timeout(PATIENCE, replaced)
+    let next = timeout(TIMEOUT, replaced)
         .await
         .expect("another one leads in time");
     let image = group.replica(next).read(soon()).await.unwrap();
@@ -157,7 +157,7 @@ async fn a_crashed_leader_is_replaced_and_nothing_acknowledged_is_lost() {
     }
 }
 
-/// It asks one of them only, as long as that one answers.
+/// Either follower is enough to confirm a read.
 #[tokio::test]
 async fn a_leader_reads_on_whichever_follower_is_gone() {
     let mut group = Group::started(3).await;
@@ -181,7 +181,7 @@ async fn a_leader_reads_on_whichever_follower_is_gone() {
 }
 
 #[tokio::test]
-async fn a_repeated_request_is_executed_once_over_a_crash() {
+async fn a_repeated_request_is_executed_once_across_a_crash() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let client = ClientId(7);
@@ -218,9 +218,9 @@ async fn proposals_wait_through_an_election() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     group.crash(leader);
-    // Both survivors are asked at once: the one that will lead holds the proposal, the other one names it, or still
-    // names the dead one when it has not noticed yet.
-    let ask = |index: usize| {
+    // Propose at both survivors at once. The next leader holds the proposal. The other replica redirects to
+    // it, or to the dead leader if it has not noticed the crash yet.
+    let propose_at = |index: usize| {
         let replica = group.replica(index).clone();
         tokio::spawn(async move {
             replica
@@ -228,9 +228,13 @@ async fn proposals_wait_through_an_election() {
                 .await
         })
     };
-    let asked: Vec<_> = group.nodes.keys().map(|index| (*index, ask(*index))).collect();
+    let proposals: Vec<_> = group
+        .nodes
+        .keys()
+        .map(|index| (*index, propose_at(*index)))
+        .collect();
     let mut decided = 0;
-    for (index, outcome) in asked {
+    for (index, outcome) in proposals {
         match outcome.await.unwrap() {
             Ok(_) => decided += 1,
             Err(Unavailable::NotLeader {
@@ -250,17 +254,18 @@ async fn proposals_wait_through_an_election() {
     assert_eq!(
         held.count(),
         decided,
-        "what was answered was done, and nothing else"
+        "exactly the acknowledged writes were executed"
     );
 }
 
-/// Two replicas are compared by what their statuses say, so the digest must be of the index beside it, also while entries are applied.
+/// Replicas are compared by their statuses, so the digest must match the index even while entries are
+/// applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_status_has_the_digest_of_the_index_that_it_names() {
     let group = Group::started(1).await;
     let replica = group.replica(0).clone();
     let (stop, stopped) = watch::channel(false);
-    let looking = tokio::spawn(async move {
+    let poller = tokio::spawn(async move {
         let mut digests = BTreeMap::new();
         while !*stopped.borrow() {
             let status = replica.status();
@@ -275,7 +280,10 @@ async fn a_status_has_the_digest_of_the_index_that_it_names() {
         group.propose(0, command).await.unwrap();
     }
     stop.send_replace(true);
-    assert!(looking.await.unwrap() > 100, "it was looked at meanwhile");
+    assert!(
+        poller.await.unwrap() > 100,
+        "the status was read during the writes"
+    );
 }
 
 #[tokio::test]
@@ -283,7 +291,7 @@ async fn leadership_is_handed_over_on_request() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let linked = async {
-        // Whoever is not linked yet cannot take over.
+        // Only a linked follower can take over.
         while !group
             .replica(leader)
             .status()
@@ -294,7 +302,7 @@ async fn leadership_is_handed_over_on_request() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, linked).await.expect("the replicas link");
+    timeout(TIMEOUT, linked).await.expect("the replicas link");
     let new = group.replica(leader).hand_over(None, soon()).await.unwrap();
     assert_ne!(
         new.leader.unwrap().client_address,
@@ -333,7 +341,7 @@ async fn a_follower_that_fell_behind_the_log_catches_up_by_snapshot() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let image = timeout(PATIENCE, caught_up).await.expect("it catches up");
+    let image = timeout(TIMEOUT, caught_up).await.expect("it catches up");
     if image.position() == want.position() {
         assert_eq!(image.digest(), want.digest());
     }
@@ -367,14 +375,14 @@ async fn watchers_see_every_change_once_also_on_a_follower() {
     }
     for watcher in &mut watchers {
         for number in 0..50 {
-            let change_set = timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+            let change_set = timeout(TIMEOUT, watcher.next()).await.unwrap().unwrap();
             assert_eq!(change_set.revision.0, from.0 + number);
         }
     }
 }
 
 #[tokio::test]
-async fn sessions_live_on_over_a_crash_and_die_without_their_worker() {
+async fn sessions_survive_a_crash_and_expire_without_their_worker() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let worker = Worker {
@@ -432,7 +440,7 @@ async fn sessions_live_on_over_a_crash_and_die_without_their_worker() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, gone)
+    timeout(TIMEOUT, gone)
         .await
         .expect("a suspect that is not renewed dies");
 }

@@ -1,7 +1,7 @@
-//! A whole group in one process, over real sockets and simulated disks.
+//! A whole cluster in one process, with real sockets and simulated disks.
 //!
-//! A "crash" here drops a replica with its runtime: its sockets close at once, as a kernel closes those of a killed
-//! process.
+//! A "crash" here drops a replica with its runtime: its sockets close at once, as a kernel closes those of a
+//! killed process.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,8 +17,8 @@ use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, SnapshotId, Store};
 use quorate_types::MemberName;
 use tokio::time::{Instant, sleep, timeout};
 
-/// No condition here takes long on any machine; a test that waits longer has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout of every wait. No condition takes nearly this long on any machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A replica on a runtime of its own, so that it can be killed.
 pub(crate) struct Node {
@@ -30,21 +30,21 @@ pub(crate) struct Node {
 pub(crate) struct Group {
     pub(crate) listed: Vec<Listed>,
     host: Host,
-    /// Those that formed the group; later ones join.
+    /// The number of replicas that form the cluster. Later ones join.
     founders: usize,
     disks: BTreeMap<usize, MemoryDisk>,
     pub(crate) nodes: BTreeMap<usize, Node>,
     pub(crate) snapshot: SnapshotEvery,
-    /// Of leases whose keeper's connection broke.
+    /// The grace period of leases whose holder's connection broke.
     pub(crate) orphan_grace: Option<Duration>,
     /// How far all clocks are ahead of the machine's.
     pub(crate) ahead_ms: Arc<AtomicU64>,
-    /// How much longer the way to the others is than this machine's.
-    pub(crate) way: Duration,
-    /// What the next replica that is started has received of a snapshot already.
+    /// The delay that is added to every dial.
+    pub(crate) dial_delay: Duration,
+    /// The part of a snapshot that the next replica to start has already received.
     pub(crate) received: Option<(SnapshotId, Vec<u8>)>,
-    /// The replica of which nobody hears, and what has its liveness address.
-    unheard: Option<(usize, std::net::TcpListener)>,
+    /// The silenced replica, and the listener that occupies its liveness address.
+    silenced: Option<(usize, std::net::TcpListener)>,
 }
 
 /// The machine's clock, set ahead.
@@ -80,7 +80,7 @@ impl Network for Far {
     }
 }
 
-/// `RUST_LOG=quorate=debug cargo test ... -- --nocapture` shows what the replicas say.
+/// `RUST_LOG=quorate=debug cargo test ... -- --nocapture` shows the replicas' logs.
 fn log() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt()
@@ -89,8 +89,8 @@ fn log() {
         .try_init();
 }
 
-/// An address that is ours alone: each group has a loopback host of its own, so that no other group and no connection on
-/// the way out can take one of its ports while a replica is down.
+/// A loopback host for one cluster alone, so that no other cluster and no outgoing connection can take one of
+/// its ports while a replica is down.
 struct Host {
     host: String,
     next_port: u16,
@@ -144,16 +144,16 @@ impl Group {
             snapshot: SnapshotEvery::default(),
             orphan_grace: None,
             ahead_ms: Arc::default(),
-            way: Duration::ZERO,
+            dial_delay: Duration::ZERO,
             received: None,
-            unheard: None,
+            silenced: None,
         }
     }
 
-    /// Nobody hears of this replica over its liveness address: what listens there never says anything.
+    /// Makes a replica silent on its liveness address, by binding a listener there that never responds.
     pub(crate) fn silence(&mut self, index: usize) {
         let address = &self.listed[index].liveness_address;
-        self.unheard = Some((index, std::net::TcpListener::bind(address).unwrap()));
+        self.silenced = Some((index, std::net::TcpListener::bind(address).unwrap()));
     }
 
     pub(crate) async fn started(size: usize) -> Self {
@@ -162,7 +162,7 @@ impl Group {
             group.start(index).await;
         }
         for index in 0..size {
-            timeout(PATIENCE, group.replica(index).ready())
+            timeout(TIMEOUT, group.replica(index).ready())
                 .await
                 .expect("ready in time")
                 .unwrap();
@@ -177,6 +177,7 @@ impl Group {
     pub(crate) async fn start(&mut self, index: usize) {
         let listed = self.listed.clone();
         let config = ReplicaConfig {
+            etcd_membership: false,
             peers_dns: None,
             joins: index >= self.founders,
             name: listed[index].name.clone(),
@@ -191,13 +192,13 @@ impl Group {
         };
         let disk = self.disks[&index].clone();
         let clock = Ahead(Arc::clone(&self.ahead_ms));
-        let network = Far(self.way);
+        let network = Far(self.dial_delay);
         let received = self.received.take();
-        let is_unheard = self
-            .unheard
+        let is_silenced = self
+            .silenced
             .as_ref()
-            .is_some_and(|(unheard, _)| *unheard == index);
-        let liveness_address = match is_unheard {
+            .is_some_and(|(silenced, _)| *silenced == index);
+        let liveness_address = match is_silenced {
             true => "127.0.0.1:0".to_owned(),
             false => listed[index].liveness_address.clone(),
         };
@@ -235,7 +236,7 @@ impl Group {
         );
     }
 
-    /// Starts one more replica, which joins as a learner; gives its index.
+    /// Starts another replica, which joins as a learner, and returns its index.
     pub(crate) async fn join(&mut self) -> usize {
         let index = self.listed.len();
         self.listed.push(self.host.replica(index));
@@ -244,7 +245,8 @@ impl Group {
         index
     }
 
-    /// Lists replica `index` on a host of its own, with the ports that it had. It listens there from its next start on.
+    /// Lists replica `index` on a host of its own, with the ports that it had. It listens there from its next
+    /// start on.
     pub(crate) fn list_elsewhere(&mut self, index: usize) {
         let (host, listed) = (Host::new().host, &mut self.listed[index]);
         for address in [
@@ -256,17 +258,17 @@ impl Group {
         }
     }
 
-    /// Its ports are free afterwards: it may be started again at once.
+    /// Crashes a replica. Its ports are free afterwards, so it can be restarted at once.
     pub(crate) fn crash(&mut self, index: usize) {
         let node = self.nodes.remove(&index).unwrap();
         // Runtimes do not let async code wait for the end of another one.
-        let end = std::thread::spawn(move || node.runtime.shutdown_timeout(PATIENCE));
+        let end = std::thread::spawn(move || node.runtime.shutdown_timeout(TIMEOUT));
         end.join().unwrap();
         drop((node.replica, node.store));
         self.disks[&index].crash();
     }
 
-    /// The one that serves as the leader, once there is one.
+    /// Waits for a serving leader, and returns its index.
     pub(crate) async fn leader(&self) -> usize {
         let serves = |index: &usize| self.replica(*index).leadership().borrow().serving;
         until("a leader", || self.nodes.keys().copied().find(serves)).await
@@ -293,21 +295,21 @@ impl Drop for Group {
     }
 }
 
-/// Looks until there is `what`.
-pub(crate) async fn until<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
-    let looking = async {
+/// Polls `check` until it returns a value. Panics with `what` after [`TIMEOUT`].
+pub(crate) async fn until<T>(what: &str, check: impl Fn() -> Option<T>) -> T {
+    let polling = async {
         loop {
-            match look() {
+            match check() {
                 Some(found) => return found,
                 None => sleep(Duration::from_millis(1)).await,
             }
         }
     };
-    timeout(PATIENCE, looking).await.expect(what)
+    timeout(TIMEOUT, polling).await.expect(what)
 }
 
 pub(crate) fn soon() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + TIMEOUT
 }
 
 pub(crate) fn database(name: &str) -> Command {

@@ -1,4 +1,5 @@
-//! A network in memory on which a test can hold back the bytes of chosen connections, or limit their bandwidth.
+//! A network in memory on which a test can hold back the bytes of chosen connections, or limit their
+//! bandwidth.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,12 +10,13 @@ use std::time::Duration;
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 /// A write up to this size does not keep its connection from queueing the next one on a limited link.
 const SMALL_BYTES: usize = 4 * 1024;
-/// TCP's initial congestion window. On a limited link it doubles with each round trip, up to [`BUFFER_BYTES`].
+/// TCP's initial congestion window. On a limited link it doubles with each round trip, up to
+/// [`BUFFER_BYTES`].
 const INITIAL_WINDOW_BYTES: usize = 14_600;
 
 /// One direction of the connections that one host opened to another.
@@ -50,6 +52,7 @@ pub(crate) struct HeldNetwork {
     listeners: Mutex<BTreeMap<String, (usize, mpsc::UnboundedSender<DuplexStream>)>>,
     is_held: watch::Sender<IsHeld>,
     uplink: Arc<Mutex<Option<Uplink>>>,
+    breaks_after: Arc<Mutex<Duration>>,
 }
 
 impl HeldNetwork {
@@ -58,6 +61,7 @@ impl HeldNetwork {
             listeners: Mutex::default(),
             is_held: watch::Sender::new(Box::new(|_| false)),
             uplink: Arc::default(),
+            breaks_after: Arc::new(Mutex::new(Duration::MAX)),
         })
     }
 
@@ -66,7 +70,13 @@ impl HeldNetwork {
         drop(self.is_held.send_replace(Box::new(is_held)));
     }
 
-    /// From now on, all that `host` sends shares this bandwidth. Each busy connection has up to 64 KiB in the queue.
+    /// From now on, a connection breaks when its bytes have been held for this long.
+    pub(crate) fn break_held_after(&self, limit: Duration) {
+        *self.breaks_after.lock().unwrap() = limit;
+    }
+
+    /// From now on, all that `host` sends shares this bandwidth. Each busy connection has up to 64 KiB in the
+    /// queue.
     pub(crate) fn limit(&self, host: usize, bytes_per_second: f64) {
         *self.uplink.lock().unwrap() = Some(Uplink {
             host,
@@ -98,6 +108,7 @@ impl HeldNetwork {
                 flow,
                 self.is_held.subscribe(),
                 Arc::clone(&self.uplink),
+                Arc::clone(&self.breaks_after),
             ));
         }
         Some(dialled)
@@ -110,6 +121,7 @@ async fn deliver(
     flow: Flow,
     mut is_held: watch::Receiver<IsHeld>,
     uplink: Arc<Mutex<Option<Uplink>>>,
+    breaks_after: Arc<Mutex<Duration>>,
 ) -> io::Result<()> {
     let sender = if flow.is_response {
         flow.callee
@@ -122,7 +134,9 @@ async fn deliver(
         let mut window = INITIAL_WINDOW_BYTES;
         loop {
             let length = from.read(&mut buffer[..window]).await?;
-            let is_open = is_held.wait_for(|is_held| !is_held(flow)).await.is_ok();
+            let limit = *breaks_after.lock().unwrap();
+            let released = is_held.wait_for(|is_held| !is_held(flow));
+            let is_open = matches!(timeout(limit, released).await, Ok(Ok(_)));
             if length == 0 || !is_open {
                 return io::Result::Ok(());
             }

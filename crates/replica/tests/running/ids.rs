@@ -1,24 +1,24 @@
-//! Ids in whole groups: who has taken some does not wait for the log again.
+//! Id allocation in whole clusters: after the first request, no request waits for the log.
 
 use quorate_replica::Replica;
 use quorate_replica::machine::{AllocId, Command, Reply};
 
 use crate::harness::{Group, soon};
 
-/// What one request takes from the log at first.
-const SPAN: u64 = 1_000;
+/// The size of the range that a request for one id reserves.
+const RANGE: u64 = 1_000;
 
 async fn take(replica: &Replica) -> u64 {
     replica.take_ids(1, soon()).await.unwrap().unwrap()
 }
 
 #[tokio::test]
-async fn the_next_span_is_there_before_it_is_needed() {
+async fn the_next_range_is_prefetched() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let first = take(group.replica(leader)).await;
     assert_eq!(take(group.replica(leader)).await, first + 1);
-    // Everybody's ids come after those of the next span, once that is taken.
+    // Once the next range is reserved, ids from the log come after it.
     loop {
         let outcome = group
             .propose(leader, Command::AllocId(AllocId { count: 1 }))
@@ -26,15 +26,15 @@ async fn the_next_span_is_there_before_it_is_needed() {
         let Ok(Reply::IdsAllocated { first: after, .. }) = outcome else {
             panic!("{outcome:?}")
         };
-        if after >= first + 2 * SPAN {
+        if after >= first + 2 * RANGE {
             break;
         }
     }
-    // Without a majority the log gives none.
+    // Without a majority, no further range can be reserved.
     group.crash((leader + 1) % 3);
     group.crash((leader + 2) % 3);
     let mut last = first + 1;
-    for _ in 2..2 * SPAN {
+    for _ in 2..2 * RANGE {
         let id = take(group.replica(leader)).await;
         assert!(id > last, "{id} after {last}");
         last = id;

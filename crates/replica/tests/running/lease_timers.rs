@@ -1,4 +1,5 @@
-//! When leases and sessions expire if replicas go silent or leaders keep changing. Whole clusters on a paused clock.
+//! When leases and sessions expire if replicas go silent or leaders keep changing. Whole clusters on a paused
+//! clock.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -105,7 +106,8 @@ async fn assert_expires(
 
 #[test]
 fn only_a_lease_kept_through_a_silent_replica_is_extended() {
-    // The policy, the replica that the holder renews at, the one that goes silent, and when the lease expires.
+    // The policy, the replica that the holder renews at, the one that goes silent, and when the lease
+    // expires.
     let cases = [
         ("at a silent follower", GRACE, 2, 2, 40..=40),
         ("at the silent leader", GRACE, 0, 0, 40..=42),

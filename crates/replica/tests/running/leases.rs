@@ -1,8 +1,8 @@
-//! etcd's leases in whole groups: they run out, not too early, at every replica and over crashes of the leader.
+//! etcd leases in whole clusters: they expire, but never early, at every replica and across leader crashes.
 
 use std::time::Duration;
 
-use crate::harness::{Group, PATIENCE, soon};
+use crate::harness::{Group, TIMEOUT, soon};
 use bytes::Bytes;
 use quorate_replica::Replica;
 use quorate_replica::machine::{Command, KvOp, KvPut, KvRange, KvTxn, Refusal, Reply};
@@ -49,11 +49,11 @@ async fn gone(replica: &Replica, key: &'static str) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, gone).await.expect("it runs out");
+    timeout(TIMEOUT, gone).await.expect("it runs out");
 }
 
 #[tokio::test]
-async fn a_lease_that_nobody_keeps_runs_out_with_its_keys_and_not_before_its_time() {
+async fn an_unrenewed_lease_expires_with_its_keys_and_not_early() {
     let group = Group::started(3).await;
     group.leader().await;
     for index in 0..3 {
@@ -69,7 +69,7 @@ async fn a_lease_that_nobody_keeps_runs_out_with_its_keys_and_not_before_its_tim
 }
 
 #[tokio::test]
-async fn a_new_group_grants_leases_at_once_also_when_a_founder_is_never_heard_of() {
+async fn a_new_cluster_grants_leases_even_if_a_founder_is_silent() {
     let mut group = Group::new(3);
     group.silence(0);
     for index in 0..3 {
@@ -79,7 +79,7 @@ async fn a_new_group_grants_leases_at_once_also_when_a_founder_is_never_heard_of
     grant(group.replica(leader), 7).await;
 }
 
-/// Renews at `replica` until the lease has been renewed `renewals` times; if it ever runs out, its time was up.
+/// Renews the lease `renewals` times at `replica`. Returns false if it has expired, which must not be early.
 async fn keep(replica: &Replica, lease: i64, renewals: usize, since: &mut Instant) -> bool {
     for _ in 0..renewals {
         let begun = Instant::now();
@@ -104,7 +104,7 @@ async fn keep(replica: &Replica, lease: i64, renewals: usize, since: &mut Instan
 }
 
 #[tokio::test]
-async fn a_lease_that_is_kept_lives_at_every_replica_and_over_crashes_of_the_leader() {
+async fn a_lease_renewed_at_any_replica_survives_a_leader_crash() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let others: Vec<_> = (0..3).filter(|index| *index != leader).collect();
@@ -112,7 +112,7 @@ async fn a_lease_that_is_kept_lives_at_every_replica_and_over_crashes_of_the_lea
     grant(group.replica(others[0]), 7).await;
     put(group.replica(others[0]), "a", 7).await;
     let mut since = begun;
-    // The machine may stand still for longer than the lease lives: then it may end, and the story is over.
+    // If the machine stalls for longer than the TTL, the lease may expire, and the test ends early.
     for index in [others[0], leader, others[1]] {
         if !keep(group.replica(index), 7, 10, &mut since).await {
             return;
@@ -126,7 +126,7 @@ async fn a_lease_that_is_kept_lives_at_every_replica_and_over_crashes_of_the_lea
     }
     assert!(begun.elapsed() > 2 * TTL, "it would have run out");
     group.start(leader).await;
-    let ready = timeout(PATIENCE, group.replica(leader).ready()).await;
+    let ready = timeout(TIMEOUT, group.replica(leader).ready()).await;
     ready.expect("ready in time").unwrap();
     if keep(group.replica(leader), 7, 10, &mut since).await {
         let lives = exists(group.replica(leader), "a").await;
@@ -135,7 +135,7 @@ async fn a_lease_that_is_kept_lives_at_every_replica_and_over_crashes_of_the_lea
 }
 
 #[tokio::test]
-async fn a_new_leader_starts_every_lease_anew_and_lets_it_run_out() {
+async fn a_new_leader_restarts_every_lease_timer_and_expires_the_lease() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let other = (leader + 1) % 3;
@@ -144,7 +144,7 @@ async fn a_new_leader_starts_every_lease_anew_and_lets_it_run_out() {
     group.crash(leader);
     let crashed = Instant::now();
     gone(group.replica(other), "a").await;
-    // The clock began no sooner than the new leader led.
+    // The timer started no earlier than the new leader's term.
     assert!(crashed.elapsed() >= TTL);
 }
 
@@ -156,7 +156,7 @@ async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
     grant(replica, 7).await;
     sleep(TTL / 2).await;
     let revoke = Command::RevokeKvLease { lease: 7 };
-    // It may have run out, if the machine stood still.
+    // It may have expired, if the machine stalled.
     let _ = replica.propose_anywhere(revoke, soon()).await.unwrap();
     let begun = Instant::now();
     grant(replica, 7).await;
@@ -166,15 +166,15 @@ async fn a_lease_that_is_revoked_and_granted_again_has_its_full_time() {
 }
 
 #[tokio::test]
-async fn questions_about_leases_are_answered_together_each_with_its_own() {
+async fn batched_lease_requests_each_get_their_own_result() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     let replica = group.replica((leader + 1) % 3);
     grant(replica, 1).await;
     let begun = Instant::now();
-    let ask = |lease| async move { (lease, replica.renew_kv_lease(lease, soon()).await.unwrap()) };
-    let said = futures_util::future::join_all((0..500).map(|number| ask(number % 3))).await;
-    for (lease, time) in said {
+    let renew = |lease| async move { (lease, replica.renew_kv_lease(lease, soon()).await.unwrap()) };
+    let results = futures_util::future::join_all((0..500).map(|number| renew(number % 3))).await;
+    for (lease, time) in results {
         match lease {
             1 => assert!(time.is_some() || begun.elapsed() >= TTL),
             _ => assert_eq!(time, None, "lease {lease}"),

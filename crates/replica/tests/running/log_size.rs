@@ -1,11 +1,16 @@
 //! Large entries are removed from the log long before there are enough of them for a snapshot.
 
-use quorate_replica::machine::{Command, KvOp, KvPut, KvTxn};
+use futures_util::future::join_all;
+use quorate_replica::machine::{AllocId, Command, KvOp, KvPut, KvTxn};
+use quorate_replica::{Profile, SnapshotEvery};
+use quorate_store::MemoryDisk;
 
 use crate::harness::{Group, soon, until};
+use crate::held_network::HeldNetwork;
+use crate::paused;
 
 /// A put of 1 MiB under a lease that does not exist, so that the log grows and the state does not.
-fn large_entry() -> Command {
+pub(crate) fn large_entry() -> Command {
     let put = KvPut {
         key: "k".into(),
         value: vec![7; 1 << 20].into(),
@@ -43,4 +48,36 @@ async fn the_log_is_cut_every_64_mib_and_the_last_64_stay() {
         replica.status().snapshot.filter(|at| *at >= second)
     })
     .await;
+}
+
+#[test]
+fn a_snapshot_does_not_lower_a_purge_that_waits_for_a_follower() {
+    paused::run(async {
+        let network = HeldNetwork::new();
+        let stores = [(); 3].map(|()| paused::store(&MemoryDisk::new()));
+        let snapshot = SnapshotEvery {
+            entries: 100_000,
+            keep: 100,
+        };
+        let replicas = paused::cluster_on(&network, &[Profile::Zone; 3], &stores, snapshot).await;
+        let leader = &replicas[0];
+        // The entries in flight to this follower keep the leader from purging.
+        network.hold(|flow| flow.caller == 0 && flow.callee == 2);
+        let small = Command::AllocId(AllocId { count: 1 });
+        join_all((0..400).map(|_| leader.propose(&small, None, soon()))).await;
+        let (large, mut indexes) = (large_entry(), Vec::new());
+        for _ in 0..128 {
+            indexes.push(leader.propose(&large, None, soon()).await.unwrap().index);
+        }
+        until("a second snapshot", || {
+            leader.status().snapshot.filter(|at| *at >= indexes[127])
+        })
+        .await;
+        assert_eq!(leader.status().purged, None);
+        network.hold(|_| false);
+        until("the purge of the first 64 MiB", || {
+            leader.status().purged.filter(|upto| *upto == indexes[63])
+        })
+        .await;
+    });
 }

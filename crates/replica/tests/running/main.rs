@@ -1,11 +1,13 @@
-//! Running replicas in one process, over memory: what a group does as a whole.
+//! Tests of whole clusters, with all replicas in one process.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod batching;
 mod behind;
 mod congested;
 mod contact;
+mod copies;
 mod deposed;
+mod etcd_membership;
 mod formation;
 mod forward;
 mod group;
@@ -23,5 +25,6 @@ mod pods;
 mod reads;
 mod relocation;
 mod silent;
+mod slow_disks;
 mod stale_names;
 mod timestamps;

@@ -1,9 +1,9 @@
-//! Changes of members at any replica, in whole groups: forwarded, of the leader itself, and without one.
+//! Membership changes at any replica: forwarded, of the leader itself, and without a leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::harness::{Group, PATIENCE, soon};
+use crate::harness::{Group, TIMEOUT, soon};
 use quorate_replica::machine::{AllocId, Command, NewMember, Reply};
 use quorate_replica::{MemberChange, MemberError};
 use quorate_types::{Member, NodeId};
@@ -19,7 +19,7 @@ fn change(promote: &[NodeId], remove: &[NodeId], force: bool) -> MemberChange {
 }
 
 fn ids(members: &[(Member, bool)], voting: bool) -> BTreeSet<NodeId> {
-    let chosen = members.iter().filter(|(_, votes)| *votes == voting);
+    let chosen = members.iter().filter(|(_, is_voter)| *is_voter == voting);
     chosen.map(|(member, _)| member.node).collect()
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn node(group: &Group, index: usize) -> NodeId {
     group.replica(index).identity().expect("part of the group").1
 }
 
-/// Waits until everybody is connected with everybody: members are changed only while enough of them can be reached.
+/// Waits until all replicas are linked, because a change needs enough reachable members.
 pub(crate) async fn linked(group: &Group) {
     let linked = async {
         for node in group.nodes.values() {
@@ -36,7 +36,7 @@ pub(crate) async fn linked(group: &Group) {
             }
         }
     };
-    timeout(PATIENCE, linked).await.expect("links come up");
+    timeout(TIMEOUT, linked).await.expect("links come up");
 }
 
 /// Waits until replica `index` is a learner.
@@ -46,26 +46,26 @@ async fn joined(group: &Group, index: usize) -> NodeId {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(PATIENCE, joined).await.expect("it joins");
+    timeout(TIMEOUT, joined).await.expect("it joins");
     node(group, index)
 }
 
-/// Asks replica `at` until the learner has caught up.
-async fn promoted(group: &Group, at: usize, wish: &MemberChange) -> Vec<(Member, bool)> {
+/// Retries the change at replica `at` until the learner has caught up.
+async fn promoted(group: &Group, at: usize, request: &MemberChange) -> Vec<(Member, bool)> {
     let promoted = async {
         loop {
-            match group.replica(at).change_members_anywhere(wish, soon()).await {
+            match group.replica(at).change_members_anywhere(request, soon()).await {
                 Ok(members) => return members,
                 Err(MemberError::Behind { .. }) => sleep(Duration::from_millis(5)).await,
                 Err(error) => panic!("{error}"),
             }
         }
     };
-    timeout(PATIENCE, promoted).await.expect("it catches up")
+    timeout(TIMEOUT, promoted).await.expect("it catches up")
 }
 
 #[tokio::test]
-async fn a_follower_has_members_changed_and_everybody_knows() {
+async fn a_change_through_a_follower_reaches_every_replica() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let (follower, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -73,24 +73,29 @@ async fn a_follower_has_members_changed_and_everybody_knows() {
     let new = joined(&group, index).await;
     linked(&group).await;
 
-    let refused = |wish: MemberChange| {
+    let rejection = |request: MemberChange| {
         let replica = group.replica(follower).clone();
-        async move { replica.change_members_anywhere(&wish, soon()).await.unwrap_err() }
+        async move {
+            replica
+                .change_members_anywhere(&request, soon())
+                .await
+                .unwrap_err()
+        }
     };
-    let nobody = NodeId(99);
+    let unknown = NodeId(99);
     assert_eq!(
-        refused(change(&[nobody], &[], true)).await,
-        MemberError::NotMember(nobody)
+        rejection(change(&[unknown], &[], true)).await,
+        MemberError::NotMember(unknown)
     );
     assert_eq!(
-        refused(change(&[new], &[], false)).await,
+        rejection(change(&[new], &[], false)).await,
         MemberError::Even { voters: 4 }
     );
 
     let members = promoted(&group, follower, &change(&[new], &[], true)).await;
     assert_eq!(ids(&members, true).len(), 4);
     assert!(ids(&members, true).contains(&new) && ids(&members, false).is_empty());
-    // Who wishes for what is so already is told that it is so.
+    // Repeating a change that has taken effect succeeds.
     let again = promoted(&group, other, &change(&[new], &[], true)).await;
     assert_eq!(again, members);
     for index in 0..4 {
@@ -99,7 +104,7 @@ async fn a_follower_has_members_changed_and_everybody_knows() {
         assert_eq!(known, members, "at {index}");
     }
 
-    // The one that is asked may be the one that leaves.
+    // A replica can forward its own removal.
     let leaves = node(&group, other);
     let members = group
         .replica(other)
@@ -111,15 +116,15 @@ async fn a_follower_has_members_changed_and_everybody_knows() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_to_leave_hands_over_first_and_answers_all_the_same() {
+async fn a_removed_leader_transfers_leadership_first_and_the_change_succeeds() {
     for at_the_leader in [true, false] {
         let group = Group::started(3).await;
         linked(&group).await;
         let leader = group.leader().await;
-        let asked = if at_the_leader { leader } else { (leader + 1) % 3 };
+        let target = if at_the_leader { leader } else { (leader + 1) % 3 };
         let leaves = node(&group, leader);
         let members = group
-            .replica(asked)
+            .replica(target)
             .change_members_anywhere(&change(&[], &[leaves], true), soon())
             .await
             .unwrap();
@@ -156,7 +161,7 @@ async fn all_voters_are_replaced_in_one_request() {
 }
 
 #[tokio::test]
-async fn without_a_majority_a_change_waits_and_then_says_why() {
+async fn without_a_majority_a_change_fails_at_its_deadline() {
     let mut group = Group::started(3).await;
     let leader = group.leader().await;
     let left = (leader + 1) % 3;
@@ -173,7 +178,10 @@ async fn without_a_majority_a_change_waits_and_then_says_why() {
         matches!(error, MemberError::NotLeader | MemberError::OutcomeUnknown),
         "{error:?}"
     );
-    assert!(Instant::now() >= deadline, "somebody might have led again");
+    assert!(
+        Instant::now() >= deadline,
+        "it must wait for a leader until the deadline"
+    );
     let known = replica.decided_members().await.unwrap();
     assert_eq!(known.len(), 3, "nothing was decided");
 }
@@ -203,7 +211,7 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
     group.start(leader).await;
 
     let replica = group.replica(leader).clone();
-    timeout(PATIENCE, replica.ready()).await.unwrap().unwrap();
+    timeout(TIMEOUT, replica.ready()).await.unwrap().unwrap();
     let removal = change(&[], &reserved[2..], false);
     replica.change_members_anywhere(&removal, soon()).await.unwrap();
     for node in &reserved[..2] {
@@ -221,7 +229,7 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, completed)
+    timeout(TIMEOUT, completed)
         .await
         .expect("no member stays pending");
     let members = replica.decided_members().await.unwrap();

@@ -104,6 +104,7 @@ async fn start_with_grace(
         peer: network.listen(&me.peer_address).await.unwrap(),
     };
     let config = ReplicaConfig {
+        etcd_membership: false,
         peers_dns: None,
         joins: false,
         name: me.name,

@@ -1,9 +1,9 @@
-//! Work finds workers in a whole group: at first, when a worker dies, and over a crash of the leader.
+//! Channels are assigned to workers: initially, after a worker dies, and across a leader crash.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::harness::{Group, PATIENCE, soon};
+use crate::harness::{Group, TIMEOUT, soon};
 use quorate_replica::machine::{
     CloseSession, Command, CreateCollection, DataType, Field, Image, OpenSession, Reply, Said, Schema,
     Session, Work, WorkCommand, WorkKind, WorkReport, Worker, WorkerKind,
@@ -54,21 +54,21 @@ fn session(image: &Image, name: &str) -> Option<Session> {
     image.session_of(WorkerKind::DataNode, name)
 }
 
-/// Does what a worker is told, and says so.
-async fn obey(group: &Group, name: &str) {
+/// Acts as the worker: reports each of its assignments as held or released.
+async fn acknowledge(group: &Group, name: &str) {
     let leader = group.leader().await;
     let image = group.replica(leader).read(soon()).await.unwrap();
     let Some(session) = session(&image, name) else {
         return;
     };
     let Some(worker) = session.work_as else { return };
-    let said = |release, generation| match release {
+    let status = |release, generation| match release {
         true => Said::Released,
         false => Said::Held { generation },
     };
     let reports = image.assignments(worker).map(|assignment| WorkReport {
         work: assignment.work,
-        said: said(assignment.release, assignment.generation),
+        said: status(assignment.release, assignment.generation),
     });
     let report = WorkCommand::Report {
         session: session.id,
@@ -78,12 +78,12 @@ async fn obey(group: &Group, name: &str) {
     group.propose(leader, Command::Work(report)).await.unwrap();
 }
 
-/// Waits until the workers have so many channels; they do what they are told meanwhile.
-async fn have(group: &Group, want: &[(&str, u64)]) {
+/// Waits until each worker has the wanted number of channels, and acknowledges their assignments meanwhile.
+async fn wait_for_channels(group: &Group, want: &[(&str, u64)]) {
     let reached = async {
         loop {
             for (name, _) in want {
-                obey(group, name).await;
+                acknowledge(group, name).await;
             }
             let leader = group.leader().await;
             let image = group.replica(leader).read(soon()).await.unwrap();
@@ -94,21 +94,21 @@ async fn have(group: &Group, want: &[(&str, u64)]) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, reached)
+    timeout(TIMEOUT, reached)
         .await
         .unwrap_or_else(|_| panic!("never {want:?}"));
 }
 
 #[tokio::test]
-async fn channels_find_data_nodes_also_after_a_death_and_under_a_new_leader() {
+async fn channels_are_reassigned_after_a_worker_dies_and_under_a_new_leader() {
     let mut group = Group::started(3).await;
     join(&group, "d1").await;
     for name in ["a", "b", "c"] {
         create(&group, name).await;
     }
-    have(&group, &[("d1", 6)]).await;
+    wait_for_channels(&group, &[("d1", 6)]).await;
     join(&group, "d2").await;
-    have(&group, &[("d1", 3), ("d2", 3)]).await;
+    wait_for_channels(&group, &[("d1", 3), ("d2", 3)]).await;
 
     let leader = group.leader().await;
     let image = group.replica(leader).read(soon()).await.unwrap();
@@ -121,20 +121,20 @@ async fn channels_find_data_nodes_also_after_a_death_and_under_a_new_leader() {
         epoch: dying.epoch,
     };
     group.propose(leader, Command::CloseSession(close)).await.unwrap();
-    have(&group, &[("d2", 6)]).await;
+    wait_for_channels(&group, &[("d2", 6)]).await;
     println!(
         "all channels of a dead worker had another after {:?}",
         begun.elapsed()
     );
 
     create(&group, "d").await;
-    have(&group, &[("d2", 8)]).await;
+    wait_for_channels(&group, &[("d2", 8)]).await;
     let image = group.replica(leader).read(soon()).await.unwrap();
     image.audit().unwrap();
     assert_eq!(image.free_works(KIND).count(), 0);
     assert_eq!(image.chores().count(), 0);
     let collection = image.describe_collection("", "d").unwrap().id;
     let holding = image.holding(Work::DataChannel { collection, shard: 1 }).unwrap();
-    let named = group.replica(leader).metrics_text();
-    assert!(holding.holder.is_some() && named.contains("quorate_free_works{kind=\"data_channel\"} 0"));
+    let metrics = group.replica(leader).metrics_text();
+    assert!(holding.holder.is_some() && metrics.contains("quorate_free_works{kind=\"data_channel\"} 0"));
 }

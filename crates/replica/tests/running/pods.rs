@@ -1,4 +1,5 @@
-//! A StatefulSet in memory, on a paused clock: pods get a new IP address when they start, and a test decides what DNS says.
+//! A StatefulSet in memory, on a paused clock. Pods get a new IP address when they start, and the test
+//! controls DNS.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -97,17 +98,25 @@ impl Pods {
     }
 
     pub(crate) async fn start_with(&mut self, ordinal: usize, list: &[usize], joins: bool) {
+        let config = self.config(ordinal, list, joins, SERVICE);
+        self.start_as(ordinal, config).await;
+    }
+
+    /// The configuration of a pod in the Service `domain`.
+    pub(crate) fn config(&self, ordinal: usize, list: &[usize], joins: bool, domain: &str) -> ReplicaConfig {
+        let host = |ordinal: usize| format!("q-{ordinal}.{domain}");
         let listed = |ordinal: usize| Listed {
             name: MemberName::new(format!("q-{ordinal}")).unwrap(),
             client_address: format!("{}:2379", host(ordinal)),
             peer_address: format!("{}:2380", host(ordinal)),
             liveness_address: format!("{}:2382", host(ordinal)),
         };
-        let config = ReplicaConfig {
+        ReplicaConfig {
+            etcd_membership: false,
             name: listed(ordinal).name,
             listed: list.iter().copied().map(listed).collect(),
             joins,
-            peers_dns: (!self.is_plain_list).then(|| SERVICE.to_owned()),
+            peers_dns: (!self.is_plain_list).then(|| domain.to_owned()),
             profile: Profile::Zone,
             snapshot: SnapshotEvery::default(),
             session_grace: Duration::from_secs(1),
@@ -115,19 +124,23 @@ impl Pods {
             orphan_grace: None,
             kv_quota_bytes: u64::MAX,
             version: "test".to_owned(),
-        };
-        let ip = self.schedule(ordinal);
+        }
+    }
+
+    /// Starts a process with the address and the volume of `slot`, which need not be its ordinal.
+    pub(crate) async fn start_as(&mut self, slot: usize, config: ReplicaConfig) {
+        let ip = self.schedule(slot);
         let net = Arc::clone(&self.net);
         let network: Arc<dyn Network> = Arc::new(Pod { ip, net });
         let listeners = Listeners {
             liveness: network.listen(&format!("{ip}:2382")).await.unwrap(),
             peer: network.listen(&format!("{ip}:2380")).await.unwrap(),
         };
-        let store = store(self.disks.entry(ordinal).or_default());
+        let store = store(self.disks.entry(slot).or_default());
         let clock = Arc::new(SystemClock);
         let surroundings = Surroundings { network, clock };
         let replica = Replica::start(config.checked().unwrap(), store, listeners, surroundings).await;
-        self.replicas.insert(ordinal, replica);
+        self.replicas.insert(slot, replica);
     }
 
     /// Stops the process. The pod keeps its address.
@@ -144,6 +157,12 @@ impl Pods {
 
     pub(crate) fn wipe(&mut self, ordinal: usize) {
         self.disks.remove(&ordinal);
+    }
+
+    /// Gives `to` a copy of the volume of `from`.
+    pub(crate) fn copy_volume(&mut self, from: usize, to: usize) {
+        let source = self.disks[&from].clone();
+        self.disks.entry(to).or_default().copy_from(&source);
     }
 
     pub(crate) fn refresh_name(&self, ordinal: usize) {

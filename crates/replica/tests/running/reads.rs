@@ -8,7 +8,7 @@ use quorate_store::{MemoryDisk, Vote};
 use quorate_types::Term;
 use tokio::time::{Instant, timeout};
 
-use crate::harness::{Group, PATIENCE, soon};
+use crate::harness::{Group, TIMEOUT, soon};
 use crate::held_network::HeldNetwork;
 use crate::paused;
 
@@ -49,7 +49,7 @@ async fn the_survivors_serve_whichever_replica_dies() {
         group.crash(index);
         assert_all_serve(&group).await;
         group.start(index).await;
-        let ready = timeout(PATIENCE, group.replica(index).ready()).await;
+        let ready = timeout(TIMEOUT, group.replica(index).ready()).await;
         ready.unwrap().unwrap();
     }
 }
@@ -67,8 +67,8 @@ async fn a_leader_without_followers_confirms_nothing() {
     assert!(replica.read_anywhere(shortly()).await.is_err());
 }
 
-/// Whether a follower serves a read and a renewal when it has saved a vote for another candidate, and the rest of the
-/// replica has not noticed yet.
+/// Whether a follower serves a read and a renewal when it has saved a vote for another candidate, and the
+/// rest of the replica has not noticed yet.
 fn serves_after_voting() -> [bool; 2] {
     paused::run(async {
         let stores = [(); 3].map(|()| paused::store(&MemoryDisk::new()));

@@ -1,35 +1,35 @@
-//! Members that move to other hosts with their directories, in whole groups.
+//! Members that move to other hosts with their data directories.
 
 use quorate_replica::{MemberChange, MemberError, Relocation};
 use quorate_types::NodeId;
 use tokio::time::timeout;
 
-use crate::harness::{Group, PATIENCE, database, soon, until};
+use crate::harness::{Group, TIMEOUT, database, soon, until};
 use crate::members::{linked, node};
 
-/// Asks replica `at` to have `node` where replica `index` is listed.
+/// Asks replica `at` to change the address of `node` to the listed address of replica `index`.
 async fn update(group: &Group, at: usize, node: NodeId, index: usize) -> Result<(), MemberError> {
     let listed = &group.listed[index];
-    let wish = MemberChange {
+    let change = MemberChange {
         relocate: Some(Relocation {
             node,
             peer_address: listed.peer_address.clone(),
         }),
         ..MemberChange::default()
     };
-    let members = group.replica(at).change_members_anywhere(&wish, soon()).await?;
-    let (member, votes) = members.iter().find(|(member, _)| member.node == node).unwrap();
-    assert!(votes);
+    let members = group.replica(at).change_members_anywhere(&change, soon()).await?;
+    let (member, is_voter) = members.iter().find(|(member, _)| member.node == node).unwrap();
+    assert!(is_voter);
     assert_eq!(member.peer_address, listed.peer_address);
     assert_eq!(member.liveness_address, listed.liveness_address);
     assert_eq!(member.client_address, listed.client_address);
     Ok(())
 }
 
-/// Replica `index` gets what was written while it was away, and is written through.
+/// Checks that replica `index` becomes ready, and serves a write and a read.
 async fn takes_part(group: &Group, index: usize, name: &str) {
     let replica = group.replica(index);
-    timeout(PATIENCE, replica.ready()).await.unwrap().unwrap();
+    timeout(TIMEOUT, replica.ready()).await.unwrap().unwrap();
     let (outcome, _) = replica.propose_anywhere(database(name), soon()).await.unwrap();
     outcome.unwrap();
     replica.read_anywhere(soon()).await.unwrap();
@@ -66,18 +66,18 @@ async fn a_leader_hands_over_before_it_moves_and_no_second_one_moves_meanwhile()
     let mut group = Group::started(3).await;
     linked(&group).await;
     let old = group.leader().await;
-    let (asked, second) = ((old + 1) % 3, (old + 2) % 3);
+    let (contact, second) = ((old + 1) % 3, (old + 2) % 3);
     group.list_elsewhere(old);
-    update(&group, asked, node(&group, old), old).await.unwrap();
+    update(&group, contact, node(&group, old), old).await.unwrap();
     assert_ne!(group.leader().await, old);
 
-    // It still runs at its old place, and its links stand; that must not count.
+    // It still runs at its old address, and its links are up. That must not count as reachable.
     let stays = group.listed[second].clone();
     group.list_elsewhere(second);
-    let refused = update(&group, asked, node(&group, second), second).await;
+    let rejected = update(&group, contact, node(&group, second), second).await;
     assert!(
-        matches!(refused, Err(MemberError::QuorumAtRisk { reachable: 1, .. })),
-        "{refused:?}"
+        matches!(rejected, Err(MemberError::QuorumAtRisk { reachable: 1, .. })),
+        "{rejected:?}"
     );
     group.listed[second] = stays;
 
@@ -87,21 +87,21 @@ async fn a_leader_hands_over_before_it_moves_and_no_second_one_moves_meanwhile()
 }
 
 #[tokio::test]
-async fn the_only_member_is_started_at_its_new_place_first() {
+async fn the_only_member_is_started_at_its_new_address_first() {
     let mut group = Group::started(1).await;
     let id = node(&group, 0);
     group.list_elsewhere(0);
-    let refused = update(&group, 0, id, 0).await;
+    let rejected = update(&group, 0, id, 0).await;
     assert!(
-        matches!(refused, Err(MemberError::QuorumAtRisk { .. })),
-        "{refused:?}"
+        matches!(rejected, Err(MemberError::QuorumAtRisk { .. })),
+        "{rejected:?}"
     );
 
     group.crash(0);
     group.start(0).await;
     group.leader().await;
     update(&group, 0, id, 0).await.unwrap();
-    let told = || group.replica(0).leadership().borrow().leader.clone();
-    let is_there = || told().filter(|leader| leader.client_address == group.listed[0].client_address);
-    until("clients are sent to the new place", is_there).await;
+    let known_leader = || group.replica(0).leadership().borrow().leader.clone();
+    let is_there = || known_leader().filter(|leader| leader.client_address == group.listed[0].client_address);
+    until("clients are sent to the new address", is_there).await;
 }

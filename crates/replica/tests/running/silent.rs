@@ -1,4 +1,5 @@
-//! The failure detector in whole clusters. The clock is paused, so the times are those of the protocol and not of the machine.
+//! The failure detector in whole clusters. The clock is paused, so the times are those of the protocol and
+//! not of the machine.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +41,8 @@ async fn write(replica: &Replica, name: &str) -> Duration {
     began.elapsed()
 }
 
-/// Holds the leader's traffic for `length`, and returns the time of a write that a follower forwards meanwhile.
+/// Holds the leader's traffic for `length`, and returns the time of a write that a follower forwards
+/// meanwhile.
 async fn pause_leader(
     network: &Arc<HeldNetwork>,
     replicas: &[Replica],
@@ -75,7 +77,7 @@ fn a_silent_leader_is_replaced_long_before_the_election_timeout() {
 }
 
 #[test]
-fn a_minority_that_suspects_the_leader_deposes_nobody() {
+fn a_minority_that_suspects_the_leader_does_not_depose_it() {
     paused::run(async {
         let network = HeldNetwork::new();
         let replicas = paused::cluster(&network, &[Profile::Zone; 5]).await;
@@ -125,5 +127,23 @@ fn repeated_short_pauses_cause_one_election() {
             pause_leader(&network, &replicas, ms(160), &format!("d{round}")).await;
         }
         assert_eq!(term(&replicas), before + 1);
+    });
+}
+
+#[test]
+fn retries_of_a_leader_that_gets_no_responses_do_not_prevent_an_election() {
+    paused::run(async {
+        let network = HeldNetwork::new();
+        let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
+        // Each new connection delivers its first request, and then breaks.
+        network.break_held_after(ms(10));
+        network.hold(|flow| flow.caller == 0 && flow.is_response);
+        let lost = Instant::now() + ms(100);
+        replicas[0]
+            .propose(&database("lost"), None, lost)
+            .await
+            .unwrap_err();
+        sleep(ms(2_000)).await;
+        assert_ne!(leader(&replicas), 0);
     });
 }

@@ -1,24 +1,24 @@
-//! Timestamps in whole groups: they rise over crashes of the leader, and a clock that cannot be right stops them.
+//! Timestamps in whole clusters: they increase across leader crashes, and an absurd clock stops them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::harness::{Group, PATIENCE, soon};
+use crate::harness::{Group, TIMEOUT, soon};
 use quorate_replica::{ClockApart, NoTimestamps, Replica, Unavailable};
 use quorate_types::Timestamp;
 use tokio::time::{Instant, sleep, timeout};
 
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
-/// Takes at one replica.
+/// Allocates timestamps at one replica.
 async fn take(replica: &Replica, counts: &[u32]) -> Result<Vec<Timestamp>, Unavailable> {
     let taken = replica.take_timestamps(counts, soon()).await?;
     Ok(taken.expect("the clock is right"))
 }
 
 #[tokio::test]
-async fn requests_are_answered_in_their_order_out_of_reserved_time() {
+async fn requests_are_served_in_order_from_reserved_time() {
     let group = Group::started(1).await;
     let replica = group.replica(0);
     let firsts = take(replica, &[1, 7, 1 << 18, 1]).await.unwrap();
@@ -33,7 +33,7 @@ async fn requests_are_answered_in_their_order_out_of_reserved_time() {
     assert!(firsts[3] < Timestamp::first_of(bound_ms));
     assert_eq!(take(replica, &[]).await.unwrap(), []);
 
-    // Time goes on, and with it what is reserved.
+    // As time passes, more of it is reserved.
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(1_500) {
         take(replica, &[1]).await.unwrap();
@@ -42,7 +42,7 @@ async fn requests_are_answered_in_their_order_out_of_reserved_time() {
 }
 
 #[tokio::test]
-async fn a_follower_gives_none_and_names_the_leader() {
+async fn a_follower_issues_none_and_names_the_leader() {
     let group = Group::started(3).await;
     let leader = group.leader().await;
     take(group.replica(leader), &[1]).await.unwrap();
@@ -53,19 +53,20 @@ async fn a_follower_gives_none_and_names_the_leader() {
     );
 }
 
-/// What the takers of a test share.
+/// The state that the clients of a test share.
 struct Shared {
     replicas: Mutex<Vec<Replica>>,
-    /// All that was answered lies below.
+    /// Every timestamp returned so far is below this.
     floor: AtomicU64,
-    answers: AtomicU64,
-    over: AtomicBool,
+    responses: AtomicU64,
+    done: AtomicBool,
 }
 
-/// Takes wherever there is an answer; whatever comes must be larger than all that was answered before it was asked for.
+/// Allocates timestamps at whichever replica responds. Each must be above all that were returned before its
+/// request.
 async fn keep_taking(shared: Arc<Shared>, count: u32) {
     let mut at = 0;
-    while !shared.over.load(Ordering::Acquire) {
+    while !shared.done.load(Ordering::Acquire) {
         let replica = {
             let replicas = shared.replicas.lock().unwrap();
             replicas[at % replicas.len()].clone()
@@ -77,7 +78,7 @@ async fn keep_taking(shared: Arc<Shared>, count: u32) {
                 assert!(firsts[0].0 >= floor, "{} after {floor}", firsts[0]);
                 assert!(firsts[1].0 >= firsts[0].0 + u64::from(count));
                 shared.floor.fetch_max(firsts[1].0 + 1, Ordering::SeqCst);
-                shared.answers.fetch_add(1, Ordering::SeqCst);
+                shared.responses.fetch_add(1, Ordering::SeqCst);
             }
             Err(_) => {
                 at += 1;
@@ -89,26 +90,26 @@ async fn keep_taking(shared: Arc<Shared>, count: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timestamps_rise_over_crashes_and_transfers_for_all_who_take_them() {
+async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
     let mut group = Group::started(3).await;
     let replicas = |group: &Group| group.nodes.values().map(|node| node.replica.clone()).collect();
     let shared = Arc::new(Shared {
         replicas: Mutex::new(replicas(&group)),
         floor: AtomicU64::new(0),
-        answers: AtomicU64::new(0),
-        over: AtomicBool::new(false),
+        responses: AtomicU64::new(0),
+        done: AtomicBool::new(false),
     });
-    let takers: Vec<_> = (0..8)
-        .map(|taker| tokio::spawn(keep_taking(Arc::clone(&shared), 1 + taker * 999)))
+    let clients: Vec<_> = (0..8)
+        .map(|client| tokio::spawn(keep_taking(Arc::clone(&shared), 1 + client * 999)))
         .collect();
     let more = async || {
-        let before = shared.answers.load(Ordering::SeqCst);
+        let before = shared.responses.load(Ordering::SeqCst);
         let more = async {
-            while shared.answers.load(Ordering::SeqCst) < before + 200 {
+            while shared.responses.load(Ordering::SeqCst) < before + 200 {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(PATIENCE, more).await.expect("more answers");
+        timeout(TIMEOUT, more).await.expect("more responses");
     };
     more().await;
     for round in 0..6 {
@@ -127,14 +128,14 @@ async fn timestamps_rise_over_crashes_and_transfers_for_all_who_take_them() {
         group.replica(leader).ready().await.unwrap();
         *shared.replicas.lock().unwrap() = replicas(&group);
     }
-    shared.over.store(true, Ordering::Release);
-    for taker in takers {
-        timeout(PATIENCE, taker).await.expect("it ends").unwrap();
+    shared.done.store(true, Ordering::Release);
+    for client in clients {
+        timeout(TIMEOUT, client).await.expect("it ends").unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_clock_that_cannot_be_right_stops_timestamps_until_it_is() {
+async fn an_absurd_clock_stops_timestamps_until_it_is_corrected() {
     let group = Group::started(1).await;
     let replica = group.replica(0);
     let before = take(replica, &[1]).await.unwrap()[0];
@@ -148,13 +149,10 @@ async fn a_clock_that_cannot_be_right_stops_timestamps_until_it_is() {
     );
 
     group.ahead_ms.store(2 * YEAR_MS, Ordering::Relaxed);
-    let refused = replica.take_timestamps(&[1], soon()).await.unwrap().unwrap_err();
+    let error = replica.take_timestamps(&[1], soon()).await.unwrap().unwrap_err();
     assert!(
-        matches!(
-            refused,
-            NoTimestamps::Clock(ClockApart::Ahead { days: 729..=730 })
-        ),
-        "{refused:?}"
+        matches!(error, NoTimestamps::Clock(ClockApart::Ahead { days: 729..=730 })),
+        "{error:?}"
     );
     group.ahead_ms.store(0, Ordering::Relaxed);
     assert!(take(replica, &[1]).await.unwrap()[0] > soon_after);

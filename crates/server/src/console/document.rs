@@ -1,4 +1,4 @@
-//! The JSON that the page shows. What is not known is null.
+//! Builds the JSON document that the console displays. Unknown values are null.
 
 use quorate_api::v1;
 use quorate_replica::NoReport;
@@ -10,7 +10,7 @@ use super::history::Sample;
 use super::{roles, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
-/// `image` is this replica's state, which it lacks before it has joined and after a fault.
+/// `image` is this replica's state. It is `None` before the replica has joined and after a fault.
 pub(super) fn build(gathered: &Gathered, image: Option<Image>, now_ms: u64, hides_names: bool) -> Value {
     let (cluster, image) = (&gathered.cluster, image.as_ref());
     let leader = cluster.in_power();
@@ -18,7 +18,7 @@ pub(super) fn build(gathered: &Gathered, image: Option<Image>, now_ms: u64, hide
     let suspects = leaders_report.map(|report| report.suspect_sessions.as_slice());
     let alarms = image.map(Image::kv_alarms).unwrap_or_default();
     let members = cluster.replicas.iter();
-    let members: Vec<Value> = members.map(|one| member(gathered, one, now_ms)).collect();
+    let members: Vec<Value> = members.map(|replica| member(gathered, replica, now_ms)).collect();
     json!({
         "now_unix_ms": now_ms,
         "served_by": gathered.me,
@@ -51,8 +51,8 @@ fn data(image: &Image) -> Value {
     })
 }
 
-fn member(gathered: &Gathered, one: &MemberStatus, now_ms: u64) -> Value {
-    let node = one.member.node_id;
+fn member(gathered: &Gathered, replica: &MemberStatus, now_ms: u64) -> Value {
+    let node = replica.member.node_id;
     let contact = match gathered.reports.get(&node) {
         Some(Ok(_)) => "reported",
         Some(Err(NoReport::Unsupported)) => "old_release",
@@ -63,7 +63,7 @@ fn member(gathered: &Gathered, one: &MemberStatus, now_ms: u64) -> Value {
         let round_trip_us = Some(peer.round_trip_us).filter(|us| peer.linked && *us > 0);
         json!({ "node_id": peer.node_id, "linked": peer.linked, "round_trip_us": round_trip_us })
     };
-    let report = gathered.report(one).map(|report| {
+    let report = gathered.report(replica).map(|report| {
         json!({
             "not_ready_because": report.not_ready_because,
             "version": report.status.version,
@@ -77,31 +77,32 @@ fn member(gathered: &Gathered, one: &MemberStatus, now_ms: u64) -> Value {
     let samples = gathered.samples.get(&node).into_iter().flatten();
     json!({
         "node_id": node,
-        "name": one.name(),
-        "voter": one.member.voter,
-        "client_address": one.member.client_address,
+        "name": replica.name(),
+        "voter": replica.member.voter,
+        "client_address": replica.member.client_address,
         "contact": contact,
-        "role": one.status().map(|status| word(status.role().as_str_name())),
-        "lag": lag(gathered, one),
+        "role": replica.status().map(|status| short_enum_name(status.role().as_str_name())),
+        "lag": lag(gathered, replica),
         "report": report,
-        "samples": samples.map(|one| sample(one, now_ms)).collect::<Vec<_>>(),
+        "samples": samples.map(|point| sample(point, now_ms)).collect::<Vec<_>>(),
     })
 }
 
 /// Committed entries that the member has not received or not applied.
-fn lag(gathered: &Gathered, one: &MemberStatus) -> Option<u64> {
-    let own = gathered.report(one).map(|report| &report.status);
+fn lag(gathered: &Gathered, replica: &MemberStatus) -> Option<u64> {
+    let own = gathered.report(replica).map(|report| &report.status);
     let unapplied = own.map_or(0, |own| own.committed_index.saturating_sub(own.applied_index));
-    // The leader reads both of its numbers at one time. Two reports are further apart than a healthy follower lags.
+    // Prefer the leader's view, because it reads both indexes at the same instant. The skew between two
+    // separate reports exceeds the lag of a healthy follower.
     let by_leader = gathered.cluster.leading().and_then(|leader| {
         let status = &gathered.report(leader)?.status;
-        if leader.member.node_id == one.member.node_id {
+        if leader.member.node_id == replica.member.node_id {
             return Some(0);
         }
         let peer = status
             .peers
             .iter()
-            .find(|peer| peer.node_id == one.member.node_id)?;
+            .find(|peer| peer.node_id == replica.member.node_id)?;
         (peer.matched_index > 0).then(|| status.committed_index.saturating_sub(peer.matched_index))
     });
     let by_reports = || {
@@ -112,7 +113,8 @@ fn lag(gathered: &Gathered, one: &MemberStatus) -> Option<u64> {
     by_leader.or_else(by_reports).map(|lag| lag.max(unapplied))
 }
 
-/// An array, because there are hundreds. `assets/charts.js` names the columns.
+/// Encodes a sample as an array to save space, because there are hundreds. `assets/charts.js` names the
+/// columns.
 fn sample(sample: &Sample, now_ms: u64) -> Value {
     let rounded = |rate: f32| (f64::from(rate) * 10.0).round() / 10.0;
     json!([
@@ -138,7 +140,7 @@ fn leader_changes(cluster: &ClusterStatus, changes: &[v1::LeaderChange]) -> Vec<
             "term": change.term,
             "leader": cluster.name_of(change.node_id),
             "previous": previous.map(|previous| cluster.name_of(previous.node_id)),
-            "reason": word(change.reason().as_str_name()),
+            "reason": short_enum_name(change.reason().as_str_name()),
             "at_unix_ms": change.at_unix_ms,
             "took_us": change.took_us,
             "phases": phases.collect::<Vec<_>>(),
@@ -147,8 +149,8 @@ fn leader_changes(cluster: &ClusterStatus, changes: &[v1::LeaderChange]) -> Vec<
     changes.iter().enumerate().rev().map(change).collect()
 }
 
-/// `leader` for `ROLE_LEADER`.
-fn word(enum_value: &str) -> String {
+/// Shortens a protobuf enum name: `ROLE_LEADER` becomes `leader`.
+fn short_enum_name(enum_value: &str) -> String {
     enum_value
         .rsplit('_')
         .next()
@@ -221,11 +223,11 @@ mod tests {
             step("first_commit", 12_000),
         ];
         let changes = [change(1, 9, vec![]), change(2, 2, steps)];
-        let shown = leader_changes(&gathered(|_| ()).cluster, &changes);
+        let rows = leader_changes(&gathered(|_| ()).cluster, &changes);
         let want = json!({
             "term": 2, "leader": "b", "previous": "node 9", "reason": "crash", "at_unix_ms": 0, "took_us": 0,
             "phases": [{ "until": "elected", "took_us": 2 }, { "until": "first_commit", "took_us": 5 }],
         });
-        assert_eq!((&shown[0], &shown[1]["previous"]), (&want, &Value::Null));
+        assert_eq!((&rows[0], &rows[1]["previous"]), (&want, &Value::Null));
     }
 }

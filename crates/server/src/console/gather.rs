@@ -14,13 +14,13 @@ use super::report::{Report, Reporter};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 use crate::convert::cluster::millis;
 
-/// The cluster at one time. The maps are by node id.
+/// The reports of all members at one point in time. The maps are keyed by node id.
 pub(super) struct Gathered {
     /// The node id of this replica; 0 until it is part of a cluster.
     pub(super) me: u64,
     pub(super) cluster: ClusterStatus,
     pub(super) reports: BTreeMap<u64, Result<Report, NoReport>>,
-    /// Also of members that have stopped responding.
+    /// Includes members that have stopped responding.
     pub(super) samples: BTreeMap<u64, Vec<Sample>>,
     /// Oldest first.
     pub(super) leader_changes: Vec<v1::LeaderChange>,
@@ -36,7 +36,7 @@ impl Gathered {
         let topology = own.status.topology.clone().unwrap_or_default();
         let me = topology.node_id;
         let mut members = topology.members.clone();
-        // A replica that is forming, joining or removed is in no list of members.
+        // A replica that is forming, joining or removed is not in the member list.
         if members.iter().all(|member| member.node_id != me) {
             members.push(v1::MemberInfo {
                 node_id: me,
@@ -50,7 +50,7 @@ impl Gathered {
             let answer = match reports.get(&member.node_id)? {
                 Ok(report) => Ok(report.status.clone()),
                 Err(NoReport::Unsupported | NoReport::Busy) => Ok(assumed_status(&member, &topology)),
-                Err(NoReport::Unreachable(why)) => Err(why.clone()),
+                Err(NoReport::Unreachable(reason)) => Err(reason.clone()),
             };
             Some(MemberStatus { member, answer })
         };
@@ -66,7 +66,7 @@ impl Gathered {
     }
 }
 
-/// For a member that runs but sent no report: the role that this replica's `topology` gives it.
+/// The status of a member that is running but sent no report. Its role comes from this replica's `topology`.
 fn assumed_status(member: &v1::MemberInfo, topology: &v1::Topology) -> v1::StatusResponse {
     let role = match &topology.leader {
         Some(leader) if leader.node_id == member.node_id => v1::Role::Leader,
@@ -80,7 +80,7 @@ fn assumed_status(member: &v1::MemberInfo, topology: &v1::Topology) -> v1::Statu
     }
 }
 
-/// Remembers each member's last samples, so that its graphs stay when it fails.
+/// Collects reports. Keeps each member's last samples, so that its graphs remain visible when it fails.
 #[derive(Default)]
 pub(super) struct Gatherer {
     samples: BTreeMap<u64, (Instant, Vec<Sample>)>,
@@ -135,7 +135,7 @@ async fn request(reporter: &Reporter, peer: &Member) -> (u64, Instant, Result<Re
     (peer.node.0, Instant::now(), report)
 }
 
-/// A healthy cluster of `a`, `b` and `c`, which `b` leads, for tests to change.
+/// A healthy cluster of `a`, `b` and `c` with `b` as leader, for tests to modify.
 #[cfg(test)]
 pub(super) mod example {
     use super::*;
@@ -147,7 +147,7 @@ pub(super) mod example {
         reports.get_mut(&node).unwrap().as_mut().unwrap()
     }
 
-    /// As `a` sees it after `change`.
+    /// The cluster as `a` sees it, after `change` has modified the reports.
     pub(in crate::console) fn gathered(change: impl FnOnce(&mut Reports)) -> Gathered {
         let report = |node: u64| {
             let role = if node == 2 {

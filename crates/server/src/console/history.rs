@@ -1,4 +1,4 @@
-//! The recent past, in memory: samples for the graphs, and leader changes.
+//! The console's in-memory history: samples for the graphs, and leader changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,7 +15,7 @@ pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 const SAMPLES_MAX: usize = 300;
 const LEADER_CHANGES_MAX: usize = 32;
 
-/// The buckets of a sum or difference of histograms: each upper bound, which the last lacks, and its count.
+/// The buckets of a sum or difference of histograms, as (upper bound, count). The last bucket has no bound.
 pub(super) struct Durations(Vec<(Option<Duration>, u64)>);
 
 impl Durations {
@@ -52,15 +52,17 @@ pub(super) struct Counters {
     pub(super) is_leader: bool,
 }
 
-/// One interval of one replica. A latency is absent if nothing was measured in it.
+/// One replica's measurements for one interval. A latency is absent if the interval had no measurements.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Sample {
-    /// The time from the end of the interval to the report. Unlike a date, it is right whatever the replicas' clocks show.
+    /// The time from the end of the interval to the report. Unlike a timestamp, an age is unaffected by clock
+    /// skew.
     #[prost(uint64, tag = "1")]
     pub(super) age_ms: u64,
     #[prost(float, tag = "2")]
     pub(super) requests_per_s: f32,
-    /// Applied log entries; the leader's only, so that catching up does not look like load.
+    /// Applied log entries per second. Only the leader reports it, so that catching up does not look like
+    /// load.
     #[prost(float, optional, tag = "3")]
     pub(super) writes_per_s: Option<f32>,
     #[prost(uint64, optional, tag = "4")]
@@ -115,16 +117,17 @@ impl History {
         self.samples.iter().map(aged).collect()
     }
 
-    /// Adds a change that this replica, `me`, saw.
-    pub(super) fn saw(&mut self, mut change: LeaderChange, me: Option<NodeId>) {
-        // Only the new leader took part in every step. Steps that are out of order are left over from an earlier term.
+    /// Records a leader change that this replica, `me`, observed.
+    pub(super) fn record_change(&mut self, mut change: LeaderChange, me: Option<NodeId>) {
+        // Only the new leader took part in every step. Steps that are out of order are left over from an
+        // earlier term.
         if Some(change.node) != me || !change.steps.is_sorted_by_key(|(step, _)| *step) {
             change.steps.clear();
         }
         self.merge(leader_change(&change));
     }
 
-    /// Adds a change. Of two records of one term, the one with the phases is kept.
+    /// Adds a leader change. Of two records for the same term, keeps the one with more phases.
     pub(super) fn merge(&mut self, change: v1::LeaderChange) {
         let known = self.changes.get(&change.term);
         if known.is_none_or(|known| known.phases.len() < change.phases.len()) {
@@ -239,16 +242,16 @@ mod tests {
                 .collect()
         };
         let mut history = History::default();
-        history.saw(change(1, &[Step::Detected]), Some(NodeId(1)));
-        history.saw(change(2, &[Step::Elected, Step::Candidate]), Some(NodeId(2)));
-        history.saw(change(3, &[Step::Candidate, Step::Elected]), Some(NodeId(2)));
+        history.record_change(change(1, &[Step::Detected]), Some(NodeId(1)));
+        history.record_change(change(2, &[Step::Elected, Step::Candidate]), Some(NodeId(2)));
+        history.record_change(change(3, &[Step::Candidate, Step::Elected]), Some(NodeId(2)));
         assert_eq!(phases(&history), [0, 0, 2]);
         history.merge(leader_change(&change(1, &[Step::Elected])));
         history.merge(leader_change(&change(3, &[])));
         assert_eq!(phases(&history), [1, 0, 2]);
 
-        (4..100).for_each(|term| history.saw(change(term, &[]), None));
-        history.saw(change(1, &[]), None);
+        (4..100).for_each(|term| history.record_change(change(term, &[]), None));
+        history.record_change(change(1, &[]), None);
         let terms: Vec<u64> = history
             .leader_changes()
             .iter()

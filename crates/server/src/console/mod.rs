@@ -1,8 +1,9 @@
-//! Builds `/console.json`: the whole cluster as this replica and its peers report it. `http::console` serves it.
+//! Builds `/console.json`, the state of the cluster as this replica and its peers report it. `http::console`
+//! serves it.
 //!
-//! The document is built only while a browser waits for it, at most once a second, and all browsers share it. Its size
-//! does not grow with the catalog or the workers. Nothing here writes to the log or needs a leader, and all of it runs on
-//! the clients' runtime.
+//! The document is built only while a browser waits for it, at most once a second, and all browsers share it.
+//! Its size does not grow with the catalog or the workers. Nothing here writes to the log or needs a leader,
+//! and all of it runs on the client runtime.
 
 mod document;
 mod gather;
@@ -28,7 +29,8 @@ use gather::Gatherer;
 use history::{Counters, Durations, SAMPLE_EVERY};
 use report::Reporter;
 
-/// Peers' requests for a report that may wait; further ones are rejected. A peer has one in flight at most.
+/// The capacity of the queue of peers' report requests; further ones are rejected. Each peer has at most one
+/// in flight.
 const REPORT_QUEUE: usize = 16;
 
 /// What the console reads.
@@ -39,7 +41,7 @@ pub(crate) struct Sources {
     pub(crate) environment: Arc<Environment>,
 }
 
-/// Hands out the document. Cheap to clone.
+/// A handle for fetching the console's document. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Console {
     viewers: Arc<Semaphore>,
@@ -48,7 +50,8 @@ pub(crate) struct Console {
 }
 
 impl Console {
-    /// Returns the console and its task, which never ends. The task also runs without an HTTP port, for the peers' consoles.
+    /// Returns the console and its task, which never ends. The task runs even without an HTTP port, because
+    /// the peers' consoles need this replica's report.
     pub(crate) fn new(sources: Sources) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (publish, documents) = watch::channel(Bytes::new());
         let wanted = Arc::new(Notify::new());
@@ -117,7 +120,7 @@ async fn record_leader_changes(reporter: &Reporter) {
         let change = changes.borrow_and_update().clone();
         if let Some(change) = change {
             let me = reporter.replica.identity().map(|(_, node)| node);
-            reporter.history().saw(change, me);
+            reporter.history().record_change(change, me);
         }
         if changes.changed().await.is_err() {
             return;

@@ -1,4 +1,4 @@
-//! What a replica tells the consoles of its cluster, its own included.
+//! The report that a replica sends to every console in its cluster, including its own.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,7 +17,7 @@ pub(super) struct Report {
     /// What `quorate status` gets from the replica.
     #[prost(message, required, tag = "1")]
     pub(super) status: v1::StatusResponse,
-    /// Absent while it is ready.
+    /// Absent while the replica is ready.
     #[prost(string, optional, tag = "2")]
     pub(super) not_ready_because: Option<String>,
     #[prost(uint64, tag = "3")]
@@ -28,7 +28,7 @@ pub(super) struct Report {
     pub(super) samples: Vec<Sample>,
     #[prost(message, repeated, tag = "6")]
     pub(super) leader_changes: Vec<v1::LeaderChange>,
-    /// The sessions in the table of workers that have no stream. Only the leader knows them.
+    /// The sessions in the worker table that have no open stream. Only the leader knows them.
     #[prost(uint64, repeated, tag = "7")]
     pub(super) suspect_sessions: Vec<u64>,
 }

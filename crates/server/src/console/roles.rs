@@ -1,4 +1,4 @@
-//! The table of roles.
+//! The console's table of roles.
 
 use quorate_api::v1;
 use quorate_replica::machine::Image;
@@ -9,10 +9,10 @@ use crate::convert::role;
 const ROWS_MAX: usize = 50;
 
 pub(super) fn table(image: &Image, hides_names: bool) -> Value {
-    let shown = |name: &str| (!hides_names && !name.is_empty()).then(|| name.to_owned());
+    let visible_name = |name: &str| (!hides_names && !name.is_empty()).then(|| name.to_owned());
     let holder = |holder: &v1::RoleHolder| {
         json!({
-            "name": shown(&holder.name),
+            "name": visible_name(&holder.name),
             "token": holder.token,
             "since_unix_ms": holder.since_ms,
             "stop_requested": holder.stop_requested,
@@ -21,7 +21,7 @@ pub(super) fn table(image: &Image, hides_names: bool) -> Value {
     };
     let candidate = |candidate: &v1::RoleCandidate| {
         json!({
-            "name": shown(&candidate.name),
+            "name": visible_name(&candidate.name),
             "priority": candidate.priority,
             "eligible": candidate.eligible,
             "holds": candidate.holds,
@@ -29,9 +29,9 @@ pub(super) fn table(image: &Image, hides_names: bool) -> Value {
     };
     let row = |role: &v1::RoleInfo| {
         json!({
-            "name": shown(&role.name),
+            "name": visible_name(&role.name),
             "holder": role.holder.as_ref().map(holder),
-            "successor": shown(&role.successor),
+            "successor": visible_name(&role.successor),
             "candidates": role.candidates.iter().map(candidate).collect::<Vec<_>>(),
         })
     };

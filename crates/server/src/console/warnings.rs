@@ -1,4 +1,5 @@
-//! What is wrong with the cluster, and what to do about it. The page shows text between backticks as a command.
+//! The console's warnings: what is wrong with the cluster, and how to fix it. The page displays text between
+//! backticks as a command.
 
 use quorate_api::v1;
 use quorate_replica::NoReport;
@@ -56,14 +57,14 @@ impl Warnings {
     }
 }
 
-/// The most severe first.
+/// Returns all warnings, the most severe first.
 pub(super) fn of(gathered: &Gathered, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
     let mut warnings = Warnings::default();
     leadership(&mut warnings, gathered, now_ms);
-    for one in &gathered.cluster.replicas {
-        match (&one.answer, gathered.report(one)) {
-            (Err(why), _) => unreachable(&mut warnings, gathered, one, why),
-            (_, Some(report)) => member(&mut warnings, gathered, one, report),
+    for replica in &gathered.cluster.replicas {
+        match (&replica.answer, gathered.report(replica)) {
+            (Err(reason), _) => unreachable(&mut warnings, gathered, replica, reason),
+            (_, Some(report)) => member(&mut warnings, gathered, replica, report),
             _ => {}
         }
     }
@@ -77,7 +78,7 @@ pub(super) fn of(gathered: &Gathered, alarms: &[KvAlarm], now_ms: u64) -> Vec<Wa
 
 fn reports(gathered: &Gathered) -> impl Iterator<Item = (&MemberStatus, &Report)> {
     let members = gathered.cluster.replicas.iter();
-    members.filter_map(|one| Some((one, gathered.report(one)?)))
+    members.filter_map(|replica| Some((replica, gathered.report(replica)?)))
 }
 
 fn leadership(warnings: &mut Warnings, gathered: &Gathered, now_ms: u64) {
@@ -91,12 +92,12 @@ fn leadership(warnings: &mut Warnings, gathered: &Gathered, now_ms: u64) {
         } else {
             "If this lasts, check that the replicas reach each other's peer and liveness ports."
         };
-        let why = cluster.why_leaderless();
-        let why = why.strip_prefix("no leader: ").unwrap_or(&why);
+        let reason = cluster.why_leaderless();
+        let reason = reason.strip_prefix("no leader: ").unwrap_or(&reason);
         warnings.add(
             Severity::Critical,
             "There is no working leader, so writes and linearizable reads wait or fail",
-            format!("{}. {advice}", capitalized(why)),
+            format!("{}. {advice}", capitalized(reason)),
         );
     }
     if voters > 0 && voters.is_multiple_of(2) {
@@ -122,38 +123,38 @@ fn leadership(warnings: &mut Warnings, gathered: &Gathered, now_ms: u64) {
     }
 }
 
-fn unreachable(warnings: &mut Warnings, gathered: &Gathered, one: &MemberStatus, why: &str) {
-    let (name, address) = (one.name(), &one.member.peer_address);
+fn unreachable(warnings: &mut Warnings, gathered: &Gathered, replica: &MemberStatus, reason: &str) {
+    let (name, address) = (replica.name(), &replica.member.peer_address);
     let mut action = format!("Start it, or check the network to {address}.");
-    // Both need a leader.
+    // Both remedies need a leader.
     if gathered.cluster.in_power().is_some() {
-        action += &match one.member.voter {
+        action += &match replica.member.voter {
             true => " If its data is lost, start it with an empty directory, and it rejoins.".to_owned(),
             false => format!(" If it is no longer needed, run `quorate member remove {name}`."),
         };
     }
     warnings.add(
         Severity::Warning,
-        format!("Replica {name} is unreachable: {why}"),
+        format!("Replica {name} is unreachable: {reason}"),
         action,
     );
 }
 
-fn member(warnings: &mut Warnings, gathered: &Gathered, one: &MemberStatus, report: &Report) {
-    let name = one.name();
-    let Some(why) = &report.not_ready_because else {
+fn member(warnings: &mut Warnings, gathered: &Gathered, replica: &MemberStatus, report: &Report) {
+    let name = replica.name();
+    let Some(reason) = &report.not_ready_because else {
         return;
     };
     match report.status.role() {
         v1::Role::Stopped => warnings.add(
             Severity::Critical,
-            format!("Replica {name} is not running: {why}"),
+            format!("Replica {name} is not running: {reason}"),
             "Read its log. After a disk fault, keep a copy of its data directory, fix the disk, and start it with an \
              empty directory.",
         ),
         v1::Role::Forming => warnings.add(
             Severity::Critical,
-            format!("Replica {name} is not part of a cluster yet: {why}"),
+            format!("Replica {name} is not part of a cluster yet: {reason}"),
             "Start every replica in its list with the same list, and check their names and peer ports.",
         ),
         v1::Role::Learner => warnings.add(
@@ -164,16 +165,16 @@ fn member(warnings: &mut Warnings, gathered: &Gathered, one: &MemberStatus, repo
         // Without a leader no replica is ready, and one warning is enough.
         _ if gathered.cluster.in_power().is_some() => warnings.add(
             Severity::Warning,
-            format!("Replica {name} is not ready: {why}"),
+            format!("Replica {name} is not ready: {reason}"),
             "This is normal while it starts or stops. If it lasts, check its disk and its network to the leader.",
         ),
         _ => {}
     }
 }
 
-/// A link to an unreachable member is down anyway.
+/// Warns about broken liveness links. Skips links to unreachable members, which have their own warning.
 fn links(warnings: &mut Warnings, gathered: &Gathered) {
-    for (one, report) in reports(gathered) {
+    for (replica, report) in reports(gathered) {
         for peer in report.status.peers.iter().filter(|peer| !peer.linked) {
             let mut members = gathered.cluster.replicas.iter();
             if let Some(other) =
@@ -182,7 +183,7 @@ fn links(warnings: &mut Warnings, gathered: &Gathered) {
                 let (name, address) = (other.name(), &other.member.liveness_address);
                 warnings.add(
                     Severity::Warning,
-                    format!("Replica {} has no liveness link to {name}", one.name()),
+                    format!("Replica {} has no liveness link to {name}", replica.name()),
                     format!("Check that it can connect to {address}. Until then, it detects a crash of {name} only by timeout."),
                 );
             }
@@ -201,7 +202,7 @@ fn data(warnings: &mut Warnings, gathered: &Gathered, alarms: &[KvAlarm]) {
     }
     let percent = |report: &Report| report.kv_bytes.saturating_mul(100) / report.kv_quota_bytes.max(1);
     let fullest = reports(gathered)
-        .map(|(one, report)| (percent(report), one.name()))
+        .map(|(replica, report)| (percent(report), replica.name()))
         .max();
     match fullest {
         Some((100.., name)) => {
@@ -227,18 +228,20 @@ fn data(warnings: &mut Warnings, gathered: &Gathered, alarms: &[KvAlarm]) {
     }
 }
 
-/// The warnings of `quorate status`. Each is a problem, and then its remedy after a semicolon.
+/// Adds the replicas' own warnings, which `quorate status` also prints. Each has the form "problem; remedy".
 fn own_warnings(warnings: &mut Warnings, gathered: &Gathered) {
     let mut texts: Vec<(&str, Vec<String>)> = Vec::new();
-    for (one, report) in reports(gathered) {
-        // These two are covered above.
+    for (replica, report) in reports(gathered) {
+        // These are covered above.
         let is_new = |text: &&String| {
-            !text.ends_with("cannot be reached") && Some(*text) != report.not_ready_because.as_ref()
+            !text.ends_with("cannot be reached")
+                && !text.starts_with("puts are rejected")
+                && Some(*text) != report.not_ready_because.as_ref()
         };
         for text in report.status.warnings.iter().filter(is_new) {
             match texts.iter_mut().find(|(known, _)| *known == text.as_str()) {
-                Some((_, names)) => names.push(one.name()),
-                None => texts.push((text.as_str(), vec![one.name()])),
+                Some((_, names)) => names.push(replica.name()),
+                None => texts.push((text.as_str(), vec![replica.name()])),
             }
         }
     }
@@ -287,7 +290,12 @@ mod tests {
     use super::*;
 
     fn lines(gathered: &Gathered, alarms: &[KvAlarm]) -> Vec<String> {
-        let line = |one: &Warning| format!("{:?}: {} -> {}", one.severity, one.problem, one.action);
+        let line = |warning: &Warning| {
+            format!(
+                "{:?}: {} -> {}",
+                warning.severity, warning.problem, warning.action
+            )
+        };
         of(gathered, alarms, 10_000_000).iter().map(line).collect()
     }
 

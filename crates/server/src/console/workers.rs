@@ -1,4 +1,4 @@
-//! The table of workers. Every scan is bounded, so its cost does not grow with the cluster.
+//! The console's table of workers. Every scan is bounded, so its cost does not grow with the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,12 @@ use quorate_replica::machine::{
 };
 use serde_json::{Value, json};
 
-/// For each kind, so that many workers of one kind do not hide the others.
+/// The limit applies to each kind, so that many workers of one kind do not hide the others.
 const WORKERS_MAX: u32 = 50;
-/// Assignments of each kind that are read to find a worker's collections.
+/// How many assignments of each kind are read to find a worker's collections.
 const ASSIGNMENTS_MAX: usize = 32;
 const COLLECTIONS_MAX: usize = 3;
-/// Unassigned work of each kind that is counted.
+/// Unassigned work items of each kind are counted up to this number.
 const UNASSIGNED_MAX: usize = 1_000;
 
 /// The sessions that the table shows, by kind and name.
@@ -69,7 +69,7 @@ pub(super) fn table(image: &Image, suspects: Option<&[u64]>, hides_names: bool) 
     json!({ "total": image.counts().sessions, "rows": rows, "unassigned": unassigned.collect::<Vec<_>>() })
 }
 
-/// The first collections of which the worker holds something, and whether there may be more.
+/// The first collections in which the worker has assignments, and whether there may be more.
 fn collections(image: &Image, worker: &WorkerState) -> (Vec<CollectionId>, bool) {
     let mut ids = BTreeSet::new();
     for load in &worker.loads {
@@ -80,10 +80,10 @@ fn collections(image: &Image, worker: &WorkerState) -> (Vec<CollectionId>, bool)
                 .map(|assignment| assignment.work.collection()),
         );
     }
-    let is_cut = worker
+    let is_truncated = worker
         .loads
         .iter()
         .any(|load| load.count > ASSIGNMENTS_MAX as u64);
-    let has_more = is_cut || ids.len() > COLLECTIONS_MAX;
+    let has_more = is_truncated || ids.len() > COLLECTIONS_MAX;
     (ids.into_iter().take(COLLECTIONS_MAX).collect(), has_more)
 }

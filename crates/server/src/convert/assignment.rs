@@ -1,4 +1,4 @@
-//! What workers are told of their work, and what they say of it.
+//! Converts the assignments that are sent to workers, and the reports that workers send back.
 
 use quorate_api::v1;
 use quorate_api::v1::work_report::Said as Wire;
@@ -10,25 +10,26 @@ use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
 use super::{Malformed, count, data, index};
 
-/// A work by its numbers.
+/// Converts a work item to the message that identifies it.
 pub(crate) fn work(work: Work) -> v1::Work {
-    let mut shown = v1::Work {
+    let mut message = v1::Work {
         kind: kind(work.kind()).into(),
         collection_id: work.collection().0,
         ..Default::default()
     };
     match work {
-        Work::DataChannel { shard, .. } => shown.shard = shard,
-        Work::QueryChannel { replica, shard, .. } => (shown.replica_id, shown.shard) = (replica.0, shard),
+        Work::DataChannel { shard, .. } => message.shard = shard,
+        Work::QueryChannel { replica, shard, .. } => (message.replica_id, message.shard) = (replica.0, shard),
         Work::QuerySegment { replica, segment, .. } => {
-            (shown.replica_id, shown.segment_id) = (replica.0, segment.0);
+            (message.replica_id, message.segment_id) = (replica.0, segment.0);
         }
-        Work::IndexTask { segment, index, .. } => (shown.segment_id, shown.index_id) = (segment.0, index.0),
+        Work::IndexTask { segment, index, .. } => {
+            (message.segment_id, message.index_id) = (segment.0, index.0)
+        }
     }
-    shown
+    message
 }
 
-/// What it is.
 pub(super) fn kind(kind: WorkKind) -> v1::WorkKind {
     match kind {
         WorkKind::DataChannel => v1::WorkKind::DataChannel,
@@ -38,11 +39,11 @@ pub(super) fn kind(kind: WorkKind) -> v1::WorkKind {
     }
 }
 
-fn work_from(asked: &v1::Work) -> Result<Work, Malformed> {
-    let collection = CollectionId(asked.collection_id);
-    let (replica, segment) = (QueryReplicaId(asked.replica_id), SegmentId(asked.segment_id));
-    let kind = v1::WorkKind::try_from(asked.kind).map_err(|_| Malformed::unknown("kind", asked.kind))?;
-    let shard = asked.shard;
+fn work_from(message: &v1::Work) -> Result<Work, Malformed> {
+    let collection = CollectionId(message.collection_id);
+    let (replica, segment) = (QueryReplicaId(message.replica_id), SegmentId(message.segment_id));
+    let kind = v1::WorkKind::try_from(message.kind).map_err(|_| Malformed::unknown("kind", message.kind))?;
+    let shard = message.shard;
     let work = match kind {
         v1::WorkKind::Unspecified => return Err(Malformed::missing("kind")),
         v1::WorkKind::DataChannel => Work::DataChannel { collection, shard },
@@ -59,43 +60,43 @@ fn work_from(asked: &v1::Work) -> Result<Work, Malformed> {
         v1::WorkKind::IndexTask => Work::IndexTask {
             collection,
             segment,
-            index: IndexId(asked.index_id),
+            index: IndexId(message.index_id),
         },
     };
-    // Somebody who fills in more than the kind has means another work.
-    if self::work(work) != *asked {
+    // Reject ids that this kind does not use: the sender must have meant a different work item.
+    if self::work(work) != *message {
         return Err(Malformed::new("kind", "does not use all of the ids that are set"));
     }
     Ok(work)
 }
 
-/// An assignment with what its worker needs to know to act.
-pub(crate) fn assignment(image: &Image, given: &Assignment) -> v1::Assignment {
-    let mut told = v1::Assignment {
-        work: Some(work(given.work)),
-        generation: given.generation,
-        release: given.release,
+/// Converts an assignment, and adds the details that the worker needs to carry it out.
+pub(crate) fn assignment(image: &Image, assignment: &Assignment) -> v1::Assignment {
+    let mut message = v1::Assignment {
+        work: Some(work(assignment.work)),
+        generation: assignment.generation,
+        release: assignment.release,
         ..Default::default()
     };
-    if given.release {
-        return told;
+    if assignment.release {
+        return message;
     }
-    let collection = given.work.collection();
-    match given.work {
-        Work::DataChannel { shard, .. } => told.channel = channel(image, collection, shard),
+    let collection = assignment.work.collection();
+    match assignment.work {
+        Work::DataChannel { shard, .. } => message.channel = channel(image, collection, shard),
         Work::QueryChannel { shard, .. } => {
             let checkpoint = image.channel(collection, shard).ok();
             let checkpoint = checkpoint
                 .and_then(|channel| channel.checkpoint)
                 .map(data::checkpoint);
             let channel = channel(image, collection, shard);
-            told.channel = channel.map(|channel| v1::ChannelDetails {
+            message.channel = channel.map(|channel| v1::ChannelDetails {
                 checkpoint,
                 ..channel
             });
         }
         Work::QuerySegment { segment, .. } | Work::IndexTask { segment, .. } => {
-            told.segment = image
+            message.segment = image
                 .segment(collection, segment)
                 .map(|segment| v1::SegmentDetails {
                     partition_id: segment.partition.0,
@@ -105,10 +106,10 @@ pub(crate) fn assignment(image: &Image, given: &Assignment) -> v1::Assignment {
                 });
         }
     }
-    if let Work::IndexTask { index, .. } = given.work {
-        told.index = image.index(collection, index).map(index::to_proto);
+    if let Work::IndexTask { index, .. } = assignment.work {
+        message.index = image.index(collection, index).map(index::to_proto);
     }
-    told
+    message
 }
 
 fn channel(image: &Image, collection: CollectionId, shard: u32) -> Option<v1::ChannelDetails> {
@@ -122,13 +123,12 @@ fn channel(image: &Image, collection: CollectionId, shard: u32) -> Option<v1::Ch
     })
 }
 
-/// Checks what a worker says.
-pub(crate) fn reports(said: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, Malformed> {
-    count("reports", said.len(), REPORTS_PER_MESSAGE_MAX)?;
-    let checked = said
-        .into_iter()
-        .enumerate()
-        .map(|(place, said)| report(said).map_err(|malformed| malformed.under(&format!("reports[{place}]"))));
+/// Validates and converts a worker's reports.
+pub(crate) fn reports(messages: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, Malformed> {
+    count("reports", messages.len(), REPORTS_PER_MESSAGE_MAX)?;
+    let checked = messages.into_iter().enumerate().map(|(position, message)| {
+        report(message).map_err(|malformed| malformed.under(&format!("reports[{position}]")))
+    });
     checked.collect()
 }
 
@@ -138,12 +138,12 @@ fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
     let said = match report.said.ok_or_else(|| Malformed::missing("said"))? {
         Wire::Held(generation) => Said::Held { generation },
         Wire::Released(_) => Said::Released,
-        // What is too long is cut where it is decided.
+        // The state machine truncates a reason that is too long.
         Wire::Failed(why) => Said::Failed { why },
         Wire::Built(_) if work.kind() != WorkKind::IndexTask => {
             return Err(Malformed::new("built", "is valid only for an index task"));
         }
-        // Too many files are a failure of the task, not of the stream.
+        // The file count is not checked here: too many files fail the task, not the stream.
         Wire::Built(v1::BuiltIndex { files, bytes }) => Said::Built(BuiltIndex { files, bytes }),
     };
     Ok(WorkReport { work, said })
@@ -155,7 +155,7 @@ mod tests {
 
     const C: CollectionId = CollectionId(3);
 
-    fn works() -> [Work; 4] {
+    fn work_items() -> [Work; 4] {
         let (replica, segment) = (QueryReplicaId(4), SegmentId(5));
         [
             Work::DataChannel {
@@ -181,16 +181,16 @@ mod tests {
     }
 
     #[test]
-    fn works_come_back_as_they_were_told() {
-        for work in works() {
+    fn work_items_round_trip() {
+        for work in work_items() {
             assert_eq!(work_from(&self::work(work)), Ok(work), "{work}");
         }
     }
 
     #[test]
-    fn what_is_no_report_names_the_field() {
-        let of = |change: fn(&mut v1::WorkReport)| {
-            let [channel, ..] = works();
+    fn malformed_report_names_the_field() {
+        let with_report = |change: fn(&mut v1::WorkReport)| {
+            let [channel, ..] = work_items();
             let mut report = v1::WorkReport {
                 work: Some(work(channel)),
                 said: Some(Wire::Held(0)),
@@ -198,8 +198,8 @@ mod tests {
             change(&mut report);
             reports(vec![v1::WorkReport::clone(&report)])
         };
-        let numbers = |change: fn(&mut v1::Work)| {
-            let [channel, ..] = works();
+        let with_work = |change: fn(&mut v1::Work)| {
+            let [channel, ..] = work_items();
             let mut work = work(channel);
             change(&mut work);
             work_from(&work).map(|work| {
@@ -210,11 +210,19 @@ mod tests {
             })
         };
         let cases: Vec<(&str, Result<Vec<WorkReport>, Malformed>, &str)> = vec![
-            ("no work", of(|report| report.work = None), "reports[0].work"),
-            ("nothing said", of(|report| report.said = None), "reports[0].said"),
+            (
+                "no work",
+                with_report(|report| report.work = None),
+                "reports[0].work",
+            ),
+            (
+                "empty report",
+                with_report(|report| report.said = None),
+                "reports[0].said",
+            ),
             (
                 "a channel that was built",
-                of(|report| report.said = Some(Wire::Built(v1::BuiltIndex::default()))),
+                with_report(|report| report.said = Some(Wire::Built(v1::BuiltIndex::default()))),
                 "reports[0].built",
             ),
             (
@@ -222,9 +230,13 @@ mod tests {
                 reports(vec![v1::WorkReport::default(); REPORTS_PER_MESSAGE_MAX + 1]),
                 "reports",
             ),
-            ("no kind", numbers(|work| work.kind = 0), "kind"),
-            ("a kind of the future", numbers(|work| work.kind = 9), "kind"),
-            ("a number too many", numbers(|work| work.segment_id = 9), "kind"),
+            ("no kind", with_work(|work| work.kind = 0), "kind"),
+            ("unknown kind", with_work(|work| work.kind = 9), "kind"),
+            (
+                "an id that the kind does not use",
+                with_work(|work| work.segment_id = 9),
+                "kind",
+            ),
         ];
         for (case, got, field) in cases {
             assert_eq!(
@@ -233,6 +245,6 @@ mod tests {
                 "{case}"
             );
         }
-        assert!(of(|_| ()).is_ok());
+        assert!(with_report(|_| ()).is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! The things of the catalog as messages.
+//! Converts catalog objects to messages.
 
 use quorate_api::v1;
 use quorate_replica::machine::{Alias, Collection, ConsistencyLevel, Database, Partition, Shard};
@@ -94,9 +94,9 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_an_object_is_lost() {
+    fn catalog_objects_keep_every_field() {
         let properties = [("k".to_owned(), "v".to_owned())];
-        let shown = collection(Collection {
+        let got = collection(Collection {
             id: CollectionId(7),
             database_id: DatabaseId(1),
             name: "books".to_owned(),
@@ -134,17 +134,17 @@ mod tests {
             partitions: 3,
             aliases: vec!["b".to_owned()],
         };
-        assert_eq!(shown, want);
+        assert_eq!(got, want);
 
         let (name, created_at) = ("n".to_owned(), LogTime(4));
-        let shown = partition(Partition {
+        let got = partition(Partition {
             id: PartitionId(8),
             collection_id: CollectionId(7),
             name: name.clone(),
             created_at,
         });
         assert_eq!(
-            shown,
+            got,
             v1::Partition {
                 id: 8,
                 collection_id: 7,
@@ -153,7 +153,7 @@ mod tests {
             }
         );
 
-        let shown = database(Database {
+        let got = database(Database {
             id: DatabaseId(2),
             name: name.clone(),
             properties: properties.clone().into(),
@@ -161,7 +161,7 @@ mod tests {
         });
         let properties = properties.into();
         assert_eq!(
-            shown,
+            got,
             v1::Database {
                 id: 2,
                 name: name.clone(),
@@ -170,7 +170,7 @@ mod tests {
             }
         );
 
-        let shown = alias(Alias {
+        let got = alias(Alias {
             name: name.clone(),
             database_id: DatabaseId(2),
             collection_id: CollectionId(7),
@@ -178,7 +178,7 @@ mod tests {
         });
         let collection_name = "books".to_owned();
         assert_eq!(
-            shown,
+            got,
             v1::Alias {
                 name,
                 database_id: 2,

@@ -1,4 +1,4 @@
-//! What a replica knows of its group and of itself, as messages.
+//! Converts a replica's status and the cluster's topology to messages.
 
 use std::time::Duration;
 
@@ -26,12 +26,12 @@ impl Group {
         }
     }
 
-    /// Whether the replica had taken its place in the group when it was asked.
+    /// Whether the replica had joined a cluster when this was captured.
     pub(crate) fn is_known(&self) -> bool {
         !self.cluster_id.is_empty() && !self.members.is_empty()
     }
 
-    /// The topology while `leadership` holds.
+    /// The full topology, with the leader and term from `leadership`.
     pub(crate) fn topology(&self, leadership: &Leadership) -> v1::Topology {
         let leader = leadership.leader.as_ref().map(|leader| v1::LeaderHint {
             node_id: leader.node.0,
@@ -67,12 +67,12 @@ fn member(member: &Member, voter: bool) -> v1::MemberInfo {
     }
 }
 
-/// The node that leadership is to be handed to.
+/// The node to transfer leadership to. `None` lets the leader choose.
 pub(crate) fn successor(request: &v1::TransferLeadershipRequest) -> Option<NodeId> {
     Some(NodeId(request.to)).filter(|node| node.0 != 0)
 }
 
-/// What a backup will hold.
+/// Summarizes the contents of a backup.
 pub(crate) fn summary(backup: &Backup) -> v1::SnapshotSummary {
     let image = &backup.image;
     v1::SnapshotSummary {
@@ -84,7 +84,7 @@ pub(crate) fn summary(backup: &Backup) -> v1::SnapshotSummary {
     }
 }
 
-/// Everything worth showing.
+/// Converts a replica's status.
 pub(crate) fn status(status: &Status) -> v1::StatusResponse {
     let index = |index: Option<Index>| index.map_or(0, |index| index.0);
     v1::StatusResponse {
@@ -185,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    fn whole() -> Status {
+    fn full_status() -> Status {
         let name = MemberName::new("b").expect("a name");
         let member = Member {
             node: NodeId(2),
@@ -253,14 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_shown_whole() {
-        let shown = status(&whole());
+    fn status_keeps_every_field() {
+        let got = status(&full_status());
         let leader = Some(v1::LeaderHint {
             node_id: 2,
             address: "b:2379".to_owned(),
             term: 7,
         });
-        let topology = shown.topology.clone().expect("a topology");
+        let topology = got.topology.clone().expect("a topology");
         assert_eq!((topology.node_id, topology.term, topology.leader), (2, 7, leader));
         assert_eq!(topology.cluster_id, ClusterId(0xc).to_bytes());
         assert_eq!(
@@ -268,46 +268,34 @@ mod tests {
             ("b", true)
         );
         assert_eq!(
-            (shown.name.as_str(), shown.version.as_str(), shown.role()),
+            (got.name.as_str(), got.version.as_str(), got.role()),
             ("b", "1.2.3", v1::Role::Leader)
         );
-        assert_eq!((shown.boot_count, shown.uptime_ms), (3, 4));
+        assert_eq!((got.boot_count, got.uptime_ms), (3, 4));
         assert_eq!(
-            [shown.last_log_index, shown.committed_index, shown.applied_index],
+            [got.last_log_index, got.committed_index, got.applied_index],
             [15, 14, 13]
         );
+        assert_eq!([got.snapshot_index, got.purged_index, got.revision], [0, 11, 21]);
+        assert_eq!((got.feature_level, got.state_digest), (1, vec![9; 16]));
+        assert_eq!(got.content_digest, [8; 16]);
         assert_eq!(
-            [shown.snapshot_index, shown.purged_index, shown.revision],
-            [0, 11, 21]
-        );
-        assert_eq!((shown.feature_level, shown.state_digest), (1, vec![9; 16]));
-        assert_eq!(shown.content_digest, [8; 16]);
-        assert_eq!(
-            [
-                shown.collections,
-                shown.partitions,
-                shown.sessions,
-                shown.watchers
-            ],
+            [got.collections, got.partitions, got.sessions, got.watchers],
             [31, 32, 33, 34]
         );
         assert_eq!(
-            (
-                shown.profile.as_str(),
-                shown.heartbeat_ms,
-                shown.election_timeout_ms
-            ),
+            (got.profile.as_str(), got.heartbeat_ms, got.election_timeout_ms),
             ("lan", 20, 80)
         );
-        assert_eq!((shown.flush_p50_us, shown.flush_p99_us), (1_000, 2_000));
+        assert_eq!((got.flush_p50_us, got.flush_p99_us), (1_000, 2_000));
         let peer = v1::PeerStatus {
             node_id: 1,
             linked: true,
             round_trip_us: 1_000,
             matched_index: 12,
         };
-        assert_eq!(shown.peers, [peer]);
-        let change = shown.last_leader_change.expect("a change");
+        assert_eq!(got.peers, [peer]);
+        let change = got.last_leader_change.expect("a change");
         assert_eq!(
             (change.reason(), change.took_us, change.at_unix_ms),
             (v1::LeaderChangeReason::Crash, 5_000, 99)
@@ -319,19 +307,19 @@ mod tests {
             .collect();
         assert_eq!(steps, [("detected", 1), ("first_commit", 2)]);
         assert_eq!(
-            (shown.fault.as_str(), shown.warnings),
+            (got.fault.as_str(), got.warnings),
             ("Raft stopped: it broke", vec!["slow".to_owned()])
         );
     }
 
     #[test]
-    fn who_is_not_part_of_a_group_names_none() {
+    fn forming_replica_has_an_empty_topology() {
         let forming = Status {
             cluster: None,
             node: None,
             members: vec![],
             leadership: Leadership::default(),
-            ..whole()
+            ..full_status()
         };
         let topology = Group::of(&forming).topology(&forming.leadership);
         assert_eq!(topology, v1::Topology::default());
@@ -339,15 +327,15 @@ mod tests {
 
     #[test]
     fn a_group_is_known_when_it_has_a_cluster_and_members() {
-        type Take = fn(&mut Status);
-        let cases: &[(&str, Take, bool)] = &[
-            ("whole", |_| {}, true),
+        type Change = fn(&mut Status);
+        let cases: &[(&str, Change, bool)] = &[
+            ("complete", |_| {}, true),
             ("no cluster yet", |status| status.cluster = None, false),
             ("no members yet", |status| status.members.clear(), false),
         ];
-        for (name, take, want) in cases {
-            let mut status = whole();
-            take(&mut status);
+        for (name, change, want) in cases {
+            let mut status = full_status();
+            change(&mut status);
             assert_eq!(Group::of(&status).is_known(), *want, "{name}");
         }
         assert!(!Group::default().is_known());

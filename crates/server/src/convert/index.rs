@@ -1,4 +1,4 @@
-//! Indexes: their requests, and what is told of them.
+//! Converts index requests and responses.
 
 use quorate_api::v1;
 use quorate_replica::machine::{
@@ -12,8 +12,8 @@ use super::read::{Read, names, position};
 use super::write::{Proposal, Write, request_id};
 use super::{Malformed, count, keys, name, page, properties};
 
-/// One of some things that have names.
-fn named<T: Copy + std::fmt::Display>(field: &str, name: &str, all: &[T]) -> Result<T, Malformed> {
+/// Finds the value in `all` whose display name is `name`.
+fn parse_name<T: Copy + std::fmt::Display>(field: &str, name: &str, all: &[T]) -> Result<T, Malformed> {
     let mut known = all.iter();
     let found = known.find(|known| known.to_string() == name);
     found.copied().ok_or_else(|| {
@@ -23,19 +23,19 @@ fn named<T: Copy + std::fmt::Display>(field: &str, name: &str, all: &[T]) -> Res
 }
 
 impl Write for v1::CreateIndexRequest {
-    type Answer = v1::CreateIndexResponse;
+    type Response = v1::CreateIndexResponse;
 
     fn proposal(self) -> Result<Proposal, Malformed> {
         let metric_type = match self.metric_type.as_str() {
             "" => None,
-            metric_type => Some(named("metric_type", metric_type, MetricType::ALL)?),
+            metric_type => Some(parse_name("metric_type", metric_type, MetricType::ALL)?),
         };
         let create = CreateIndex {
             database: name("database", self.database)?,
             collection: name("collection", self.collection)?,
             field: name("field", self.field)?,
             name: name("name", self.name)?,
-            index_type: named("index_type", &self.index_type, IndexType::ALL)?,
+            index_type: parse_name("index_type", &self.index_type, IndexType::ALL)?,
             metric_type,
             params: properties("params", self.params)?,
         };
@@ -45,7 +45,7 @@ impl Write for v1::CreateIndexRequest {
         })
     }
 
-    fn answer(reply: Reply) -> Option<Self::Answer> {
+    fn response(reply: Reply) -> Option<Self::Response> {
         match reply {
             Reply::Index(IndexReply::Created { id }) => Some(v1::CreateIndexResponse { index_id: id.0 }),
             _ => None,
@@ -54,7 +54,7 @@ impl Write for v1::CreateIndexRequest {
 }
 
 impl Write for v1::AlterIndexRequest {
-    type Answer = v1::AlterIndexResponse;
+    type Response = v1::AlterIndexResponse;
 
     fn proposal(self) -> Result<Proposal, Malformed> {
         let alter = AlterIndex {
@@ -70,7 +70,7 @@ impl Write for v1::AlterIndexRequest {
         })
     }
 
-    fn answer(reply: Reply) -> Option<Self::Answer> {
+    fn response(reply: Reply) -> Option<Self::Response> {
         match reply {
             Reply::Index(IndexReply::Altered) => Some(v1::AlterIndexResponse {}),
             _ => None,
@@ -79,7 +79,7 @@ impl Write for v1::AlterIndexRequest {
 }
 
 impl Write for v1::DropIndexRequest {
-    type Answer = v1::DropIndexResponse;
+    type Response = v1::DropIndexResponse;
 
     fn proposal(self) -> Result<Proposal, Malformed> {
         let drop = DropIndex {
@@ -93,7 +93,7 @@ impl Write for v1::DropIndexRequest {
         })
     }
 
-    fn answer(reply: Reply) -> Option<Self::Answer> {
+    fn response(reply: Reply) -> Option<Self::Response> {
         match reply {
             Reply::Index(IndexReply::Dropped { existed }) => Some(v1::DropIndexResponse { existed }),
             _ => None,
@@ -102,13 +102,13 @@ impl Write for v1::DropIndexRequest {
 }
 
 impl Read for v1::DescribeIndexRequest {
-    type Answer = v1::DescribeIndexResponse;
+    type Response = v1::DescribeIndexResponse;
 
     fn check(&self) -> Result<(), Malformed> {
-        one_index(&self.database, &self.collection, &self.name)
+        check_index_name(&self.database, &self.collection, &self.name)
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let index = image.describe_index(&self.database, &self.collection, &self.name)?;
         Ok(v1::DescribeIndexResponse {
             index: Some(to_proto(index)),
@@ -118,14 +118,14 @@ impl Read for v1::DescribeIndexRequest {
 }
 
 impl Read for v1::ListIndexesRequest {
-    type Answer = v1::ListIndexesResponse;
+    type Response = v1::ListIndexesResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let list = |page: &_| image.list_indexes(&self.database, &self.collection, page);
         let (indexes, next_token) = page::read(self.page.as_ref(), list, to_proto)?;
         Ok(v1::ListIndexesResponse {
@@ -137,13 +137,13 @@ impl Read for v1::ListIndexesRequest {
 }
 
 impl Read for v1::GetIndexBuildProgressRequest {
-    type Answer = v1::GetIndexBuildProgressResponse;
+    type Response = v1::GetIndexBuildProgressResponse;
 
     fn check(&self) -> Result<(), Malformed> {
-        one_index(&self.database, &self.collection, &self.name)
+        check_index_name(&self.database, &self.collection, &self.name)
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let found = image.index_progress(&self.database, &self.collection, &self.name)?;
         Ok(v1::GetIndexBuildProgressResponse {
             progress: found.into_iter().next().map(progress),
@@ -153,22 +153,22 @@ impl Read for v1::GetIndexBuildProgressRequest {
 }
 
 impl Read for v1::GetSegmentIndexStateRequest {
-    type Answer = v1::GetSegmentIndexStateResponse;
+    type Response = v1::GetSegmentIndexStateResponse;
 
     fn check(&self) -> Result<(), Malformed> {
-        one_index(&self.database, &self.collection, &self.name)?;
+        check_index_name(&self.database, &self.collection, &self.name)?;
         count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_REQUEST_MAX)?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let wanted: Vec<_> = self.segment_ids.iter().copied().map(SegmentId).collect();
-        let of = (
+        let index_name = (
             self.database.as_str(),
             self.collection.as_str(),
             self.name.as_str(),
         );
-        let list = |page: &_| image.list_segment_indexes(of, &wanted, page);
+        let list = |page: &_| image.list_segment_indexes(index_name, &wanted, page);
         let (states, next_token) = page::read(self.page.as_ref(), list, segment)?;
         Ok(v1::GetSegmentIndexStateResponse {
             states,
@@ -179,13 +179,13 @@ impl Read for v1::GetSegmentIndexStateRequest {
 }
 
 impl Read for v1::GetSegmentIndexesRequest {
-    type Answer = v1::GetSegmentIndexesResponse;
+    type Response = v1::GetSegmentIndexesResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         Ok(())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let (collection, segment) = (CollectionId(self.collection_id), SegmentId(self.segment_id));
         if image.segment(collection, segment).is_none() {
             return Err(Refusal::SegmentNotFound { collection, segment });
@@ -211,13 +211,13 @@ impl Read for v1::GetSegmentIndexesRequest {
 }
 
 impl Read for v1::GetIndexStatisticsRequest {
-    type Answer = v1::GetIndexStatisticsResponse;
+    type Response = v1::GetIndexStatisticsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let found = image.index_progress(&self.database, &self.collection, "")?;
         Ok(v1::GetIndexStatisticsResponse {
             indexes: found.into_iter().map(progress).collect(),
@@ -226,8 +226,9 @@ impl Read for v1::GetIndexStatisticsRequest {
     }
 }
 
-/// An empty name would stand for all indexes where one is asked for.
-fn one_index(database: &str, collection: &str, name: &str) -> Result<(), Malformed> {
+/// Validates the names that identify one index. An empty name is rejected because it would select all
+/// indexes.
+fn check_index_name(database: &str, collection: &str, name: &str) -> Result<(), Malformed> {
     names(&[("database", database), ("collection", collection), ("name", name)])?;
     match name {
         "" => Err(Malformed::new("name", "is empty; name the index")),
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_becomes_its_command_word_for_word() {
+    fn request_converts_to_its_command() {
         let params = [(n("M"), n("16"))];
         let request = v1::CreateIndexRequest {
             database: n("db"),
@@ -331,10 +332,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_names_the_field() {
+    fn malformed_request_names_the_field() {
         let long = "x".repeat(256);
-        let fails = |checked: Result<(), Malformed>| checked.expect_err("malformed").to_string();
-        let one = |name: &str| v1::DescribeIndexRequest {
+        let error_of = |checked: Result<(), Malformed>| checked.expect_err("malformed").to_string();
+        let describe = |name: &str| v1::DescribeIndexRequest {
             name: n(name),
             ..Default::default()
         };
@@ -344,11 +345,11 @@ mod tests {
         });
         let cases = [
             (
-                fails(v1::CreateIndexRequest::default().proposal().map(drop)),
+                error_of(v1::CreateIndexRequest::default().proposal().map(drop)),
                 "index_type is not one of AUTOINDEX, FLAT, IVF_FLAT, ",
             ),
             (
-                fails(
+                error_of(
                     v1::CreateIndexRequest {
                         metric_type: n("cosine"),
                         ..create()
@@ -359,7 +360,7 @@ mod tests {
                 "metric_type is not one of L2, IP, COSINE, ",
             ),
             (
-                fails(
+                error_of(
                     v1::CreateIndexRequest {
                         field: long.clone(),
                         ..create()
@@ -370,7 +371,7 @@ mod tests {
                 "field has 256 bytes",
             ),
             (
-                fails(
+                error_of(
                     v1::CreateIndexRequest {
                         request: Some(v1::RequestId::default()),
                         ..create()
@@ -381,7 +382,7 @@ mod tests {
                 "request.client_id has 0 bytes",
             ),
             (
-                fails(
+                error_of(
                     v1::AlterIndexRequest {
                         remove: vec![long.clone()],
                         ..Default::default()
@@ -392,7 +393,7 @@ mod tests {
                 "remove[0] has 256 bytes",
             ),
             (
-                fails(
+                error_of(
                     v1::DropIndexRequest {
                         collection: long.clone(),
                         ..Default::default()
@@ -402,10 +403,10 @@ mod tests {
                 ),
                 "collection has 256 bytes",
             ),
-            (fails(one("").check()), "name is empty; name the index"),
-            (fails(one(&long).check()), "name has 256 bytes"),
+            (error_of(describe("").check()), "name is empty; name the index"),
+            (error_of(describe(&long).check()), "name has 256 bytes"),
             (
-                fails(
+                error_of(
                     v1::ListIndexesRequest {
                         page: token.clone(),
                         ..Default::default()
@@ -415,11 +416,11 @@ mod tests {
                 "page.token has 9999 bytes",
             ),
             (
-                fails(v1::GetIndexBuildProgressRequest::default().check()),
+                error_of(v1::GetIndexBuildProgressRequest::default().check()),
                 "name is empty",
             ),
             (
-                fails(
+                error_of(
                     v1::GetSegmentIndexStateRequest {
                         name: n("i"),
                         segment_ids: vec![1; 1_001],
@@ -430,7 +431,7 @@ mod tests {
                 "segment_ids has 1001 entries; at most 1000 are allowed",
             ),
             (
-                fails(
+                error_of(
                     v1::GetSegmentIndexStateRequest {
                         name: n("i"),
                         page: token,
@@ -441,7 +442,7 @@ mod tests {
                 "page.token has 9999 bytes",
             ),
             (
-                fails(
+                error_of(
                     v1::GetIndexStatisticsRequest {
                         database: long,
                         ..Default::default()
@@ -457,30 +458,32 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_refused() {
+    fn reads_of_a_missing_collection_are_rejected() {
         let image = Machine::genesis().image();
         let name = n("i");
         let described = v1::DescribeIndexRequest {
             name: name.clone(),
             ..Default::default()
         }
-        .answer(&image);
+        .response(&image);
         let progress = v1::GetIndexBuildProgressRequest {
             name: name.clone(),
             ..Default::default()
         }
-        .answer(&image);
+        .response(&image);
         let states = v1::GetSegmentIndexStateRequest {
             name,
             ..Default::default()
         }
-        .answer(&image);
+        .response(&image);
         let refusals = [
             described.map(drop),
             progress.map(drop),
             states.map(drop),
-            v1::ListIndexesRequest::default().answer(&image).map(drop),
-            v1::GetIndexStatisticsRequest::default().answer(&image).map(drop),
+            v1::ListIndexesRequest::default().response(&image).map(drop),
+            v1::GetIndexStatisticsRequest::default()
+                .response(&image)
+                .map(drop),
         ];
         for refused in refusals {
             assert!(
@@ -491,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_an_index_is_lost() {
+    fn index_messages_keep_every_field() {
         let index = FieldIndex {
             collection: CollectionId(3),
             id: IndexId(4),
@@ -516,7 +519,7 @@ mod tests {
             version: 2,
             created_at_ms: 9,
         };
-        let shown = progress(IndexProgress {
+        let got = progress(IndexProgress {
             index,
             state: IndexState::Failed,
             total_rows: 100,
@@ -538,12 +541,12 @@ mod tests {
             failed_segments: 2,
             failure: n("no room"),
         };
-        assert_eq!(shown, want);
+        assert_eq!(got, want);
         let built = BuiltIndex {
             files: vec![n("a")],
             bytes: 7,
         };
-        let shown = segment(SegmentIndex {
+        let got = segment(SegmentIndex {
             segment: SegmentId(5),
             rows: 6,
             state: IndexState::Finished,
@@ -558,6 +561,6 @@ mod tests {
             files: vec![n("a")],
             bytes: 7,
         };
-        assert_eq!(shown, want);
+        assert_eq!(got, want);
     }
 }

@@ -1,4 +1,4 @@
-//! Changes of members.
+//! Converts membership changes.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,10 @@ use quorate_types::{MemberName, NodeId, check_address};
 
 use super::Malformed;
 
-/// Node ids in one list at most: more than any group has members.
+/// The maximum number of node ids in one list, which is more than any cluster has members.
 const NODES_MAX: usize = 64;
 
-/// Checks a change.
+/// Validates a membership change.
 pub(crate) fn change(request: v1::ChangeMembersRequest) -> Result<MemberChange, Malformed> {
     let change = MemberChange {
         promote: nodes("promote", &request.promote)?,
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_a_change() {
+    fn member_changes_are_validated() {
         let request = |promote: &[u64], remove: &[u64]| v1::ChangeMembersRequest {
             promote: promote.to_vec(),
             remove: remove.to_vec(),

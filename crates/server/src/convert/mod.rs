@@ -1,9 +1,9 @@
-//! Messages of `quorate.v1` to and from the machine's words.
+//! Converts between `quorate.v1` messages and the state machine's types.
 //!
-//! Promises: a message that is no request is [`Malformed`], with the path of the field that is wrong; nothing else is read
-//! out of it. The sizes of texts and lists are checked here, so that what is too large never enters the log. Left out on
-//! purpose: rules that depend on the state or on meaning (which names are allowed, what makes a schema); those are the
-//! machine's, and their breach is a refusal.
+//! An invalid request yields [`Malformed`], with the path of the offending field. The sizes of strings and
+//! lists are checked here, so that oversized data never enters the log. Rules that depend on state or
+//! meaning, such as valid names and schemas, belong to the state machine, which enforces them with a
+//! `Refusal`.
 
 pub(crate) mod assignment;
 pub(crate) mod catalog;
@@ -30,13 +30,13 @@ use quorate_types::limits::{
     DESCRIPTION_BYTES_MAX, NAME_BYTES_MAX, PROPERTIES_MAX, PROPERTY_KEY_BYTES_MAX, PROPERTY_VALUE_BYTES_MAX,
 };
 
-/// A message that is no request. Nothing was executed.
+/// An invalid request. Nothing was executed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field} {why}")]
 pub(crate) struct Malformed {
-    /// The path of the field in the request; never holds bytes of the request itself.
+    /// The path of the field in the request. It never contains data from the request.
     pub(crate) field: String,
-    /// What is wrong, so that it reads on from the field.
+    /// What is wrong, phrased to follow the field's name, as in "is missing".
     pub(crate) why: String,
 }
 
@@ -46,12 +46,12 @@ impl Malformed {
         Self { field, why }
     }
 
-    /// The field belongs to a message that must be there.
+    /// A required field is absent.
     pub(crate) fn missing(field: impl Into<String>) -> Self {
         Self::new(field, "is missing")
     }
 
-    /// The field is an enum and its number means nothing here.
+    /// An enum field has a value that this release does not know.
     fn unknown(field: impl Into<String>, number: i32) -> Self {
         Self::new(
             field,
@@ -59,7 +59,7 @@ impl Malformed {
         )
     }
 
-    /// The same fault, as seen from the message that holds this one under `outer`.
+    /// Prefixes the field's path with `outer`, the field of the enclosing message.
     pub(crate) fn under(self, outer: &str) -> Self {
         let Self { field, why } = self;
         Self {
@@ -69,7 +69,7 @@ impl Malformed {
     }
 }
 
-/// Takes a text of at most `bytes_max`.
+/// Checks that a string has at most `bytes_max` bytes.
 fn text(field: &str, text: String, bytes_max: usize) -> Result<String, Malformed> {
     match text.len() {
         bytes if bytes > bytes_max => Err(Malformed::new(
@@ -80,7 +80,7 @@ fn text(field: &str, text: String, bytes_max: usize) -> Result<String, Malformed
     }
 }
 
-/// Takes a name of any kind. Whether it is allowed is the machine's to say.
+/// Checks the length of a name. The state machine checks the other rules.
 fn name(field: &str, name: String) -> Result<String, Malformed> {
     text(field, name, NAME_BYTES_MAX)
 }
@@ -103,23 +103,23 @@ fn count(field: &str, count: usize, max: usize) -> Result<(), Malformed> {
 fn properties(field: &str, properties: BTreeMap<String, String>) -> Result<Properties, Malformed> {
     count(field, properties.len(), PROPERTIES_MAX)?;
     for (key, value) in &properties {
-        let long = |what, bytes, max| {
+        let too_long = |what, bytes, max| {
             Malformed::new(
                 field,
                 format!("has a {what} of {bytes} bytes; at most {max} are allowed"),
             )
         };
         if key.len() > PROPERTY_KEY_BYTES_MAX {
-            return Err(long("key", key.len(), PROPERTY_KEY_BYTES_MAX));
+            return Err(too_long("key", key.len(), PROPERTY_KEY_BYTES_MAX));
         }
         if value.len() > PROPERTY_VALUE_BYTES_MAX {
-            return Err(long("value", value.len(), PROPERTY_VALUE_BYTES_MAX));
+            return Err(too_long("value", value.len(), PROPERTY_VALUE_BYTES_MAX));
         }
     }
     Ok(properties)
 }
 
-/// Keys of properties to remove.
+/// Checks a list of property keys to remove.
 fn keys(field: &str, keys: Vec<String>) -> Result<Vec<String>, Malformed> {
     count(field, keys.len(), PROPERTIES_MAX)?;
     for (index, key) in keys.iter().enumerate() {
@@ -149,7 +149,7 @@ mod tests {
         let long = "x".repeat(NAME_BYTES_MAX + 1);
         let cases: Vec<(&str, Result<(), Malformed>, Option<&str>)> = vec![
             (
-                "an empty name is the machine's to judge",
+                "the state machine checks for empty names",
                 name("name", String::new()).map(drop),
                 None,
             ),
@@ -169,7 +169,7 @@ mod tests {
                 Some("name has 256 bytes; at most 255 are allowed"),
             ),
             (
-                "as many properties as there may be",
+                "the maximum number of properties",
                 properties("set", map(64, "k", "v")).map(drop),
                 None,
             ),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_grow_outwards() {
+    fn nested_fields_get_their_full_path() {
         let malformed = Malformed::missing("data_type").under("fields[2]").under("schema");
         assert_eq!(malformed.field, "schema.fields[2].data_type");
     }

@@ -1,7 +1,8 @@
-//! Listings in pages that fit into a message.
+//! Pagination of list responses.
 //!
-//! Promises: a page has at most about [`PAGE_BYTES_MAX`] bytes, however large its rows are: it ends early then and names the
-//! next one, so that a listing of huge collections neither bursts the client's limit nor a replica's memory.
+//! A page has at most about [`PAGE_BYTES_MAX`] bytes, however large its rows are. At that size it ends early
+//! with a token for the next page, so that listing huge collections exceeds neither the client's message
+//! limit nor the replica's memory.
 
 use prost::Message;
 use quorate_api::v1;
@@ -11,10 +12,10 @@ use quorate_types::limits::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
 use super::{Malformed, text};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_TOKEN_BYTES_MAX};
 
-/// Rows that are read at once: the largest row has below two megabytes, so a step adds below sixteen.
+/// Rows read per step. A row is smaller than 2 MB, so one step adds less than 16 MB.
 const ROWS_PER_STEP: u32 = 8;
 
-/// Checks what a request says of the wanted page.
+/// Validates the page options of a request.
 pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
     match page {
         Some(page) if page.token.len() > PAGE_TOKEN_BYTES_MAX => {
@@ -24,20 +25,20 @@ pub(crate) fn check(page: Option<&v1::Page>) -> Result<(), Malformed> {
     }
 }
 
-/// Reads a page; gives its rows as messages, and the token of the next one.
+/// Reads a page. Returns its rows as messages, and the token for the next page.
 pub(super) fn read<T, M: Message>(
     page: Option<&v1::Page>,
     list: impl Fn(&PageRequest) -> Result<Page<T>, Refusal>,
-    show: impl Fn(T) -> M,
+    convert: impl Fn(T) -> M,
 ) -> Result<(Vec<M>, String), Refusal> {
-    read_upto(PAGE_BYTES_MAX, page, list, show)
+    read_limited(PAGE_BYTES_MAX, page, list, convert)
 }
 
-fn read_upto<T, M: Message>(
+fn read_limited<T, M: Message>(
     bytes_max: usize,
     page: Option<&v1::Page>,
     list: impl Fn(&PageRequest) -> Result<Page<T>, Refusal>,
-    show: impl Fn(T) -> M,
+    convert: impl Fn(T) -> M,
 ) -> Result<(Vec<M>, String), Refusal> {
     let (wanted, mut token) = match page {
         None => (PAGE_ROWS_DEFAULT, String::new()),
@@ -45,9 +46,9 @@ fn read_upto<T, M: Message>(
         Some(page) => (page.rows, page.token.clone()),
     };
     if wanted > PAGE_ROWS_MAX {
-        // The machine words the refusal; should it allow so many one day, so does this.
+        // Leave the rejection to the state machine, which owns the limit and the error message.
         let page = list(&PageRequest { rows: wanted, token })?;
-        return Ok((page.items.into_iter().map(show).collect(), page.next_token));
+        return Ok((page.items.into_iter().map(convert).collect(), page.next_token));
     }
     let (mut rows, mut bytes, mut left) = (Vec::new(), 0, wanted);
     loop {
@@ -58,7 +59,7 @@ fn read_upto<T, M: Message>(
         left -= step.rows;
         let page = list(&step)?;
         for item in page.items {
-            let row = show(item);
+            let row = convert(item);
             bytes += row.encoded_len();
             rows.push(row);
         }
@@ -73,7 +74,7 @@ fn read_upto<T, M: Message>(
 mod tests {
     use super::*;
 
-    /// A listing of `count` rows; its tokens are the numbers of the last rows.
+    /// A listing of `count` rows. A token is the number of rows returned so far.
     fn listing(count: u32) -> impl Fn(&PageRequest) -> Result<Page<u32>, Refusal> {
         move |request| {
             let from: u32 = request.token.parse().unwrap_or(0);
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_end_with_the_rows_wanted_the_listing_or_the_bytes() {
+    fn page_ends_at_the_row_limit_the_byte_limit_or_the_last_row() {
         let page = |rows, token: &str| {
             Some(v1::Page {
                 rows,
@@ -120,13 +121,13 @@ mod tests {
             ("a single step is never cut", 300, page(100, ""), 1, (8, "8")),
         ];
         for (case, count, page, bytes_max, want) in cases {
-            let (rows, token) = read_upto(bytes_max, page.as_ref(), listing(count), row).expect("a page");
+            let (rows, token) = read_limited(bytes_max, page.as_ref(), listing(count), row).expect("a page");
             assert_eq!((rows.len(), token.as_str()), want, "{case}");
         }
     }
 
     #[test]
-    fn more_rows_than_allowed_are_the_machines_to_refuse() {
+    fn state_machine_rejects_too_many_rows() {
         let refuse = |request: &PageRequest| -> Result<Page<u32>, Refusal> {
             assert_eq!(request.rows, 1_001);
             Err(Refusal::CollectionLimit)
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_cannot_be_one_is_malformed() {
+    fn oversized_token_is_malformed() {
         let page = v1::Page {
             rows: 0,
             token: "f".repeat(1_025),

@@ -1,4 +1,4 @@
-//! What is loaded and where: requests to commands, and images to answers.
+//! Converts the requests and responses of the `Query` service: loading, query replicas and resource groups.
 
 use quorate_api::v1;
 use quorate_replica::machine::{
@@ -12,7 +12,7 @@ use super::read::{Read, names, position};
 use super::write::{Proposal, Write, request_id};
 use super::{Malformed, count, name, page};
 
-/// Names in a list of at most `max`.
+/// Validates a list of at most `max` names.
 fn list(field: &str, names: Vec<String>, max: usize) -> Result<Vec<String>, Malformed> {
     count(field, names.len(), max)?;
     let checked = names.into_iter().enumerate();
@@ -35,12 +35,13 @@ fn resource_groups(groups: Vec<String>) -> Result<Vec<String>, Malformed> {
     list("resource_groups", groups, QUERY_REPLICAS_MAX)
 }
 
-/// One line for each write: its command, then its reply and its answer.
+/// Implements `Write`. Each entry gives the command for a request, then the expected reply and the response's
+/// fields.
 macro_rules! writes {
-    ($($request:ident -> $answer:ident as ($this:ident) $command:expr, $reply:pat => $shown:tt;)*) => {
+    ($($request:ident -> $response:ident as ($this:ident) $command:expr, $reply:pat => $response_fields:tt;)*) => {
         $(
             impl Write for v1::$request {
-                type Answer = v1::$answer;
+                type Response = v1::$response;
 
                 fn proposal(self) -> Result<Proposal, Malformed> {
                     let $this = self;
@@ -49,9 +50,9 @@ macro_rules! writes {
                     Ok(Proposal { command, request })
                 }
 
-                fn answer(reply: Reply) -> Option<Self::Answer> {
+                fn response(reply: Reply) -> Option<Self::Response> {
                     match reply {
-                        Reply::Query($reply) => Some(v1::$answer $shown),
+                        Reply::Query($reply) => Some(v1::$response $response_fields),
                         _ => None,
                     }
                 }
@@ -117,7 +118,7 @@ writes! {
         QueryReply::BalancePaused { .. } => {};
 }
 
-/// How far it is with the shards and with some segments.
+/// The combined load progress of the given shards and segments.
 fn progress(shards: Served, segments: Served) -> v1::LoadProgress {
     let all = shards.and(segments);
     let state = if all.served == all.wanted {
@@ -136,8 +137,8 @@ fn progress(shards: Served, segments: Served) -> v1::LoadProgress {
     }
 }
 
-fn whole(of: &LoadProgress) -> v1::LoadProgress {
-    progress(of.shards, of.segments())
+fn total_progress(load_progress: &LoadProgress) -> v1::LoadProgress {
+    progress(load_progress.shards, load_progress.segments())
 }
 
 fn not_loaded() -> v1::LoadProgress {
@@ -156,25 +157,25 @@ fn node(session: Session) -> v1::QueryNode {
     }
 }
 
-/// Where a worker is; `None` when it is gone.
+/// A worker as a query node, or `None` if it has no session.
 pub(super) fn node_of(image: &Image, worker: WorkerId) -> Option<v1::QueryNode> {
     let session = image.worker(worker)?.session?;
     image.session(session).map(node)
 }
 
-/// A node's word that it leads a shard.
-pub(super) fn leadership(led: ShardLeadership) -> v1::ShardLeadership {
+/// Converts a node's report that it leads a shard.
+pub(super) fn leadership(leadership: ShardLeadership) -> v1::ShardLeadership {
     v1::ShardLeadership {
-        collection_id: led.collection.0,
-        replica_id: led.replica.0,
-        shard: led.shard,
-        worker_id: led.worker.0,
-        epoch: led.epoch.0,
-        leaving: led.is_leaving,
+        collection_id: leadership.collection.0,
+        replica_id: leadership.replica.0,
+        shard: leadership.shard,
+        worker_id: leadership.worker.0,
+        epoch: leadership.epoch.0,
+        leaving: leadership.is_leaving,
     }
 }
 
-/// What of a collection is loaded.
+/// Converts the description of what is loaded of a collection.
 pub(super) fn load(load: Load) -> v1::Load {
     let (all_but, partitions) = match load.partitions {
         LoadedPartitions::AllBut(ids) => (true, ids),
@@ -201,7 +202,7 @@ fn resource_group(group: ResourceGroup) -> v1::ResourceGroup {
     }
 }
 
-/// A collection that is loaded, and how.
+/// Looks up a collection and its load. Fails if it is not loaded.
 fn loaded(image: &Image, database: &str, name: &str) -> Result<(Collection, Load), Refusal> {
     let collection = image.describe_collection(database, name)?;
     let load = image.describe_load(&collection)?;
@@ -209,7 +210,7 @@ fn loaded(image: &Image, database: &str, name: &str) -> Result<(Collection, Load
 }
 
 impl Read for v1::GetLoadStateRequest {
-    type Answer = v1::GetLoadStateResponse;
+    type Response = v1::GetLoadStateResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])?;
@@ -221,19 +222,22 @@ impl Read for v1::GetLoadStateRequest {
         .map(drop)
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let collection = image.describe_collection(&self.database, &self.collection)?;
         let find = |name: &String| image.find_partition(&collection, name);
         let partitions: Vec<_> = self.partitions.iter().map(find).collect::<Result<_, _>>()?;
         let load = image.load(collection.id);
         let load = load.filter(|load| partitions.iter().all(|id| load.partitions.has(*id)));
         let progress = load.map_or_else(not_loaded, |load| {
-            let of = image.load_progress(&load);
+            let load_progress = image.load_progress(&load);
             if partitions.is_empty() {
-                return whole(&of);
+                return total_progress(&load_progress);
             }
-            let segments = partitions.iter().map(|id| of.segments_of(*id));
-            progress(of.shards, segments.fold(Served::default(), Served::and))
+            let segments = partitions.iter().map(|id| load_progress.segments_of(*id));
+            progress(
+                load_progress.shards,
+                segments.fold(Served::default(), Served::and),
+            )
         });
         Ok(v1::GetLoadStateResponse {
             progress: Some(progress),
@@ -243,29 +247,29 @@ impl Read for v1::GetLoadStateRequest {
 }
 
 impl Read for v1::ShowLoadCollectionsRequest {
-    type Answer = v1::ShowLoadCollectionsResponse;
+    type Response = v1::ShowLoadCollectionsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database)])?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let list = |page: &_| {
             let Page { items, next_token } = image.list_collections(&self.database, page)?;
             let loaded = |collection: Collection| Some((image.load(collection.id)?, collection.name));
             let items = items.into_iter().filter_map(loaded).collect();
             Ok(Page { items, next_token })
         };
-        let show = |(load, name): (Load, String)| v1::LoadedCollection {
+        let convert = |(load, name): (Load, String)| v1::LoadedCollection {
             collection_id: load.collection.0,
             name,
             replicas: load.replicas.len() as u32,
-            progress: Some(whole(&image.load_progress(&load))),
+            progress: Some(total_progress(&image.load_progress(&load))),
             since_ms: load.since.0,
             partly: !load.partitions.is_all(),
         };
-        let (collections, next_token) = page::read(self.page.as_ref(), list, show)?;
+        let (collections, next_token) = page::read(self.page.as_ref(), list, convert)?;
         Ok(v1::ShowLoadCollectionsResponse {
             collections,
             next_token,
@@ -275,16 +279,16 @@ impl Read for v1::ShowLoadCollectionsRequest {
 }
 
 impl Read for v1::ShowLoadPartitionsRequest {
-    type Answer = v1::ShowLoadPartitionsResponse;
+    type Response = v1::ShowLoadPartitionsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let (_, load) = loaded(image, &self.database, &self.collection)?;
-        let of = image.load_progress(&load);
+        let load_progress = image.load_progress(&load);
         let list = |page: &_| {
             let mut listed = image.list_partitions(&self.database, &self.collection, page)?;
             listed.items.retain(|partition| load.partitions.has(partition.id));
@@ -293,7 +297,10 @@ impl Read for v1::ShowLoadPartitionsRequest {
         let (partitions, next_token) =
             page::read(self.page.as_ref(), list, |partition| v1::LoadedPartition {
                 partition_id: partition.id.0,
-                progress: Some(progress(of.shards, of.segments_of(partition.id))),
+                progress: Some(progress(
+                    load_progress.shards,
+                    load_progress.segments_of(partition.id),
+                )),
                 name: partition.name,
             })?;
         Ok(v1::ShowLoadPartitionsResponse {
@@ -305,21 +312,21 @@ impl Read for v1::ShowLoadPartitionsRequest {
 }
 
 impl Read for v1::GetReplicasRequest {
-    type Answer = v1::GetReplicasResponse;
+    type Response = v1::GetReplicasResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let (collection, load) = loaded(image, &self.database, &self.collection)?;
         let nodes = image.replica_nodes(collection.id);
         let replicas = load.replicas.into_iter().map(|replica| {
-            let of = nodes.iter().filter(|(id, _)| *id == replica.id);
+            let replica_nodes = nodes.iter().filter(|(id, _)| *id == replica.id);
             v1::CollectionReplica {
                 replica_id: replica.id.0,
                 resource_group: replica.resource_group,
-                nodes: of.map(|(_, session)| node(session.clone())).collect(),
+                nodes: replica_nodes.map(|(_, session)| node(session.clone())).collect(),
             }
         });
         Ok(v1::GetReplicasResponse {
@@ -330,13 +337,13 @@ impl Read for v1::GetReplicasRequest {
 }
 
 impl Read for v1::GetShardLeadersRequest {
-    type Answer = v1::GetShardLeadersResponse;
+    type Response = v1::GetShardLeadersResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let (collection, load) = loaded(image, &self.database, &self.collection)?;
         let shards = collection.shards.into_iter().map(|shard| v1::ShardLeaders {
             channel: shard.virtual_channel,
@@ -357,7 +364,7 @@ impl Read for v1::GetShardLeadersRequest {
 }
 
 impl Read for v1::ListLoadedSegmentsRequest {
-    type Answer = v1::ListLoadedSegmentsResponse;
+    type Response = v1::ListLoadedSegmentsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])?;
@@ -367,7 +374,7 @@ impl Read for v1::ListLoadedSegmentsRequest {
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let (collection, load) = loaded(image, &self.database, &self.collection)?;
         let id = QueryReplicaId(self.replica_id);
         if load.replica(id).is_none() {
@@ -375,7 +382,7 @@ impl Read for v1::ListLoadedSegmentsRequest {
             return Err(Refusal::ReplicaNotFound { collection, id });
         }
         let list = |page: &_| image.list_served_segments(collection.id, id, page);
-        let show = |segment: ServedSegment| v1::LoadedSegment {
+        let convert = |segment: ServedSegment| v1::LoadedSegment {
             segment_id: segment.segment.0,
             rows: segment.rows,
             node: segment.worker.and_then(|worker| node_of(image, worker)),
@@ -383,7 +390,7 @@ impl Read for v1::ListLoadedSegmentsRequest {
             leaving: segment.is_leaving,
             failure: segment.failure,
         };
-        let (segments, next_token) = page::read(self.page.as_ref(), list, show)?;
+        let (segments, next_token) = page::read(self.page.as_ref(), list, convert)?;
         Ok(v1::ListLoadedSegmentsResponse {
             segments,
             next_token,
@@ -393,13 +400,13 @@ impl Read for v1::ListLoadedSegmentsRequest {
 }
 
 impl Read for v1::ListResourceGroupsRequest {
-    type Answer = v1::ListResourceGroupsResponse;
+    type Response = v1::ListResourceGroupsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         Ok(())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         Ok(v1::ListResourceGroupsResponse {
             resource_groups: image.resource_groups().map(resource_group).collect(),
             position: position(image),
@@ -408,13 +415,13 @@ impl Read for v1::ListResourceGroupsRequest {
 }
 
 impl Read for v1::DescribeResourceGroupRequest {
-    type Answer = v1::DescribeResourceGroupResponse;
+    type Response = v1::DescribeResourceGroupResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("name", &self.name)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let group = image.describe_resource_group(&self.name)?;
         let nodes = image.resource_group_nodes(&group.name).map(node).collect();
         Ok(v1::DescribeResourceGroupResponse {
@@ -426,13 +433,13 @@ impl Read for v1::DescribeResourceGroupRequest {
 }
 
 impl Read for v1::CheckBalanceStatusRequest {
-    type Answer = v1::CheckBalanceStatusResponse;
+    type Response = v1::CheckBalanceStatusResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         Ok(())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let balance = image.balance();
         Ok(v1::CheckBalanceStatusResponse {
             suspended: balance.paused,

@@ -1,4 +1,4 @@
-//! Requests that are none, and answers from a state with something loaded.
+//! Tests the validation of `Query` requests, and their responses.
 
 use quorate_replica::machine::{
     CreateCollection, DataType, FEATURE_LEVEL_MAX, Field, Machine, OpenSession, Schema, Worker, WorkerKind,
@@ -13,10 +13,11 @@ fn n(text: &str) -> String {
 
 #[test]
 #[allow(clippy::needless_update)] // Some cases name every field.
-fn what_is_no_request_names_the_field() {
+fn malformed_request_names_the_field() {
     let long = || "x".repeat(10_000);
-    let written = |checked: Result<Proposal, Malformed>| checked.err().map(|malformed| malformed.to_string());
-    let asked = |checked: Result<(), Malformed>| checked.err().map(|malformed| malformed.to_string());
+    let write_error =
+        |checked: Result<Proposal, Malformed>| checked.err().map(|malformed| malformed.to_string());
+    let read_error = |checked: Result<(), Malformed>| checked.err().map(|malformed| malformed.to_string());
     let too_long = |field: &str| Some(format!("{field} has 10000 bytes; at most 255 are allowed"));
     let empty = Some(n(
         "partitions is empty; name at least one partition, or request the whole collection",
@@ -30,12 +31,12 @@ fn what_is_no_request_names_the_field() {
     let token = || Some(n("page.token has 10000 bytes; at most 1024 are allowed"));
     macro_rules! write {
         ($request:ident { $($field:ident: $value:expr),* }) => {
-            written(v1::$request { $($field: $value,)* ..Default::default() }.proposal())
+            write_error(v1::$request { $($field: $value,)* ..Default::default() }.proposal())
         };
     }
     macro_rules! read {
         ($request:ident { $($field:ident: $value:expr),* }) => {
-            asked(v1::$request { $($field: $value,)* ..Default::default() }.check())
+            read_error(v1::$request { $($field: $value,)* ..Default::default() }.check())
         };
     }
     let cases = [
@@ -174,8 +175,8 @@ fn what_is_no_request_names_the_field() {
     }
 }
 
-/// With the loaded collection "books" of two shards in two replicas, "papers", which is not loaded, and a query node. Its next entry has
-/// index 5.
+/// A state machine with a query node, the collection "books" (two shards, loaded in two replicas) and the
+/// collection "papers" (not loaded). Its next entry has index 5.
 pub(in crate::convert) fn machine() -> Machine {
     let mut id = Field::new("id", DataType::Int64);
     id.primary_key = true;
@@ -218,13 +219,13 @@ pub(in crate::convert) fn machine() -> Machine {
     let mut machine = Machine::genesis();
     for (index, command) in (0..).zip(commands) {
         let applied = machine.apply(Index(index), &command.encode(7, None));
-        applied.expect("an entry").outcome.expect("an answer");
+        applied.expect("an entry").outcome.expect("accepted");
     }
     machine
 }
 
 #[test]
-fn answers_say_what_is_loaded_and_where() {
+fn reads_report_what_is_loaded_and_where() {
     let image = machine().image();
     let state = |collection: &str, partitions: &[&str]| {
         let request = v1::GetLoadStateRequest {
@@ -232,8 +233,8 @@ fn answers_say_what_is_loaded_and_where() {
             partitions: partitions.iter().map(|name| n(name)).collect(),
             ..Default::default()
         };
-        let answer = request.answer(&image).map_err(|refusal| refusal.to_string())?;
-        let progress = answer.progress.expect("it is told");
+        let response = request.response(&image).map_err(|refusal| refusal.to_string())?;
+        let progress = response.progress.expect("progress is set");
         Ok((progress.state(), progress.percent, progress.shards))
     };
     let cases = [
@@ -253,40 +254,40 @@ fn answers_say_what_is_loaded_and_where() {
         assert_eq!(got, want);
     }
 
-    let shown = v1::ShowLoadCollectionsRequest::default()
-        .answer(&image)
+    let listed = v1::ShowLoadCollectionsRequest::default()
+        .response(&image)
         .expect("a page");
-    let names: Vec<_> = shown
+    let names: Vec<_> = listed
         .collections
         .iter()
-        .map(|of| (of.name.as_str(), of.replicas, of.partly))
+        .map(|loaded| (loaded.name.as_str(), loaded.replicas, loaded.partly))
         .collect();
     assert_eq!(
-        (names, shown.next_token.as_str()),
+        (names, listed.next_token.as_str()),
         (vec![("books", 2, false)], "")
     );
-    let of = |collection: &str| (n(collection), String::new());
-    let (collection, database) = of("books");
+    let names_of = |collection: &str| (n(collection), String::new());
+    let (collection, database) = names_of("books");
     let partitions = v1::ShowLoadPartitionsRequest {
         database: database.clone(),
         collection: collection.clone(),
         page: None,
     };
     assert_eq!(
-        partitions.answer(&image).expect("a page").partitions[0].name,
+        partitions.response(&image).expect("a page").partitions[0].name,
         "_default"
     );
     let replicas = v1::GetReplicasRequest {
         database: database.clone(),
         collection: collection.clone(),
     };
-    let replicas = replicas.answer(&image).expect("an answer").replicas;
+    let replicas = replicas.response(&image).expect("a response").replicas;
     assert_eq!(
         (replicas.len(), replicas[0].resource_group.as_str()),
         (2, "__default_resource_group")
     );
     let leaders = v1::GetShardLeadersRequest { database, collection };
-    let shards = leaders.answer(&image).expect("an answer").shards;
+    let shards = leaders.response(&image).expect("a response").shards;
     assert!(
         shards.len() == 2
             && shards
@@ -300,9 +301,9 @@ fn answers_say_what_is_loaded_and_where() {
             replica_id,
             ..Default::default()
         };
-        let answer = request.answer(&image);
-        answer
-            .map(|answer| answer.segments.len())
+        let response = request.response(&image);
+        response
+            .map(|response| response.segments.len())
             .map_err(|refusal| refusal.to_string())
     };
     assert_eq!(segments("books", replicas[1].replica_id), Ok(0));
@@ -318,7 +319,7 @@ fn answers_say_what_is_loaded_and_where() {
     );
 
     let group = v1::DescribeResourceGroupRequest::default()
-        .answer(&image)
+        .response(&image)
         .expect("the default one");
     let nodes: Vec<_> = group
         .nodes
@@ -330,11 +331,11 @@ fn answers_say_what_is_loaded_and_where() {
         (vec![("q1", "h:1")], Some(2))
     );
     let groups = v1::ListResourceGroupsRequest::default()
-        .answer(&image)
-        .expect("an answer");
+        .response(&image)
+        .expect("a response");
     assert_eq!(groups.resource_groups.len(), 1);
     let balance = v1::CheckBalanceStatusRequest::default()
-        .answer(&image)
-        .expect("an answer");
+        .response(&image)
+        .expect("a response");
     assert!(!balance.suspended && balance.position.is_some());
 }

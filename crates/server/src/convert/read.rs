@@ -1,5 +1,5 @@
-//! The reads: a request, checked, and its answer from an image. `Root` and `StaleRoot` answer alike; they differ in where
-//! the image comes from.
+//! The [`Read`] trait, and the reads of the catalog and of sessions. `Root` and `StaleRoot` share them, and
+//! differ only in where the image comes from.
 
 use quorate_api::v1;
 use quorate_replica::machine::{CollectionId, Image, Refusal, WorkerKind};
@@ -7,19 +7,19 @@ use quorate_types::limits::NAME_BYTES_MAX;
 
 use super::{Malformed, catalog, page, session};
 
-/// A request that changes nothing.
+/// A read-only request.
 pub(crate) trait Read: Send + 'static {
-    /// What it is answered with.
-    type Answer: Send + 'static;
+    /// The response message.
+    type Response: Send + 'static;
 
-    /// Checks the request, before anything is waited for.
+    /// Validates the request. Called before the read barrier.
     fn check(&self) -> Result<(), Malformed>;
 
-    /// The answer from `image`.
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal>;
+    /// Builds the response from `image`.
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal>;
 }
 
-/// Which state an answer shows.
+/// The revision and applied index that a response reflects.
 pub(crate) fn position(image: &Image) -> Option<v1::ReadPosition> {
     Some(v1::ReadPosition {
         revision: image.revision().0,
@@ -38,13 +38,13 @@ pub(super) fn names(names: &[(&str, &str)]) -> Result<(), Malformed> {
 }
 
 impl Read for v1::DescribeDatabaseRequest {
-    type Answer = v1::DescribeDatabaseResponse;
+    type Response = v1::DescribeDatabaseResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("name", &self.name)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let database = Some(catalog::database(image.describe_database(&self.name)?));
         Ok(v1::DescribeDatabaseResponse {
             database,
@@ -54,13 +54,13 @@ impl Read for v1::DescribeDatabaseRequest {
 }
 
 impl Read for v1::HasDatabaseRequest {
-    type Answer = v1::HasDatabaseResponse;
+    type Response = v1::HasDatabaseResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("name", &self.name)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let exists = image.has_database(&self.name);
         Ok(v1::HasDatabaseResponse {
             exists,
@@ -70,13 +70,13 @@ impl Read for v1::HasDatabaseRequest {
 }
 
 impl Read for v1::ListDatabasesRequest {
-    type Answer = v1::ListDatabasesResponse;
+    type Response = v1::ListDatabasesResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let list = |page: &_| image.list_databases(page);
         let (databases, next_token) = page::read(self.page.as_ref(), list, catalog::database)?;
         Ok(v1::ListDatabasesResponse {
@@ -88,7 +88,7 @@ impl Read for v1::ListDatabasesRequest {
 }
 
 impl Read for v1::DescribeCollectionRequest {
-    type Answer = v1::DescribeCollectionResponse;
+    type Response = v1::DescribeCollectionResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("name", &self.name)])?;
@@ -101,7 +101,7 @@ impl Read for v1::DescribeCollectionRequest {
         }
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let collection = if self.name.is_empty() {
             image.describe_collection_by_id(CollectionId(self.collection_id))?
         } else {
@@ -116,13 +116,13 @@ impl Read for v1::DescribeCollectionRequest {
 }
 
 impl Read for v1::HasCollectionRequest {
-    type Answer = v1::HasCollectionResponse;
+    type Response = v1::HasCollectionResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("name", &self.name)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let exists = image.has_collection(&self.database, &self.name);
         Ok(v1::HasCollectionResponse {
             exists,
@@ -132,14 +132,14 @@ impl Read for v1::HasCollectionRequest {
 }
 
 impl Read for v1::ListCollectionsRequest {
-    type Answer = v1::ListCollectionsResponse;
+    type Response = v1::ListCollectionsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database)])?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let list = |page: &_| image.list_collections(&self.database, page);
         let (collections, next_token) = page::read(self.page.as_ref(), list, catalog::collection)?;
         Ok(v1::ListCollectionsResponse {
@@ -151,7 +151,7 @@ impl Read for v1::ListCollectionsRequest {
 }
 
 impl Read for v1::DescribePartitionRequest {
-    type Answer = v1::DescribePartitionResponse;
+    type Response = v1::DescribePartitionResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[
@@ -161,7 +161,7 @@ impl Read for v1::DescribePartitionRequest {
         ])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let partition = image.describe_partition(&self.database, &self.collection, &self.name)?;
         Ok(v1::DescribePartitionResponse {
             partition: Some(catalog::partition(partition)),
@@ -171,7 +171,7 @@ impl Read for v1::DescribePartitionRequest {
 }
 
 impl Read for v1::HasPartitionRequest {
-    type Answer = v1::HasPartitionResponse;
+    type Response = v1::HasPartitionResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[
@@ -181,7 +181,7 @@ impl Read for v1::HasPartitionRequest {
         ])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let exists = image.has_partition(&self.database, &self.collection, &self.name)?;
         Ok(v1::HasPartitionResponse {
             exists,
@@ -191,14 +191,14 @@ impl Read for v1::HasPartitionRequest {
 }
 
 impl Read for v1::ListPartitionsRequest {
-    type Answer = v1::ListPartitionsResponse;
+    type Response = v1::ListPartitionsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let list = |page: &_| image.list_partitions(&self.database, &self.collection, page);
         let (partitions, next_token) = page::read(self.page.as_ref(), list, catalog::partition)?;
         Ok(v1::ListPartitionsResponse {
@@ -210,13 +210,13 @@ impl Read for v1::ListPartitionsRequest {
 }
 
 impl Read for v1::DescribeAliasRequest {
-    type Answer = v1::DescribeAliasResponse;
+    type Response = v1::DescribeAliasResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("alias", &self.alias)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let alias = Some(catalog::alias(image.describe_alias(&self.database, &self.alias)?));
         Ok(v1::DescribeAliasResponse {
             alias,
@@ -226,13 +226,13 @@ impl Read for v1::DescribeAliasRequest {
 }
 
 impl Read for v1::HasAliasRequest {
-    type Answer = v1::HasAliasResponse;
+    type Response = v1::HasAliasResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("alias", &self.alias)])
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let exists = image.has_alias(&self.database, &self.alias);
         Ok(v1::HasAliasResponse {
             exists,
@@ -242,14 +242,14 @@ impl Read for v1::HasAliasRequest {
 }
 
 impl Read for v1::ListAliasesRequest {
-    type Answer = v1::ListAliasesResponse;
+    type Response = v1::ListAliasesResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         names(&[("database", &self.database), ("collection", &self.collection)])?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let list = |page: &_| image.list_aliases(&self.database, &self.collection, page);
         let (aliases, next_token) = page::read(self.page.as_ref(), list, catalog::alias)?;
         Ok(v1::ListAliasesResponse {
@@ -261,15 +261,15 @@ impl Read for v1::ListAliasesRequest {
 }
 
 impl Read for v1::ListSessionsRequest {
-    type Answer = v1::ListSessionsResponse;
+    type Response = v1::ListSessionsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         session::worker_kind("kind", self.kind)?;
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
-        // Checked before; an unknown kind does not get here.
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
+        // `check` has already rejected unknown kinds.
         let kind: Option<WorkerKind> = session::worker_kind("kind", self.kind).ok().flatten();
         let list = |page: &_| image.list_sessions(kind, page);
         let (sessions, next_token) = page::read(self.page.as_ref(), list, session::to_proto)?;
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_question_names_the_field() {
+    fn malformed_read_names_the_field() {
         let token = Some(v1::Page {
             rows: 0,
             token: "f".repeat(9_999),
@@ -394,11 +394,11 @@ mod tests {
     }
 
     #[test]
-    fn answers_say_which_state_they_show() {
+    fn responses_carry_their_read_position() {
         let image = Machine::genesis().image();
         let revision = image.revision().0;
         let described = v1::DescribeDatabaseRequest::default()
-            .answer(&image)
+            .response(&image)
             .expect("the default database");
         assert_eq!(
             described.database.map(|database| database.name).as_deref(),
@@ -413,20 +413,22 @@ mod tests {
         );
 
         let listed = v1::ListDatabasesRequest::default()
-            .answer(&image)
+            .response(&image)
             .expect("a page");
         assert_eq!((listed.databases.len(), listed.next_token.as_str()), (1, ""));
         let has = v1::HasCollectionRequest {
             name: "none".to_owned(),
             ..Default::default()
         };
-        assert!(!has.answer(&image).expect("an answer").exists);
+        assert!(!has.response(&image).expect("a response").exists);
         let none = v1::DescribeCollectionRequest {
             collection_id: 9,
             ..Default::default()
         };
-        assert!(none.answer(&image).is_err());
-        let sessions = v1::ListSessionsRequest::default().answer(&image).expect("a page");
+        assert!(none.response(&image).is_err());
+        let sessions = v1::ListSessionsRequest::default()
+            .response(&image)
+            .expect("a page");
         assert!(sessions.sessions.is_empty() && sessions.position.is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! The messages of role elections.
+//! Converts the messages of role elections.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! Schemas: what a client declares, and what a collection has.
+//! Converts collection schemas to and from messages.
 
 use quorate_api::v1;
 use quorate_replica::machine::{DataType, DefaultValue, Field, Schema};
@@ -6,7 +6,8 @@ use quorate_types::limits::{FIELDS_MAX, VARCHAR_BYTES_MAX};
 
 use super::{Malformed, count, description, name, properties, text};
 
-/// The schema of a collection to be created. Ids of fields are the cluster's to give, so those of the message are left out.
+/// Converts the schema of a new collection. The cluster assigns field ids, so those in the message are
+/// ignored.
 pub(super) fn from_proto(schema: v1::Schema) -> Result<Schema, Malformed> {
     count("fields", schema.fields.len(), FIELDS_MAX)?;
     let fields = schema.fields.into_iter().enumerate();
@@ -71,7 +72,7 @@ fn data_type(field: &str, number: i32) -> Result<DataType, Malformed> {
     type_from_proto(known).ok_or_else(|| Malformed::missing(field))
 }
 
-/// The schema of a collection that is there.
+/// Converts the schema of an existing collection.
 pub(super) fn to_proto(schema: Schema) -> v1::Schema {
     let fields = schema.fields.into_iter().map(field_to_proto).collect();
     v1::Schema {
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn every_type_and_default_reads_back() {
+    fn every_type_and_default_round_trips() {
         use v1::default_value::Kind;
         let defaults = [
             None,
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_that_a_client_makes_up_are_left_out() {
+    fn field_ids_from_the_client_are_ignored() {
         let declared = v1::Field {
             id: 7,
             ..field("f", v1::DataType::Int64.into())
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schema_names_the_field() {
+    fn malformed_schema_names_the_field() {
         let int64 = v1::DataType::Int64.into();
         let with = |change: fn(&mut v1::Field)| {
             let mut field = field("f", v1::DataType::Int64.into());
@@ -229,17 +230,17 @@ mod tests {
                 "fields[1].data_type is missing",
             ),
             (
-                "a type of the future",
+                "an unknown type",
                 with(|field| field.data_type = 99),
                 "fields[1].data_type has the unknown value 99; the client may be from a newer release",
             ),
             (
-                "a negative type of elements",
+                "a negative element type",
                 with(|field| field.element_type = -1),
                 "fields[1].element_type has the unknown value -1; the client may be from a newer release",
             ),
             (
-                "a default of nothing",
+                "an empty default value",
                 with(|field| field.default_value = Some(v1::DefaultValue { kind: None })),
                 "fields[1].default_value.kind is missing",
             ),

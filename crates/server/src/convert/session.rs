@@ -1,4 +1,4 @@
-//! Workers and their sessions.
+//! Converts workers and their sessions to and from messages.
 
 use quorate_api::v1;
 use quorate_replica::machine::{LeaseId, Session, Worker, WorkerKind};
@@ -7,16 +7,16 @@ use quorate_types::limits::{ADDRESS_BYTES_MAX, WORKER_CAPACITIES_MAX, WORKER_TEX
 
 use super::{Malformed, count, text};
 
-/// What a worker asks for at the beginning of its stream.
+/// The first request on a worker's stream.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Opening {
-    /// A session of its own.
+    /// Opens a new session.
     New { worker: Worker, ttl_ms: u64 },
-    /// The one it has already.
+    /// Resumes an existing session.
     Resume { session: LeaseId, epoch: Epoch },
 }
 
-/// Checks the first request of a stream.
+/// Validates the first request of a stream.
 pub(crate) fn opening(open: v1::OpenSession) -> Result<Opening, Malformed> {
     match (open.session_id, open.epoch) {
         (0, 0) => {
@@ -64,7 +64,7 @@ fn worker(worker: v1::Worker) -> Result<Worker, Malformed> {
     })
 }
 
-/// The kind of a worker; `None` when it is not specified.
+/// Parses a worker kind. Returns `None` if it is unspecified.
 pub(super) fn worker_kind(field: &str, number: i32) -> Result<Option<WorkerKind>, Malformed> {
     let known = v1::WorkerKind::try_from(number).map_err(|_| Malformed::unknown(field, number))?;
     Ok(WorkerKind::ALL
@@ -82,7 +82,6 @@ pub(super) fn kind_to_proto(kind: WorkerKind) -> v1::WorkerKind {
     }
 }
 
-/// A session.
 pub(super) fn to_proto(session: Session) -> v1::Session {
     let worker = session.worker;
     v1::Session {
@@ -107,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    fn somebody() -> v1::Worker {
+    fn example_worker() -> v1::Worker {
         v1::Worker {
             kind: v1::WorkerKind::QueryNode.into(),
             name: "q1".to_owned(),
@@ -120,7 +119,7 @@ mod tests {
 
     fn open(change: impl FnOnce(&mut v1::OpenSession)) -> v1::OpenSession {
         let mut open = v1::OpenSession {
-            worker: Some(somebody()),
+            worker: Some(example_worker()),
             ttl_ms: 9_000,
             ..Default::default()
         };
@@ -128,12 +127,12 @@ mod tests {
         open
     }
 
-    fn of_worker(change: impl FnOnce(&mut v1::Worker)) -> v1::OpenSession {
-        open(|open| change(open.worker.as_mut().expect("somebody")))
+    fn with_worker(change: impl FnOnce(&mut v1::Worker)) -> v1::OpenSession {
+        open(|open| change(open.worker.as_mut().expect("the worker is set")))
     }
 
     #[test]
-    fn openings() {
+    fn open_request_starts_or_resumes_a_session() {
         let new = opening(open(|_| {})).expect("well-formed");
         assert!(matches!(new, Opening::New { ttl_ms: 9_000, .. }), "{new:?}");
         let resumed = opening(open(|open| (open.session_id, open.epoch) = (4, 5)));
@@ -147,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_opening_names_the_field() {
+    fn malformed_open_request_names_the_field() {
         let cases: Vec<(&str, v1::OpenSession, &str)> = vec![
-            ("nobody", open(|open| open.worker = None), "worker"),
+            ("no worker", open(|open| open.worker = None), "worker"),
             (
                 "a session without its epoch",
                 open(|open| open.session_id = 1),
@@ -160,40 +159,40 @@ mod tests {
                 open(|open| open.epoch = 1),
                 "session_id",
             ),
-            ("no kind", of_worker(|worker| worker.kind = 0), "worker.kind"),
+            ("no kind", with_worker(|worker| worker.kind = 0), "worker.kind"),
             (
-                "a kind of the future",
-                of_worker(|worker| worker.kind = 5),
+                "an unknown kind",
+                with_worker(|worker| worker.kind = 5),
                 "worker.kind",
             ),
             (
                 "a long name",
-                of_worker(|worker| worker.name = "n".repeat(256)),
+                with_worker(|worker| worker.name = "n".repeat(256)),
                 "worker.name",
             ),
             (
                 "a long address",
-                of_worker(|worker| worker.address = "n".repeat(261)),
+                with_worker(|worker| worker.address = "n".repeat(261)),
                 "worker.address",
             ),
             (
                 "a long zone",
-                of_worker(|worker| worker.zone = "n".repeat(256)),
+                with_worker(|worker| worker.zone = "n".repeat(256)),
                 "worker.zone",
             ),
             (
                 "a long group",
-                of_worker(|worker| worker.resource_group = "n".repeat(256)),
+                with_worker(|worker| worker.resource_group = "n".repeat(256)),
                 "worker.resource_group",
             ),
             (
                 "too many capacities",
-                of_worker(|worker| worker.capacity = (0..65).map(|n| (n.to_string(), 1)).collect()),
+                with_worker(|worker| worker.capacity = (0..65).map(|n| (n.to_string(), 1)).collect()),
                 "worker.capacity",
             ),
             (
                 "a long unit",
-                of_worker(|worker| worker.capacity = [("u".repeat(256), 1)].into()),
+                with_worker(|worker| worker.capacity = [("u".repeat(256), 1)].into()),
                 "worker.capacity",
             ),
         ];
@@ -207,15 +206,15 @@ mod tests {
     }
 
     #[test]
-    fn a_session_is_shown_whole() {
+    fn session_keeps_every_field() {
         for kind in WorkerKind::ALL {
             let declared = v1::Worker {
                 kind: kind_to_proto(*kind).into(),
-                ..somebody()
+                ..example_worker()
             };
             let Ok(Opening::New { worker, .. }) = opening(open(|open| open.worker = Some(declared.clone())))
             else {
-                panic!("{kind} is no opening");
+                panic!("a {kind} could not open a session");
             };
             let (id, epoch, opened_at) = (LeaseId(7), Epoch(8), LogTime(5));
             let session = Session {
@@ -226,7 +225,7 @@ mod tests {
                 opened_at,
                 work_as: None,
             };
-            let shown = to_proto(session);
+            let got = to_proto(session);
             let worker = Some(declared);
             let want = v1::Session {
                 session_id: 7,
@@ -235,7 +234,7 @@ mod tests {
                 ttl_ms: 9_000,
                 opened_at_ms: 5,
             };
-            assert_eq!(shown, want);
+            assert_eq!(got, want);
         }
     }
 }

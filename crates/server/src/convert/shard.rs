@@ -1,60 +1,60 @@
-//! Where the segments of a shard are searched, as its leaders are told.
+//! Builds shard views, which tell a shard's leader where each of its segments is searched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::v1;
-use quorate_api::v1::shard_segment::Place as Shown;
+use quorate_api::v1::shard_segment::Place as ProtoPlace;
 use quorate_replica::machine::{Image, Place, SegmentId, ShardSegment, Work, WorkerId};
 
 use super::{assignment, query};
 
-/// Nodes of one state. `None`: it is gone.
+/// A cache of query nodes, all read from one image. `None` marks a node that is gone.
 pub(crate) type Nodes = BTreeMap<WorkerId, Option<v1::QueryNode>>;
 
-/// A part of a shard's view that is being written. Each node that it names is there once.
+/// Builds one part of a shard's view. Each referenced node is listed once.
 pub(crate) struct View<'a> {
     image: &'a Image,
     shard: Work,
-    told: v1::ShardView,
-    named: BTreeSet<WorkerId>,
-    /// Of the same state.
+    message: v1::ShardView,
+    referenced: BTreeSet<WorkerId>,
+    /// Must have been filled from `image`.
     nodes: &'a mut Nodes,
 }
 
 impl<'a> View<'a> {
-    /// `nodes` are known already, and more will be.
+    /// `nodes` is a cache that the builder reads and extends.
     pub(crate) fn new(image: &'a Image, shard: Work, nodes: &'a mut Nodes) -> Self {
         Self {
             image,
             shard,
-            told: v1::ShardView {
+            message: v1::ShardView {
                 shard: Some(assignment::work(shard)),
                 last_segment_id: image.last_id(),
                 ..Default::default()
             },
-            named: BTreeSet::new(),
+            referenced: BTreeSet::new(),
             nodes,
         }
     }
 
-    /// A whole view begins, with the segments that are open.
+    /// Starts a full view, and adds the shard's open segments.
     pub(crate) fn begin(&mut self) {
-        self.told.anew = true;
+        self.message.anew = true;
         let image = self.image;
         for segment in image.open_shard_segments(self.shard) {
-            self.tell(segment);
+            self.add_segment(segment);
         }
     }
 
-    pub(crate) fn tell(&mut self, segment: ShardSegment) {
+    pub(crate) fn add_segment(&mut self, segment: ShardSegment) {
         let (place, worker_id) = match segment.place {
-            Place::Growing => (Shown::Growing, 0),
-            Place::Leader => (Shown::Leader, 0),
-            Place::Node(node) if self.name(node) => (Shown::Node, node.0),
-            // It has died, and what it had is about to be given to others.
-            Place::Node(_) | Place::Nobody => (Shown::Nobody, 0),
+            Place::Growing => (ProtoPlace::Growing, 0),
+            Place::Leader => (ProtoPlace::Leader, 0),
+            Place::Node(node) if self.add_node(node) => (ProtoPlace::Node, node.0),
+            // A dead node counts as none; its segments are about to be reassigned.
+            Place::Node(_) | Place::Nobody => (ProtoPlace::Nobody, 0),
         };
-        self.told.segments.push(v1::ShardSegment {
+        self.message.segments.push(v1::ShardSegment {
             segment_id: segment.segment.0,
             partition_id: segment.partition.0,
             rows: segment.rows,
@@ -63,21 +63,24 @@ impl<'a> View<'a> {
         });
     }
 
-    /// A segment is not searched any more.
-    pub(crate) fn forget(&mut self, segment: SegmentId) {
-        self.told.gone_segment_ids.push(segment.0);
+    /// Marks a segment as no longer searched.
+    pub(crate) fn remove_segment(&mut self, segment: SegmentId) {
+        self.message.gone_segment_ids.push(segment.0);
     }
 
-    /// Says where a node is; whether it lives.
-    pub(crate) fn name(&mut self, node: WorkerId) -> bool {
-        self.named.insert(node);
+    /// Includes a node's address in the view. Returns whether the node is alive.
+    pub(crate) fn add_node(&mut self, node: WorkerId) -> bool {
+        self.referenced.insert(node);
         let find = || query::node_of(self.image, node);
         self.nodes.entry(node).or_insert_with(find).is_some()
     }
 
     pub(crate) fn finish(mut self) -> v1::ShardView {
-        let named = self.named.iter().filter_map(|node| self.nodes.get(node)?.clone());
-        self.told.nodes = named.collect();
-        self.told
+        let referenced = self
+            .referenced
+            .iter()
+            .filter_map(|node| self.nodes.get(node)?.clone());
+        self.message.nodes = referenced.collect();
+        self.message
     }
 }

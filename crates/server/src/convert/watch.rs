@@ -1,4 +1,4 @@
-//! Watches: what is asked for, and changes as events.
+//! Validates watch requests, and converts changes to events.
 
 use std::collections::BTreeSet;
 
@@ -8,39 +8,39 @@ use quorate_types::Revision;
 
 use super::{Malformed, catalog, count, index, query, session};
 
-/// Where a watch begins.
+/// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Beginning {
-    /// With what exists.
+pub(crate) enum WatchStart {
+    /// With the current state, followed by later changes.
     State,
-    /// With what changes from now on.
+    /// With the next change.
     Now,
     /// With the changes of this revision.
     From(Revision),
 }
 
-/// What a watch wants.
+/// A validated watch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
-    pub(crate) beginning: Beginning,
+pub(crate) struct WatchOptions {
+    pub(crate) start: WatchStart,
     /// Never empty.
     pub(crate) kinds: BTreeSet<ResourceKind>,
-    /// To be told once it is reached, whatever has changed.
-    pub(crate) tell: Option<Revision>,
+    /// The client wants a message once the watch reaches this revision, even if there are no events.
+    pub(crate) notify_at: Option<Revision>,
 }
 
-/// Checks a request.
-pub(crate) fn wanted(request: &v1::WatchRequest) -> Result<Wanted, Malformed> {
-    let beginning = match (request.with_state, request.from_revision) {
-        (true, 0) => Beginning::State,
+/// Validates a watch request.
+pub(crate) fn watch_options(request: &v1::WatchRequest) -> Result<WatchOptions, Malformed> {
+    let start = match (request.with_state, request.from_revision) {
+        (true, 0) => WatchStart::State,
         (true, _) => {
             return Err(Malformed::new(
                 "with_state",
                 "cannot be combined with from_revision; choose one",
             ));
         }
-        (false, 0) => Beginning::Now,
-        (false, from) => Beginning::From(Revision(from)),
+        (false, 0) => WatchStart::Now,
+        (false, from) => WatchStart::From(Revision(from)),
     };
     count("kinds", request.kinds.len(), ResourceKind::ALL.len())?;
     let mut kinds = BTreeSet::new();
@@ -55,21 +55,22 @@ pub(crate) fn wanted(request: &v1::WatchRequest) -> Result<Wanted, Malformed> {
     if kinds.is_empty() {
         kinds.extend(ResourceKind::ALL);
     }
-    let tell = (request.tell_revision != 0).then_some(Revision(request.tell_revision));
-    Ok(Wanted {
-        beginning,
+    let notify_at = (request.tell_revision != 0).then_some(Revision(request.tell_revision));
+    Ok(WatchOptions {
+        start,
         kinds,
-        tell,
+        notify_at,
     })
 }
 
-/// The events of a change set that are wanted. A change that leaves the object as it was (its row has more than that) is none.
+/// The events of a change set that the watch selects. A row holds more than its object, so a change that
+/// leaves the object the same yields no event.
 pub(crate) fn events<'a>(
     set: &'a ChangeSet,
-    wanted: &'a Wanted,
+    options: &'a WatchOptions,
 ) -> impl Iterator<Item = v1::Event> + use<'a> {
     set.changes.iter().filter_map(|change| {
-        let kind = change.kind().filter(|kind| wanted.kinds.contains(kind))?;
+        let kind = change.kind().filter(|kind| options.kinds.contains(kind))?;
         let (before, after) = (change.resource_before(), change.resource_after());
         (before != after).then(|| v1::Event {
             kind: kind_to_proto(kind).into(),
@@ -80,7 +81,7 @@ pub(crate) fn events<'a>(
     })
 }
 
-/// An object that exists in `image`, as an event.
+/// An event for an object that exists in `image`.
 pub(crate) fn existing(existing: Resource, image: &Image) -> v1::Event {
     v1::Event {
         kind: kind_to_proto(existing.kind()).into(),
@@ -98,7 +99,7 @@ fn resource(resource: Resource) -> v1::Resource {
         Resource::Partition(partition) => Kind::Partition(catalog::partition(partition)),
         Resource::Alias(alias) => Kind::Alias(catalog::alias(alias)),
         Resource::Session(session) => Kind::Session(session::to_proto(session)),
-        Resource::ShardLeadership(led) => Kind::ShardLeadership(query::leadership(led)),
+        Resource::ShardLeadership(leadership) => Kind::ShardLeadership(query::leadership(leadership)),
         Resource::Load(load) => Kind::Load(query::load(load)),
         Resource::Index(field_index) => Kind::Index(index::to_proto(field_index)),
     };
@@ -126,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beginnings_and_kinds() {
+    fn start_and_kinds_are_validated() {
         let request = |from_revision, with_state, kinds: &[i32]| v1::WatchRequest {
             from_revision,
             with_state,
@@ -134,17 +135,17 @@ mod tests {
             ..Default::default()
         };
         let all = ResourceKind::ALL.to_vec();
-        let cases: Vec<(v1::WatchRequest, Result<(Beginning, Vec<ResourceKind>), &str>)> = vec![
-            (request(0, false, &[]), Ok((Beginning::Now, all.clone()))),
+        let cases: Vec<(v1::WatchRequest, Result<(WatchStart, Vec<ResourceKind>), &str>)> = vec![
+            (request(0, false, &[]), Ok((WatchStart::Now, all.clone()))),
             (
                 request(7, false, &[]),
-                Ok((Beginning::From(Revision(7)), all.clone())),
+                Ok((WatchStart::From(Revision(7)), all.clone())),
             ),
-            (request(0, true, &[]), Ok((Beginning::State, all))),
+            (request(0, true, &[]), Ok((WatchStart::State, all))),
             (
                 request(0, true, &[5, 2, 2]),
                 Ok((
-                    Beginning::State,
+                    WatchStart::State,
                     vec![ResourceKind::Collection, ResourceKind::Session],
                 )),
             ),
@@ -155,7 +156,8 @@ mod tests {
             (request(0, false, &[1; 9]), Err("kinds")),
         ];
         for (request, want) in cases {
-            let got = wanted(&request).map(|wanted| (wanted.beginning, wanted.kinds.into_iter().collect()));
+            let got =
+                watch_options(&request).map(|options| (options.start, options.kinds.into_iter().collect()));
             assert_eq!(
                 got.map_err(|m| m.field),
                 want.map_err(str::to_owned),
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_become_events_with_both_sides_and_rows_without_a_kind_do_not() {
+    fn only_resource_changes_become_events_with_before_and_after() {
         let mut machine = Machine::genesis();
         let name = "books".to_owned();
         let commands = [
@@ -181,20 +183,20 @@ mod tests {
                 .apply(Index(index as u64), &command.encode(1, None))
                 .expect("applied");
             let set = applied.change_set.expect("a change");
-            let all = wanted(&v1::WatchRequest::default()).expect("well-formed");
-            let shown: Vec<v1::Event> = events(&set, &all).collect();
-            assert_eq!(shown.len(), 1, "the database, and not the row of its name");
+            let all = watch_options(&v1::WatchRequest::default()).expect("well-formed");
+            let got: Vec<v1::Event> = events(&set, &all).collect();
+            assert_eq!(got.len(), 1, "the database, and not the row of its name");
             assert_eq!(
-                (shown[0].revision, shown[0].kind()),
+                (got[0].revision, got[0].kind()),
                 (set.revision.0, v1::ResourceKind::Database)
             );
-            sides.push((shown[0].before.is_some(), shown[0].after.is_some()));
+            sides.push((got[0].before.is_some(), got[0].after.is_some()));
 
             let others = v1::WatchRequest {
                 kinds: vec![2],
                 ..Default::default()
             };
-            let others = wanted(&others).expect("well-formed");
+            let others = watch_options(&others).expect("well-formed");
             assert_eq!(events(&set, &others).count(), 0);
         }
         assert_eq!(sides, [(false, true), (true, false)]);

@@ -1,6 +1,6 @@
-//! Workers and works as requests name them, and which ones are meant.
+//! Resolves the selectors by which requests name workers and work items.
 //!
-//! Promises: what does not exist is said to, and never answered with nothing. Left out on purpose: what may be done with them.
+//! A selector that matches nothing yields an error, never an empty result.
 
 use quorate_api::v1;
 use quorate_replica::machine::{
@@ -11,14 +11,14 @@ use quorate_types::limits::{NAME_BYTES_MAX, WORKER_TEXT_BYTES_MAX};
 
 use super::{Malformed, session, text};
 
-/// A worker as a request names it.
+/// Selects a worker by id or by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WhichWorker {
     Id(WorkerId),
     Name { name: String, kind: Option<WorkerKind> },
 }
 
-/// Why a name does not say which worker is meant.
+/// Why a name does not identify exactly one worker.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoWorker {
     #[error("no live worker that accepts assignments is named {0}")]
@@ -27,7 +27,7 @@ pub(crate) enum NoWorker {
     Several(String),
 }
 
-/// Checks which worker is meant.
+/// Validates a worker selector.
 pub(crate) fn which_worker(field: &str, which: Option<v1::WhichWorker>) -> Result<WhichWorker, Malformed> {
     let which = which.ok_or_else(|| Malformed::missing(field))?;
     if which.worker_id != 0 {
@@ -48,7 +48,7 @@ pub(crate) fn which_worker(field: &str, which: Option<v1::WhichWorker>) -> Resul
 }
 
 impl WhichWorker {
-    /// Finds it. One that is named by its id may be gone.
+    /// Resolves the selector. An id is returned unchecked, so that worker may not exist.
     pub(crate) fn find(&self, image: &Image) -> Result<WorkerId, NoWorker> {
         let (name, kind) = match self {
             Self::Id(id) => return Ok(*id),
@@ -66,7 +66,7 @@ impl WhichWorker {
     }
 }
 
-/// Works of one collection as a request names them.
+/// Selects work items of one collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WhichWork {
     database: String,
@@ -83,7 +83,7 @@ enum Part {
     IndexTask(SegmentId, IndexId),
 }
 
-/// Checks which works are meant.
+/// Validates a work selector.
 pub(crate) fn which_work(field: &str, which: Option<v1::WhichWork>) -> Result<WhichWork, Malformed> {
     let which = which.ok_or_else(|| Malformed::missing(field))?;
     let checked = || {
@@ -124,16 +124,17 @@ fn part(which: &v1::WhichWork) -> Result<Part, Malformed> {
 }
 
 impl WhichWork {
-    /// Whether all channels of the collection are meant.
+    /// Whether the selector covers all channels of the collection.
     pub(crate) fn is_all(&self) -> bool {
         self.part == Part::Channels && self.replica.is_none()
     }
 
-    /// The works that are meant; never none. Those of a segment are named also where there are none, so that it can be explained why.
+    /// Resolves the selector to at least one work item. For a segment, it includes items that do not
+    /// currently exist, so that `Explain` can give the reason.
     pub(crate) fn find(&self, image: &Image) -> Result<Vec<Work>, Refusal> {
         let owner = image.describe_collection(&self.database, &self.collection)?;
         let collection = owner.id;
-        let (works, segment) = match self.part {
+        let (items, segment) = match self.part {
             Part::Channels => (self.channels(image, collection), None),
             Part::Channel(shard) => {
                 image.channel(collection, shard)?;
@@ -141,7 +142,7 @@ impl WhichWork {
                 channels.retain(|work| work.parts().2 == u64::from(shard));
                 (channels, None)
             }
-            Part::Segment(segment) => (self.of_segment(image, collection, segment), Some(segment)),
+            Part::Segment(segment) => (self.segment_items(image, collection, segment), Some(segment)),
             Part::IndexTask(segment, index) => {
                 let task = Work::IndexTask {
                     collection,
@@ -151,43 +152,43 @@ impl WhichWork {
                 (vec![task], Some(segment))
             }
         };
-        let is_there = |work: &Work| image.holding(*work).is_some();
+        let exists = |work: &Work| image.holding(*work).is_some();
         if let Some(segment) = segment
             && image.segment(collection, segment).is_none()
-            && !works.iter().any(is_there)
+            && !items.iter().any(exists)
         {
             return Err(Refusal::SegmentNotFound { collection, segment });
         }
         match self.replica {
-            Some(id) if works.is_empty() => Err(Refusal::ReplicaNotFound {
+            Some(id) if items.is_empty() => Err(Refusal::ReplicaNotFound {
                 collection: owner.name,
                 id,
             }),
-            _ => Ok(works),
+            _ => Ok(items),
         }
     }
 
-    /// The channels that data nodes write down, unless a replica is named, and those that query nodes lead.
+    /// The collection's data channels and query channels. If a replica is selected, only its query channels.
     fn channels(&self, image: &Image, collection: CollectionId) -> Vec<Work> {
         let channels = |kind| image.works(kind, collection).map(|(work, _)| work);
-        let is_meant = |work: &Work| self.replica.is_none_or(|replica| replica.0 == work.parts().1);
-        let written = channels(WorkKind::DataChannel).filter(|_| self.replica.is_none());
-        let led = channels(WorkKind::QueryChannel).filter(is_meant);
-        written.chain(led).collect()
+        let is_selected = |work: &Work| self.replica.is_none_or(|replica| replica.0 == work.parts().1);
+        let data_channels = channels(WorkKind::DataChannel).filter(|_| self.replica.is_none());
+        let query_channels = channels(WorkKind::QueryChannel).filter(is_selected);
+        data_channels.chain(query_channels).collect()
     }
 
-    /// A segment in each replica, and its indexes, unless a replica is named.
-    fn of_segment(&self, image: &Image, collection: CollectionId, segment: SegmentId) -> Vec<Work> {
-        let copy = |replica| Work::QuerySegment {
+    /// A segment's work item in each selected replica. If no replica is selected, also its index tasks.
+    fn segment_items(&self, image: &Image, collection: CollectionId, segment: SegmentId) -> Vec<Work> {
+        let in_replica = |replica| Work::QuerySegment {
             collection,
             replica,
             segment,
         };
         let load = image.load(collection);
-        // A replica that was released may have something still.
+        // A released replica may still hold the segment.
         let is_served = |replica: &QueryReplicaId| {
             let is_loaded = load.as_ref().is_some_and(|load| load.replica(*replica).is_some());
-            is_loaded || image.holding(copy(*replica)).is_some()
+            is_loaded || image.holding(in_replica(*replica)).is_some()
         };
         let mut replicas = self.channels(image, collection);
         replicas.retain(|work| work.kind() == WorkKind::QueryChannel);
@@ -197,24 +198,24 @@ impl WhichWork {
             .collect();
         replicas.dedup();
         replicas.retain(is_served);
-        let mut works: Vec<_> = replicas.into_iter().map(copy).collect();
+        let mut items: Vec<_> = replicas.into_iter().map(in_replica).collect();
         if self.replica.is_some() {
-            return works;
+            return items;
         }
-        if works.is_empty() {
-            // It has none: it is not loaded.
-            works.push(copy(QueryReplicaId(0)));
+        if items.is_empty() {
+            // The segment is not loaded. Add a placeholder, so that `Explain` can report that.
+            items.push(in_replica(QueryReplicaId(0)));
         }
         let tasks = image.works_of_scope(WorkKind::IndexTask, collection, segment.0);
-        works.extend(tasks.map(|(work, _)| work));
+        items.extend(tasks.map(|(work, _)| work));
         let results = image.index_results(collection, segment).into_iter();
         let given_up = results.filter(|result| matches!(result.outcome, IndexOutcome::GivenUp { .. }));
-        works.extend(given_up.map(|result| Work::IndexTask {
+        items.extend(given_up.map(|result| Work::IndexTask {
             collection,
             segment,
             index: result.index,
         }));
-        works
+        items
     }
 }
 
@@ -227,7 +228,7 @@ mod tests {
     use crate::convert::query::tests::machine;
 
     #[test]
-    fn what_names_no_worker_says_why() {
+    fn malformed_worker_selector_names_the_field() {
         let named = |name: &str, kind| {
             Some(v1::WhichWorker {
                 name: name.to_owned(),
@@ -248,20 +249,20 @@ mod tests {
                 Some("worker.name has 10000 bytes; at most 255 are allowed"),
             ),
             (
-                "a kind of the future",
+                "an unknown kind",
                 named("q1", 9),
                 Some("worker.kind has the unknown value 9; the client may be from a newer release"),
             ),
             ("a name", named("q1", 0), None),
         ];
         for (case, which, want) in cases {
-            let said = which_worker("worker", which).map_err(|malformed| malformed.to_string());
-            assert_eq!(said.err().as_deref(), want, "{case}");
+            let got = which_worker("worker", which).map_err(|malformed| malformed.to_string());
+            assert_eq!(got.err().as_deref(), want, "{case}");
         }
     }
 
     #[test]
-    fn what_names_no_work_says_why() {
+    fn malformed_work_selector_names_the_field() {
         let which = |change: fn(&mut v1::WhichWork)| {
             let mut which = v1::WhichWork {
                 collection: "books".to_owned(),
@@ -288,7 +289,7 @@ mod tests {
                 Some("work.shard cannot be combined with segment_id; give one of them"),
             ),
             (
-                "an index of nothing",
+                "an index without a segment",
                 which(|which| which.index_id = 7),
                 Some(
                     "work.index_id requires segment_id and cannot be combined with shard or replica_id; an index task has a segment and an index",
@@ -302,19 +303,23 @@ mod tests {
             ("all channels", which(|_| ()), None),
         ];
         for (case, which, want) in cases {
-            let said = which_work("work", which).map_err(|malformed| malformed.to_string());
-            assert_eq!(said.err().as_deref(), want, "{case}");
+            let got = which_work("work", which).map_err(|malformed| malformed.to_string());
+            assert_eq!(got.err().as_deref(), want, "{case}");
         }
     }
 
-    /// The loaded collection "books" and "papers", which is not, each with a growing segment: the state and the segments.
+    /// A state in which "books" (loaded) and "papers" (not loaded) each have a growing segment, and the ids
+    /// of those segments.
     fn growing() -> (Image, [u64; 2]) {
         let mut machine = machine();
         let image = machine.image();
         let wanted = ["books", "papers"].map(|name| {
             let partitions = image.list_partitions("", name, &PageRequest::default());
             WantedRows {
-                collection: image.describe_collection("", name).expect("it is there").id,
+                collection: image
+                    .describe_collection("", name)
+                    .expect("the collection exists")
+                    .id,
                 partition: partitions.expect("a page").items[0].id,
                 shard: 0,
                 rows: 1,
@@ -324,7 +329,7 @@ mod tests {
             wanted: wanted.into(),
         });
         let applied = machine.apply(Index(5), &command.encode(7, None));
-        let reply = applied.expect("an entry").outcome.expect("an answer");
+        let reply = applied.expect("an entry").outcome.expect("accepted");
         let Reply::Data(DataReply::Assigned { rows, .. }) = reply else {
             panic!("{reply:?}")
         };
@@ -332,10 +337,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_is_found_or_said_not_to_be_there() {
+    fn work_selector_resolves_or_reports_what_is_missing() {
         use WorkKind::{DataChannel, IndexTask, QueryChannel, QuerySegment};
-        let (image, [of_books, of_papers]) = growing();
-        let books = image.describe_collection("", "books").expect("it is there").id;
+        let (image, [books_segment, papers_segment]) = growing();
+        let books = image
+            .describe_collection("", "books")
+            .expect("the collection exists")
+            .id;
         let replica = image.load(books).expect("it is loaded").replicas[0].id.0;
         let found = |collection: &str, change: &dyn Fn(&mut v1::WhichWork)| {
             let mut which = v1::WhichWork {
@@ -344,8 +352,8 @@ mod tests {
             };
             change(&mut which);
             let which = which_work("work", Some(which)).expect("well-formed");
-            let works = which.find(&image).map_err(|refusal| refusal.to_string())?;
-            Ok(works.iter().map(Work::kind).collect::<Vec<_>>())
+            let items = which.find(&image).map_err(|refusal| refusal.to_string())?;
+            Ok(items.iter().map(Work::kind).collect::<Vec<_>>())
         };
         let all = [
             DataChannel,
@@ -355,7 +363,7 @@ mod tests {
             QueryChannel,
             QueryChannel,
         ];
-        let no = |what: &str| {
+        let not_found = |what: &str| {
             Err(format!(
                 "{what} in collection {books}; it may have been dropped and purged"
             ))
@@ -373,19 +381,19 @@ mod tests {
                 Ok(vec![QueryChannel, QueryChannel]),
             ),
             (
-                "a segment that nobody loads yet, in each replica",
-                found("books", &|which| which.segment_id = of_books),
+                "a segment that no worker has loaded yet, in each replica",
+                found("books", &|which| which.segment_id = books_segment),
                 Ok(vec![QuerySegment, QuerySegment]),
             ),
             (
-                "a segment of what is not loaded",
-                found("papers", &|which| which.segment_id = of_papers),
+                "a segment of a collection that is not loaded",
+                found("papers", &|which| which.segment_id = papers_segment),
                 Ok(vec![QuerySegment]),
             ),
             (
                 "an index of a segment",
                 found("books", &|which| {
-                    (which.segment_id, which.index_id) = (of_books, 9)
+                    (which.segment_id, which.index_id) = (books_segment, 9)
                 }),
                 Ok(vec![IndexTask]),
             ),
@@ -402,12 +410,12 @@ mod tests {
             (
                 "no segment",
                 found("books", &|which| which.segment_id = 999),
-                no("there is no segment 999"),
+                not_found("there is no segment 999"),
             ),
             (
-                "an index of no segment",
+                "an index of a missing segment",
                 found("books", &|which| (which.segment_id, which.index_id) = (999, 9)),
-                no("there is no segment 999"),
+                not_found("there is no segment 999"),
             ),
         ];
         for (case, got, want) in cases {

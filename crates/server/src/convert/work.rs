@@ -1,4 +1,4 @@
-//! Workers, what they hold, and why.
+//! Builds the responses of the `Workers` service: workers, their assignments, and placement explanations.
 
 use quorate_api::v1;
 use quorate_replica::machine::{
@@ -12,7 +12,7 @@ use super::read::{Read, position};
 use super::which::WhichWork;
 use super::{Malformed, page, session};
 
-/// A worker with its session. Whether it is suspect, no state knows.
+/// Converts a worker and its session. The caller sets `suspect`, which is not part of the replicated state.
 pub(crate) fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     let load = |load: &WorkLoad| v1::WorkLoad {
         kind: kind(load.kind).into(),
@@ -30,7 +30,7 @@ pub(crate) fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     }
 }
 
-/// What a worker was given; `epoch` is that of its live session.
+/// Converts an assignment. `epoch` is that of the worker's live session.
 pub(crate) fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
     v1::WorkAssignment {
         held: assignment.is_held(epoch),
@@ -39,17 +39,17 @@ pub(crate) fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssign
     }
 }
 
-/// Why a work is where it is.
+/// Converts the planner's explanation of a work item's placement.
 pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explanation {
-    use v1::explanation::Standing as Shown;
+    use v1::explanation::Standing as ProtoStanding;
     let standing = match explanation.standing {
-        Standing::Absent => Shown::Absent,
-        Standing::Free => Shown::Free,
-        Standing::Resting => Shown::Resting,
-        Standing::Given => Shown::Given,
-        Standing::Held => Shown::Held,
-        Standing::Moving => Shown::Moving,
-        Standing::Leaving => Shown::Leaving,
+        Standing::Absent => ProtoStanding::Absent,
+        Standing::Free => ProtoStanding::Free,
+        Standing::Resting => ProtoStanding::Resting,
+        Standing::Given => ProtoStanding::Given,
+        Standing::Held => ProtoStanding::Held,
+        Standing::Moving => ProtoStanding::Moving,
+        Standing::Leaving => ProtoStanding::Leaving,
     };
     let name = |worker: Option<WorkerId>| {
         let session = image.worker(worker?)?.session?;
@@ -64,16 +64,17 @@ pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explan
     }
 }
 
-/// All works that a request names, explained.
+/// Explains the placement of every selected work item.
 pub(crate) fn explained(
     image: &Image,
     now: LogTime,
     which: &WhichWork,
 ) -> Result<v1::ExplainResponse, Refusal> {
-    let works = which.find(image)?;
-    let explained = explain(image, now, &works);
-    let whole = works.first().filter(|_| which.is_all());
-    let (waiting, first_waiting) = whole.map_or((0, None), |work| waiting(image, work.collection()));
+    let items = which.find(image)?;
+    let explained = explain(image, now, &items);
+    let whole_collection = items.first().filter(|_| which.is_all());
+    let (waiting, first_waiting) =
+        whole_collection.map_or((0, None), |work| waiting(image, work.collection()));
     Ok(v1::ExplainResponse {
         explanations: explained.into_iter().map(|one| explanation(image, one)).collect(),
         position: position(image),
@@ -82,26 +83,26 @@ pub(crate) fn explained(
     })
 }
 
-/// How many segments and index tasks of a collection nobody holds, and the first of them. It goes through what waits in the whole cluster,
-/// and not through all that there is.
+/// Counts a collection's unassigned segments and index tasks, and returns the first. Scans the unassigned
+/// work of the whole cluster, but no assigned work.
 fn waiting(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
     let kinds = [WorkKind::QuerySegment, WorkKind::IndexTask].into_iter();
     let free = kinds.flat_map(|kind| image.free_works(kind));
-    let mut ours = free
+    let mut in_collection = free
         .map(|(_, work)| work)
         .filter(|work| work.collection() == collection);
-    let first = ours.next();
-    (u64::from(first.is_some()) + ours.count() as u64, first)
+    let first = in_collection.next();
+    (u64::from(first.is_some()) + in_collection.count() as u64, first)
 }
 
 impl Read for v1::ListWorkersRequest {
-    type Answer = v1::ListWorkersResponse;
+    type Response = v1::ListWorkersResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let list = |page: &_| image.list_workers(page);
         let (workers, next_token) = page::read(self.page.as_ref(), list, |row| worker(image, row))?;
         Ok(v1::ListWorkersResponse {
@@ -112,7 +113,7 @@ impl Read for v1::ListWorkersRequest {
     }
 }
 
-/// A worker, and a page of what it was given.
+/// Describes a worker, with one page of its assignments.
 pub(crate) fn described(
     image: &Image,
     id: WorkerId,
@@ -120,7 +121,7 @@ pub(crate) fn described(
 ) -> Result<v1::DescribeWorkerResponse, Refusal> {
     let state = image.worker(id).ok_or(Refusal::WorkerNotFound { id })?;
     let session = state.session.and_then(|session| image.session(session));
-    // Epochs begin at 1: nothing is held under the epoch of a worker that is gone.
+    // A worker that is gone holds nothing, so use an epoch that no assignment can match.
     let epoch = session.map_or(Epoch(u64::MAX), |session| session.epoch);
     let list = |page: &_| image.list_assignments(id, page);
     let (assignments, next_token) = page::read(page, list, |row| assignment(row, epoch))?;

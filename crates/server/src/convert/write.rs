@@ -1,6 +1,6 @@
-//! The writes: from a request to the command that is proposed, and from the reply to the answer.
+//! The [`Write`] trait, which converts a request to a command and the state machine's reply to a response.
 //!
-//! Promises: one table for all of them, so that a write by itself and the same write in a stream cannot differ.
+//! Unary and streamed writes use the same implementations, so they cannot behave differently.
 
 use quorate_api::v1;
 use quorate_replica::machine::{self, Command, Reply, RequestId};
@@ -9,27 +9,27 @@ use quorate_types::ClientId;
 use super::catalog::{consistency_level, shard};
 use super::{Malformed, description, keys, name, properties, schema};
 
-/// What is proposed for a request.
+/// A command to propose, with the client's request id if it sent one.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Proposal {
     pub(crate) command: Command,
     pub(crate) request: Option<RequestId>,
 }
 
-/// A request that changes something.
+/// A request that changes the state.
 pub(crate) trait Write: Sized + Send + 'static {
-    /// What it is answered with.
-    type Answer: Send + 'static;
+    /// The response message.
+    type Response: Send + 'static;
 
-    /// Checks the request.
+    /// Validates the request and converts it to a proposal.
     fn proposal(self) -> Result<Proposal, Malformed>;
 
-    /// The reply in the answer's words; `None` when it answers another write, which can only be when the client used the
-    /// number of that one again.
-    fn answer(reply: Reply) -> Option<Self::Answer>;
+    /// Converts the reply to the response. Returns `None` for the reply of another kind of write, which
+    /// happens only if the client reused a sequence number.
+    fn response(reply: Reply) -> Option<Self::Response>;
 }
 
-/// Checks a request id: absent, or complete. The floor is the machine's to judge.
+/// Validates a request id, which must be absent or complete. The state machine checks its floor.
 pub(super) fn request_id(request: Option<v1::RequestId>) -> Result<Option<RequestId>, Malformed> {
     let Some(v1::RequestId {
         client_id,
@@ -53,14 +53,14 @@ pub(super) fn request_id(request: Option<v1::RequestId>) -> Result<Option<Reques
     }))
 }
 
-/// Checks the id of a client.
+/// Validates a client id.
 fn client_id(bytes: &[u8]) -> Result<ClientId, Malformed> {
     let wrong = || Malformed::new("client_id", format!("has {} bytes; it must have 16", bytes.len()));
     ClientId::from_bytes(bytes).ok_or_else(wrong)
 }
 
 impl Write for v1::RegisterRequest {
-    type Answer = v1::RegisterResponse;
+    type Response = v1::RegisterResponse;
 
     fn proposal(self) -> Result<Proposal, Malformed> {
         let client = client_id(&self.client_id)?;
@@ -70,7 +70,7 @@ impl Write for v1::RegisterRequest {
         })
     }
 
-    fn answer(reply: Reply) -> Option<Self::Answer> {
+    fn response(reply: Reply) -> Option<Self::Response> {
         use quorate_types::limits::{CLIENT_ANSWERS_MAX, CLIENT_IDLE_MS};
         let Reply::ClientRegistered = reply else {
             return None;
@@ -83,12 +83,13 @@ impl Write for v1::RegisterRequest {
     }
 }
 
-/// One line for each write with a request id: the fields of its command, then its reply and its answer.
+/// Implements `Write` for writes with a request id. Each entry gives the command's fields, then the expected
+/// reply and the response's fields.
 macro_rules! writes {
-    ($($request:ident -> $answer:ident as $command:ident($this:ident) $fields:tt, $reply:pat => $shown:tt;)*) => {
+    ($($request:ident -> $response:ident as $command:ident($this:ident) $fields:tt, $reply:pat => $response_fields:tt;)*) => {
         $(
             impl Write for v1::$request {
-                type Answer = v1::$answer;
+                type Response = v1::$response;
 
                 fn proposal(self) -> Result<Proposal, Malformed> {
                     let $this = self;
@@ -97,9 +98,9 @@ macro_rules! writes {
                     Ok(Proposal { command, request })
                 }
 
-                fn answer(reply: Reply) -> Option<Self::Answer> {
+                fn response(reply: Reply) -> Option<Self::Response> {
                     match reply {
-                        $reply => Some(v1::$answer $shown),
+                        $reply => Some(v1::$response $response_fields),
                         _ => None,
                     }
                 }
@@ -193,22 +194,22 @@ writes! {
     }, Reply::IdsAllocated { first, count } => { first, count };
 }
 
-/// A write of a stream, checked, and how its reply is worded.
+/// A validated write from a stream, with the function that converts its reply.
 pub(crate) struct Streamed {
     pub(crate) proposal: Proposal,
-    pub(crate) word: fn(Reply) -> Option<v1::write_response::Answer>,
+    pub(crate) to_response: fn(Reply) -> Option<v1::write_response::Answer>,
 }
 
 macro_rules! streamed {
     ($($field:literal $variant:ident $path:literal $request:ident $response:ident;)*) => {
-        /// Checks a write of a stream.
+        /// Validates a write from a stream.
         pub(crate) fn streamed(write: v1::write_request::Write) -> Result<Streamed, Malformed> {
             use v1::write_request::Write as Wrapped;
             use v1::write_response::Answer;
             match write {
                 $(Wrapped::$variant(write) => Ok(Streamed {
                     proposal: write.proposal().map_err(|malformed| malformed.under($field))?,
-                    word: |reply| <v1::$request as Write>::answer(reply).map(Answer::$variant),
+                    to_response: |reply| <v1::$request as Write>::response(reply).map(Answer::$variant),
                 }),)*
             }
         }
@@ -239,14 +240,14 @@ mod tests {
 
     #[test]
     fn a_request_id_is_absent_or_complete() {
-        let whole = RequestId {
+        let complete = RequestId {
             client: ClientId(0x0707_0707_0707_0707_0707_0707_0707_0707),
             sequence: 4,
             floor: 3,
         };
         let cases = [
             ("none", None, Ok(None)),
-            ("a whole one", id(vec![7; 16], 4), Ok(Some(whole))),
+            ("complete", id(vec![7; 16], 4), Ok(Some(complete))),
             (
                 "no client",
                 id(vec![], 4),
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_becomes_its_command_word_for_word() {
+    fn request_converts_to_its_command() {
         let request = v1::CreateCollectionRequest {
             request: id(vec![1; 16], 2),
             database: n("db"),
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_write_names_the_field() {
+    fn malformed_write_names_the_field() {
         use v1::write_request::Write as Wrapped;
         let long = "x".repeat(256);
         let cases: Vec<(Wrapped, &str)> = vec![
@@ -391,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_become_answers_and_none_that_of_another_write() {
+    fn reply_converts_only_to_the_response_of_its_own_write() {
         let shards = vec![Shard {
             virtual_channel: n("p_9v0"),
             physical_channel: n("p"),
@@ -400,25 +401,25 @@ mod tests {
             id: CollectionId(9),
             shards,
         };
-        let answer = v1::CreateCollectionRequest::answer(created.clone()).expect("its answer");
-        assert_eq!((answer.collection_id, answer.shards.len()), (9, 1));
-        assert!(v1::CreateDatabaseRequest::answer(created).is_none());
+        let response = v1::CreateCollectionRequest::response(created.clone()).expect("a matching reply");
+        assert_eq!((response.collection_id, response.shards.len()), (9, 1));
+        assert!(v1::CreateDatabaseRequest::response(created).is_none());
 
         let created = Reply::DatabaseCreated { id: DatabaseId(3) };
-        let answer = v1::CreateDatabaseRequest::answer(created.clone());
-        assert_eq!(answer, Some(v1::CreateDatabaseResponse { database_id: 3 }));
+        let response = v1::CreateDatabaseRequest::response(created.clone());
+        assert_eq!(response, Some(v1::CreateDatabaseResponse { database_id: 3 }));
         let write = v1::write_request::Write::CreateDatabase(v1::CreateDatabaseRequest::default());
-        let word = streamed(write).expect("well-formed").word;
+        let to_response = streamed(write).expect("well-formed").to_response;
         let want = v1::CreateDatabaseResponse { database_id: 3 };
         assert_eq!(
-            word(created),
+            to_response(created),
             Some(v1::write_response::Answer::CreateDatabase(want))
         );
-        assert_eq!(word(Reply::AliasAltered), None);
+        assert_eq!(to_response(Reply::AliasAltered), None);
 
-        let ids = v1::AllocIdRequest::answer(Reply::IdsAllocated { first: 5, count: 2 });
+        let ids = v1::AllocIdRequest::response(Reply::IdsAllocated { first: 5, count: 2 });
         assert_eq!(ids, Some(v1::AllocIdResponse { first: 5, count: 2 }));
-        let registered = v1::RegisterRequest::answer(Reply::ClientRegistered).expect("its answer");
+        let registered = v1::RegisterRequest::response(Reply::ClientRegistered).expect("a matching reply");
         assert_eq!((registered.answers_max, registered.idle_ms), (1_024, 3_600_000));
     }
 }

@@ -38,7 +38,7 @@ async fn check_health(replica: &Replica, uri: &Uri) -> Result<(), String> {
     read.map_err(|why| format!("RANGE ERROR:{why}"))
 }
 
-/// `/livez` or `/readyz`, or one of their checks, as in `/readyz/linearizable_read`.
+/// Serves `/livez`, `/readyz`, or one of their checks, as in `/readyz/linearizable_read`.
 pub(super) async fn probe(replica: &Replica, uri: &Uri) -> (StatusCode, String) {
     let mut path = uri.path().splitn(3, '/').skip(1);
     let checks: &[&str] = match path.next() {
@@ -112,6 +112,11 @@ async fn linearizable_read(replica: &Replica) -> Result<(), String> {
 
 fn parameters(uri: &Uri) -> impl Iterator<Item = &str> {
     uri.query().unwrap_or_default().split('&')
+}
+
+/// Whether the request uses etcd's `exclude` or `verbose`.
+pub(super) fn has_probe_parameters(uri: &Uri) -> bool {
+    parameters(uri).any(|parameter| parameter.starts_with("exclude=") || parameter.starts_with("verbose"))
 }
 
 fn is_excluded(uri: &Uri, name: &str) -> bool {

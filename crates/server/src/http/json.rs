@@ -1,11 +1,10 @@
-//! `/status.json`: what a replica knows of itself, for scripts. Names are those of `Cluster.Status`, numbers are numbers,
-//! and what is not known is null.
+//! `/status.json`: a replica's status, for scripts. Field names match `Cluster.Status`, numbers are JSON
+//! numbers, and unknown values are null.
 
 use quorate_replica::{LeaderChange, Readiness, Status, chain};
 use quorate_types::Index;
 use serde_json::{Value, json};
 
-/// See the module.
 pub(super) fn status(status: &Status, readiness: &Readiness) -> Value {
     let index = |index: Option<Index>| index.map(|index| index.0);
     let leader = status.leadership.leader.as_ref().map(|leader| {

@@ -1,6 +1,7 @@
 //! Everything that is not gRPC: probes, metrics, the console and etcd's JSON gateway. See docs/monitoring.md.
 //!
-//! The HTTP port is read-only: it reads no bodies, and bounds the size and time of heads and the life of connections.
+//! The HTTP port is read-only. It reads no request bodies, and limits the size of headers, the time to send
+//! them, and the lifetime of connections.
 
 mod console;
 mod etcd;
@@ -11,8 +12,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::http::{StatusCode, Uri};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper::server::conn::http1;
@@ -26,11 +27,10 @@ use tokio_util::sync::CancellationToken;
 use crate::console::Console;
 use crate::environment::Environment;
 use crate::limits::{HTTP_CONNECTION_LIFE_MAX, HTTP_HEAD_BYTES_MAX, HTTP_HEAD_TIMEOUT};
-use crate::metrics::{self, MeteredRoutes};
+use crate::metrics::{self, Format, MeteredRoutes};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
-const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The routers of the two ports.
 pub(crate) struct Routers {
@@ -69,8 +69,10 @@ pub(crate) fn routers(
         .with_state(replica.clone());
     let http_port: Router = Router::new()
         .route("/livez", get(livez))
-        .route("/healthz", get(livez))
+        .route("/livez/{check}", get(probe))
+        .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
+        .route("/readyz/{check}", get(probe))
         .route("/status.json", get(status_json))
         .with_state(replica);
     let client_port = client_port.merge(both.clone()).merge(gateway);
@@ -79,36 +81,43 @@ pub(crate) fn routers(
         http_port: http_port
             .merge(both)
             .merge(console::router(console))
-            .fallback(nothing_here),
+            .fallback(not_on_http_port),
     }
 }
 
-/// Serves one connection until its end, the end of its life, or `cut`.
-pub(crate) async fn serve(stream: Stream, pages: Router, cut: CancellationToken) {
+/// Serves one connection until it closes, reaches its maximum lifetime, or `abort` is cancelled.
+pub(crate) async fn serve(stream: Stream, router: Router, abort: CancellationToken) {
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(HTTP_HEAD_TIMEOUT)
         .max_buf_size(HTTP_HEAD_BYTES_MAX)
         .auto_date_header(false);
-    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(pages));
+    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
     tokio::select! {
         served = connection => if let Err(error) = served {
             tracing::debug!(%error, "a connection to the HTTP port broke");
         },
         () = sleep(HTTP_CONNECTION_LIFE_MAX) => {}
-        () = cut.cancelled() => {}
+        () = abort.cancelled() => {}
     }
 }
 
-fn answer(code: StatusCode, content_type: &'static str, body: String) -> Response {
+fn respond(code: StatusCode, content_type: &'static str, body: String) -> Response {
     let headers = [(CONTENT_TYPE, content_type), (CACHE_CONTROL, "no-store")];
     (code, headers, body).into_response()
 }
 
-async fn livez(State(replica): State<Replica>) -> Response {
+async fn livez(replica: State<Replica>, uri: Uri) -> Response {
+    match etcd::has_probe_parameters(&uri) {
+        true => probe(replica, uri).await,
+        false => healthz(replica).await,
+    }
+}
+
+async fn healthz(State(replica): State<Replica>) -> Response {
     let (code, body) = liveness(replica.fault().borrow().as_ref());
-    answer(code, TEXT, body)
+    respond(code, TEXT, body)
 }
 
 fn liveness(fault: Option<&Arc<Fault>>) -> (StatusCode, String) {
@@ -121,49 +130,54 @@ fn liveness(fault: Option<&Arc<Fault>>) -> (StatusCode, String) {
     }
 }
 
-async fn readyz(State(replica): State<Replica>) -> Response {
+async fn readyz(replica: State<Replica>, uri: Uri) -> Response {
+    if etcd::has_probe_parameters(&uri) {
+        return probe(replica, uri).await;
+    }
     match replica.readiness() {
-        Readiness::Ready => answer(StatusCode::OK, TEXT, "ok\n".to_owned()),
-        Readiness::NotReady { why } => answer(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n")),
+        Readiness::Ready => respond(StatusCode::OK, TEXT, "ok\n".to_owned()),
+        Readiness::NotReady { why } => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{why}\n")),
     }
 }
 
 async fn probe(State(replica): State<Replica>, uri: Uri) -> Response {
     let (code, body) = etcd::probe(&replica, &uri).await;
-    answer(code, TEXT, body)
+    respond(code, TEXT, body)
 }
 
 async fn health(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     let (code, body) = etcd::health(&shared.replica, &uri).await;
-    answer(code, JSON, body)
+    respond(code, JSON, body)
 }
 
 async fn version(State(shared): State<Arc<Shared>>) -> Response {
-    answer(
+    respond(
         StatusCode::OK,
         JSON,
         etcd::version(shared.environment.etcd_version),
     )
 }
 
-async fn metrics_page(State(shared): State<Arc<Shared>>) -> Response {
+async fn metrics_page(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
+    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    let format = accept.map_or(Format::OpenMetrics, Format::negotiate);
     let text = metrics::text(&shared.replica, &shared.routes, &shared.environment);
-    answer(StatusCode::OK, OPENMETRICS, text)
+    respond(StatusCode::OK, format.content_type(), format.convert(text))
 }
 
 async fn status_json(State(replica): State<Replica>) -> Response {
     let body = format!("{:#}\n", json::status(&replica.status(), &replica.readiness()));
-    answer(StatusCode::OK, JSON, body)
+    respond(StatusCode::OK, JSON, body)
 }
 
-async fn nothing_here() -> Response {
+async fn not_on_http_port() -> Response {
     let body = "not found; see /livez, /readyz, /metrics, /status.json and /\n";
-    answer(StatusCode::NOT_FOUND, TEXT, body.to_owned())
+    respond(StatusCode::NOT_FOUND, TEXT, body.to_owned())
 }
 
 async fn not_on_client_port() -> Response {
     let body = "not found; see /version, /health, /livez, /readyz, /metrics and /v3/\n";
-    answer(StatusCode::NOT_FOUND, TEXT, body.to_owned())
+    respond(StatusCode::NOT_FOUND, TEXT, body.to_owned())
 }
 
 #[cfg(test)]

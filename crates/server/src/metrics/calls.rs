@@ -1,4 +1,5 @@
-//! Counts gRPC calls by method and status code, and times the unary ones. Calls through the JSON gateway count too.
+//! Counts gRPC calls by method and status code, and times the unary ones. Calls through the JSON gateway
+//! count too.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -50,7 +51,7 @@ const BLOCKING: [&str; 3] = [
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Totals {
     pub(super) started: u64,
-    /// By status code.
+    /// Indexed by status code.
     pub(super) handled: [u64; CODES.len()],
     /// Empty for a streaming method.
     pub(super) latency: Histogram,
@@ -75,7 +76,7 @@ impl Method {
 #[derive(Clone)]
 pub(crate) struct MeteredRoutes {
     routes: Routes,
-    /// By path. Other paths are not counted, so a client cannot add series.
+    /// Keyed by path. Other paths are not counted, so a client cannot add series.
     methods: Arc<HashMap<String, Arc<Method>>>,
 }
 

@@ -1,9 +1,9 @@
 //! The metrics that etcd's alerts and dashboard use, under etcd's names, where Quorate has a true equivalent.
 
 use quorate_replica::{Role, Status};
-use quorate_types::Histogram;
+use quorate_types::{Histogram, NodeId};
 
-use super::family::Family;
+use super::family::{Family, Value};
 
 type Make = fn(&'static str, &'static str, f64) -> Family;
 
@@ -22,6 +22,9 @@ const ALIASES: &[(Make, &str, &str, &[&str])] = &[
     (Family::gauge, "etcd_server_quota_backend_bytes", "Same as quorate_kv_quota_bytes", &["quorate_kv_quota_bytes"]),
     (Family::gauge, "etcd_mvcc_db_total_size_in_bytes", "Same as quorate_kv_bytes", &["quorate_kv_bytes"]),
     (Family::gauge, "etcd_mvcc_db_total_size_in_use_in_bytes", "Same as quorate_kv_bytes", &["quorate_kv_bytes"]),
+    (Family::counter, "etcd_mvcc_put", "Same as quorate_kv_puts_total", &["quorate_kv_puts_total"]),
+    (Family::counter, "etcd_server_slow_apply", "Same as quorate_slow_applies_total", &["quorate_slow_applies_total"]),
+    (Family::gauge, "etcd_debugging_mvcc_watcher_total", "Same as quorate_kv_watches", &["quorate_kv_watches"]),
     (Family::gauge, "etcd_debugging_mvcc_keys_total", "Same as quorate_kv_keys", &["quorate_kv_keys"]),
     (Family::gauge, "etcd_debugging_mvcc_current_revision", "Same as quorate_kv_revision", &["quorate_kv_revision"]),
     (Family::gauge, "etcd_debugging_mvcc_compact_revision", "Same as quorate_kv_compacted_revision", &["quorate_kv_compacted_revision"]),
@@ -36,6 +39,16 @@ pub(super) fn families(texts: [&str; 2], status: &Status, version: &str, flushes
             "server_version",
             version.to_owned(),
         ),
+        Family::info(
+            "etcd_cluster_version",
+            "Always 1; the label is the major and minor part of that version",
+            "cluster_version",
+            version
+                .rsplit_once('.')
+                .map_or(version, |(minor, _)| minor)
+                .to_owned(),
+        ),
+        active_peers(status),
         Family::gauge(
             "etcd_server_is_learner",
             "1 if this replica is a learner, otherwise 0",
@@ -57,6 +70,19 @@ pub(super) fn families(texts: [&str; 2], status: &Status, version: &str, flushes
         families.extend(values.reduce(|a, b| a + b).map(|sum| make(name, help, sum)));
     }
     families
+}
+
+fn active_peers(status: &Status) -> Family {
+    let id = |node: NodeId| format!("{:x}", node.0);
+    let samples = status.peers.iter().filter_map(|peer| {
+        let labels = vec![("Local", id(status.node?)), ("Remote", id(peer.node))];
+        Some((labels, Value::Gauge(f64::from(peer.linked))))
+    });
+    Family {
+        name: "etcd_network_active_peers",
+        help: "Same as quorate_peer_linked; the labels are member IDs in hexadecimal",
+        samples: samples.collect(),
+    }
 }
 
 /// The value of a line that is a sample of `series`.

@@ -1,9 +1,11 @@
-//! The `/metrics` page: the replica's own metrics, plus those of gRPC calls, the process and the etcd keyspace.
+//! The `/metrics` page: the replica's own metrics, plus those of gRPC calls, the process and the etcd
+//! keyspace.
 #![allow(clippy::cast_precision_loss, reason = "metrics are doubles")]
 
 mod calls;
 mod etcd;
 mod family;
+mod format;
 mod process;
 mod roles;
 
@@ -13,6 +15,7 @@ use quorate_types::Histogram;
 use crate::environment::Environment;
 pub(crate) use calls::MeteredRoutes;
 use family::{Family, Value};
+pub(crate) use format::Format;
 
 /// The whole page, in the OpenMetrics text format.
 pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Environment) -> String {
@@ -21,11 +24,11 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
         environment.etcd_version,
         (environment.flush_times)(),
     );
-    let mut families = of_replica(replica, &status, flushes);
+    let mut families = replica_families(replica, &status, flushes);
     if let Ok(image) = replica.stale_image() {
         families.extend(roles::families(&image, environment.clients_authenticate));
     }
-    families.extend(of_calls(routes));
+    families.extend(call_families(routes));
     families.extend(process::families());
     let (first, last) = (family::text(families), replica.metrics_text());
     let aliases = family::text(etcd::families([&first, &last], &status, etcd_version, flushes));
@@ -33,7 +36,7 @@ pub(crate) fn text(replica: &Replica, routes: &MeteredRoutes, environment: &Envi
     [first, aliases, last].concat()
 }
 
-fn of_replica(replica: &Replica, status: &Status, flushes: Histogram) -> Vec<Family> {
+fn replica_families(replica: &Replica, status: &Status, flushes: Histogram) -> Vec<Family> {
     let help = "Always 1; the label is the version of this replica";
     let mut families = vec![
         Family::info("quorate_build_info", help, "version", status.version.clone()),
@@ -73,7 +76,7 @@ fn of_replica(replica: &Replica, status: &Status, flushes: Histogram) -> Vec<Fam
 }
 
 /// The names and labels are those of gRPC servers in Go, such as etcd. A method appears with its first call.
-fn of_calls(routes: &MeteredRoutes) -> [Family; 5] {
+fn call_families(routes: &MeteredRoutes) -> [Family; 5] {
     let (mut started, mut handled, mut latency) = (Vec::new(), Vec::new(), Vec::new());
     let (mut received_bytes, mut sent_bytes) = (0, 0);
     for method in routes.methods() {
@@ -86,7 +89,7 @@ fn of_calls(routes: &MeteredRoutes) -> [Family; 5] {
             ("grpc_service", method.service.clone()),
             ("grpc_type", method.kind.to_owned()),
         ];
-        // Zeros too: `rate` would miss the first errors of a series that begins with them.
+        // Report zero counts too: `rate` would miss the first errors of a series that appears with them.
         for (code, count) in calls::CODES.into_iter().zip(totals.handled) {
             let labels = [vec![("grpc_code", code.to_owned())], labels.clone()].concat();
             handled.push((labels, Value::Counter(count as f64)));

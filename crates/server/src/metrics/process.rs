@@ -9,7 +9,7 @@ use super::family::Family;
 /// `USER_HZ`, which is the same on every architecture that Quorate runs on.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Leaves out what cannot be read.
+/// Omits the metrics that cannot be read.
 pub(super) fn families() -> Vec<Family> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));

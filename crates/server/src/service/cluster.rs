@@ -1,9 +1,9 @@
-//! `Cluster`: the group of replicas itself.
+//! The `Cluster` service: topology, status and leadership transfer.
 //!
-//! Promises of the topology stream: a change of members is pushed the moment this replica knows of it, and so is a new leader while
-//! few are listening; a crowd is told later, one after the other. That nobody leads is told when it lasts.
-//! A reader that is slow gets the newest state and skips what it missed, so nothing queues up. The stream ends when the replica is about to
-//! stop, which tells clients to go on elsewhere.
+//! The topology stream sends a membership change as soon as this replica learns of it. It sends a new leader
+//! at once if there are few listeners; with many, the updates are delayed and staggered. The absence of a
+//! leader is reported only if it lasts. A slow reader skips to the newest state, so nothing queues up. The
+//! stream ends when the replica is about to stop, which tells clients to move to another one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,42 +18,48 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Messages};
+use super::{Messages, RpcResult};
 use crate::convert::cluster::{self, Group};
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::{deadline, status};
 
-/// Below the five seconds that `cluster.proto` promises, so that the way is covered.
+/// Less than the five seconds that `cluster.proto` promises, to allow for transit time.
 const REPEAT_EVERY: Duration = Duration::from_secs(4);
-/// How long a change of leader may take before listeners are told what there is to tell. A group that lost its leader has another one within
-/// milliseconds, mostly: to tell thousands of clients first that nobody leads takes the time from the election that they wait for, and they have seen
-/// their connection to the leader break.
-const SETTLES_WITHIN: Duration = Duration::from_millis(100);
-/// More streams than these are a crowd: telling them takes longer than an election and a commit, and is work for the replicas that these wait for. So a
-/// crowd hears of a change only when it is settled, and not all at once. Whoever has something to ask does not wait for it: clients ask another
-/// replica, which holds the request through the election or knows the way, or says that it is in a hurry. A few are told at once, which spares them that.
-const CROWD: usize = 16;
-/// Of a crowd one is told after the other, on average, ...
-const TOLD_EVERY: Duration = Duration::from_micros(500);
-/// ... and all of it within this time.
-const TOLD_WITHIN_MAX: Duration = Duration::from_secs(1);
+/// How long to wait for an election to finish before notifying listeners. An election usually takes
+/// milliseconds. Telling thousands of clients first that there is no leader would delay it, and they have
+/// already seen their connection to the leader break.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+/// With more streams than this, notifying all of them takes longer than an election and a commit, and
+/// competes with both for CPU. Updates are then sent only after the election has settled, and staggered. This
+/// does not delay a client with a pending request: it tries another replica, which holds or redirects the
+/// request, or it sets `hurried`. With fewer streams, an immediate update saves clients that step.
+const STAGGER_ABOVE_LISTENERS: usize = 16;
+/// The average interval between staggered updates.
+const STAGGER_INTERVAL: Duration = Duration::from_micros(500);
+/// The maximum time over which updates are staggered.
+const STAGGER_WINDOW_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster {
-    pub(super) led: Led,
+    pub(super) context: ServiceContext,
     pub(super) ending: CancellationToken,
-    /// Each open topology stream holds one more of it.
+    /// Each open topology stream holds a clone, so the reference count counts the listeners.
     pub(super) listeners: Arc<()>,
-    /// What [`settle`] sends.
+    /// The output of [`publish_settled_leader`].
     pub(super) settled: watch::Receiver<Leadership>,
 }
 
-/// Sends on who leads once that is settled, until `stop`. A crowd listens to this: an election has several steps, and each would wake thousands
-/// of streams while the group, and whoever waits for its first answers, need the processor.
-pub(crate) async fn settle(replica: Replica, settled: watch::Sender<Leadership>, stop: CancellationToken) {
+/// Republishes leadership changes after [`SETTLE_TIME`], until `stop` is cancelled. Staggered streams watch
+/// this channel. An election has several steps, and each would otherwise wake thousands of streams while the
+/// election and the first requests need the CPU.
+pub(crate) async fn publish_settled_leader(
+    replica: Replica,
+    settled: watch::Sender<Leadership>,
+    stop: CancellationToken,
+) {
     let mut leadership = replica.leadership();
     let settling = async {
         while leadership.changed().await.is_ok() {
-            sleep(SETTLES_WITHIN).await;
+            sleep(SETTLE_TIME).await;
             settled.send_replace(leadership.borrow_and_update().clone());
         }
     };
@@ -70,16 +76,16 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn watch_topology(
         &self,
         request: Request<v1::WatchTopologyRequest>,
-    ) -> Answer<Self::WatchTopologyStream> {
+    ) -> RpcResult<Self::WatchTopologyStream> {
         if self.ending.is_cancelled() {
             return Err(status::unavailable(&Unavailable::Stopped));
         }
         let listeners = Arc::clone(&self.listeners);
         let mut settled = self.settled.clone();
-        // The first message has what was sent until now.
+        // The first message covers everything published so far.
         settled.mark_unchanged();
         let watch = TopologyWatch::new(
-            self.led.replica().clone(),
+            self.context.replica().clone(),
             self.ending.clone(),
             listeners,
             settled,
@@ -91,7 +97,7 @@ impl v1::cluster_server::Cluster for Cluster {
         });
         let mut response = Response::<Self::WatchTopologyStream>::new(Box::pin(messages));
         // For clients whose DNS still returns the old address of a member.
-        for (address, ip) in self.led.replica().client_ips() {
+        for (address, ip) in self.context.replica().client_ips() {
             if let Ok(value) = format!("{address}={ip}").parse() {
                 response.metadata_mut().append("quorate-member-ip", value);
             }
@@ -99,20 +105,20 @@ impl v1::cluster_server::Cluster for Cluster {
         Ok(response)
     }
 
-    async fn status(&self, _: Request<v1::StatusRequest>) -> Answer<v1::StatusResponse> {
-        Ok(Response::new(cluster::status(&self.led.replica().status())))
+    async fn status(&self, _: Request<v1::StatusRequest>) -> RpcResult<v1::StatusResponse> {
+        Ok(Response::new(cluster::status(&self.context.replica().status())))
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<v1::TransferLeadershipRequest>,
-    ) -> Answer<v1::TransferLeadershipResponse> {
+    ) -> RpcResult<v1::TransferLeadershipResponse> {
         let deadline = deadline::of(request.metadata());
-        self.led.require_root(request.metadata(), deadline).await?;
+        self.context.require_root(request.metadata(), deadline).await?;
         let to = cluster::successor(request.get_ref());
-        self.led.here()?;
-        let now = self.led.replica().hand_over(to, deadline).await;
-        let now = now.map_err(|error| status::transfer(error, &self.led.leadership()))?;
+        self.context.check_leader()?;
+        let now = self.context.replica().hand_over(to, deadline).await;
+        let now = now.map_err(|error| status::transfer(error, &self.context.leadership()))?;
         let leader = status::leader(&now);
         Ok(Response::new(v1::TransferLeadershipResponse { leader }))
     }
@@ -123,14 +129,14 @@ struct TopologyWatch {
     replica: Replica,
     ending: CancellationToken,
     listeners: Arc<()>,
-    /// It is told at once even in a crowd.
+    /// The client asked for immediate updates, however many listeners there are.
     hurried: bool,
     leadership: watch::Receiver<Leadership>,
     settled: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<Member>>,
     group: Group,
-    told: Leadership,
-    /// When the next message is due; `None` for at once.
+    last_sent: Leadership,
+    /// When the next message is due. `None` means immediately.
     due: Option<Instant>,
 }
 
@@ -152,17 +158,17 @@ impl TopologyWatch {
             settled,
             members,
             group: Group::default(),
-            told: Leadership::default(),
+            last_sent: Leadership::default(),
             due: None,
         }
     }
 
     async fn next(&mut self) -> Option<v1::Topology> {
-        let regroup = loop {
+        let reload_members = loop {
             let Some(due) = self.due else { break true };
             let listeners = Arc::strong_count(&self.listeners);
-            let crowd = (listeners > CROWD && !self.hurried).then_some(listeners);
-            let leadership = match crowd {
+            let staggered = (listeners > STAGGER_ABOVE_LISTENERS && !self.hurried).then_some(listeners);
+            let leadership = match staggered {
                 Some(_) => &mut self.settled,
                 None => &mut self.leadership,
             };
@@ -171,8 +177,8 @@ impl TopologyWatch {
                 () = self.ending.cancelled() => return None,
                 changed = leadership.changed() => {
                     changed.ok()?;
-                    self.until_told(crowd, due).await?;
-                    if self.has_news() {
+                    self.wait_to_send(staggered, due).await?;
+                    if self.has_changed() {
                         break false;
                     }
                 }
@@ -180,27 +186,29 @@ impl TopologyWatch {
                 () = sleep_until(due) => break false,
             }
         };
-        // Everything else does without: gathering a status costs more than all the rest here, for each of thousands of clients. Not so
-        // while the replica has not taken its place in the group: its members can be published a moment before that, and a stream
-        // that was opened then would name no cluster, and clients would ignore it, until the next repetition.
-        if regroup || !self.group.is_known() {
+        // Reload only when necessary: building a status is the most expensive step here, and thousands of
+        // streams run it. Keep reloading until the replica has joined, though. Its members can be published
+        // just before its cluster id, and clients ignore a topology without one.
+        if reload_members || !self.group.is_known() {
             self.members.mark_unchanged();
             self.group = Group::of(&self.replica.status());
         }
         self.due = Some(Instant::now() + REPEAT_EVERY);
-        self.told = self.leadership.borrow_and_update().clone();
-        Some(self.group.topology(&self.told))
+        self.last_sent = self.leadership.borrow_and_update().clone();
+        Some(self.group.topology(&self.last_sent))
     }
 
-    /// Waits until it is time to tell who leads, or something at all; `None` when the replica is about to stop.
-    async fn until_told(&mut self, crowd: Option<usize>, due: Instant) -> Option<()> {
+    /// Waits until a leadership change should be sent, or the periodic message is due. Returns `None` if the
+    /// replica is about to stop.
+    async fn wait_to_send(&mut self, staggered: Option<usize>, due: Instant) -> Option<()> {
         let waiting = async {
-            match crowd {
-                Some(listeners) => sleep(told_within(listeners).mul_f64(entropy::random_fraction())).await,
+            match staggered {
+                Some(listeners) => sleep(stagger_window(listeners).mul_f64(entropy::random_fraction())).await,
                 None => {
-                    let is_led = |now: &Leadership| now.leader.is_some();
-                    // An error means that it takes longer, or that the replica is gone: the next change says so.
-                    drop(timeout(SETTLES_WITHIN, self.leadership.wait_for(is_led)).await);
+                    let has_leader = |now: &Leadership| now.leader.is_some();
+                    // Ignore the result: if the election takes longer or the replica is gone, the next change
+                    // shows it.
+                    drop(timeout(SETTLE_TIME, self.leadership.wait_for(has_leader)).await);
                 }
             }
         };
@@ -212,17 +220,18 @@ impl TopologyWatch {
         }
     }
 
-    /// A leader that begins to serve is the same leader.
-    fn has_news(&self) -> bool {
+    /// Whether the term or the leader differs from the last message. A leader that starts serving is not a
+    /// change.
+    fn has_changed(&self) -> bool {
         let now = self.leadership.borrow();
-        (now.term, &now.leader) != (self.told.term, &self.told.leader)
+        (now.term, &now.leader) != (self.last_sent.term, &self.last_sent.leader)
     }
 }
 
-/// In what time a crowd is told.
-fn told_within(listeners: usize) -> Duration {
+/// The time over which updates to this many listeners are spread.
+fn stagger_window(listeners: usize) -> Duration {
     let listeners = u32::try_from(listeners).unwrap_or(u32::MAX);
-    TOLD_WITHIN_MAX.min(TOLD_EVERY * listeners)
+    STAGGER_WINDOW_MAX.min(STAGGER_INTERVAL * listeners)
 }
 
 #[cfg(test)]
@@ -230,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_larger_crowd_is_told_in_more_time_up_to_a_second() {
+    fn stagger_window_grows_with_listeners_up_to_a_second() {
         let cases = [
             (17, 8),
             (200, 100),
@@ -240,7 +249,7 @@ mod tests {
         ];
         for (listeners, want_ms) in cases {
             assert_eq!(
-                told_within(listeners).as_millis(),
+                stagger_window(listeners).as_millis(),
                 want_ms,
                 "{listeners} listeners"
             );

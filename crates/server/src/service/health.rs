@@ -1,7 +1,7 @@
-//! gRPC health: a service is `SERVING` while the replica is ready, which is what `/readyz` says.
+//! gRPC health checking. A service is `SERVING` while the replica is ready, as in `/readyz`.
 //!
-//! Promises: a check is answered from the replica's readiness at that moment. Left out on purpose: liveness. A replica that
-//! is not ready must not be restarted for it; see `/livez`.
+//! This is not a liveness check: a replica must not be restarted just because it is not ready. Use `/livez`
+//! for that.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use super::{Answer, Messages};
+use super::{Messages, RpcResult};
 
-/// Readiness is not announced, so a watch looks this often. Nothing on the failover path hangs on it.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Readiness has no change notification, so a watch polls it. Failover does not depend on this interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The services that can be asked for; an empty name stands for all.
+/// The service names that a client can check. The empty name stands for the whole server.
 const SERVICES: [&str; 27] = [
     "",
     "etcdserverpb.Auth",
@@ -51,10 +51,10 @@ const SERVICES: [&str; 27] = [
 ];
 
 pub(super) fn service(replica: Replica, ending: CancellationToken) -> HealthServer<impl Health> {
-    HealthServer::new(OfReplica { replica, ending })
+    HealthServer::new(ReplicaHealth { replica, ending })
 }
 
-struct OfReplica {
+struct ReplicaHealth {
     replica: Replica,
     ending: CancellationToken,
 }
@@ -66,43 +66,44 @@ fn serving(replica: &Replica) -> ServingStatus {
     }
 }
 
-fn answer(status: ServingStatus) -> HealthCheckResponse {
+fn response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse {
         status: status.into(),
     }
 }
 
 #[tonic::async_trait]
-impl Health for OfReplica {
+impl Health for ReplicaHealth {
     type WatchStream = Messages<HealthCheckResponse>;
 
-    async fn check(&self, request: Request<HealthCheckRequest>) -> Answer<HealthCheckResponse> {
+    async fn check(&self, request: Request<HealthCheckRequest>) -> RpcResult<HealthCheckResponse> {
         if SERVICES.contains(&request.get_ref().service.as_str()) {
-            Ok(Response::new(answer(serving(&self.replica))))
+            Ok(Response::new(response(serving(&self.replica))))
         } else {
             Err(Status::not_found("unknown service"))
         }
     }
 
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> RpcResult<Self::WatchStream> {
         let known = SERVICES.contains(&request.get_ref().service.as_str());
         let (replica, ending) = (self.replica.clone(), self.ending.clone());
-        let told: Option<ServingStatus> = None;
+        let last_sent: Option<ServingStatus> = None;
         let messages = stream::unfold(
-            (replica, ending, told),
-            move |(replica, ending, told)| async move {
+            (replica, ending, last_sent),
+            move |(replica, ending, last_sent)| async move {
                 loop {
-                    // A watch of an unknown service waits for it to appear, as the protocol wants; here none ever does.
+                    // The protocol requires a watch on an unknown service to stay open, although none will
+                    // appear here.
                     let now = if known {
                         serving(&replica)
                     } else {
                         ServingStatus::ServiceUnknown
                     };
-                    if told != Some(now) {
-                        return Some((Ok(answer(now)), (replica, ending, Some(now))));
+                    if last_sent != Some(now) {
+                        return Some((Ok(response(now)), (replica, ending, Some(now))));
                     }
                     tokio::select! {
-                        () = sleep(LOOK_EVERY) => {}
+                        () = sleep(POLL_INTERVAL) => {}
                         () = ending.cancelled() => return None,
                     }
                 }

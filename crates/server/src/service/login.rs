@@ -11,7 +11,8 @@ use tonic::metadata::MetadataMap;
 use crate::auth::Authorizer;
 use crate::{deadline, status};
 
-/// Clients need these to find a replica to log in at, and operators when there is no leader.
+/// Methods that need no login: clients use them to find a replica to log in at, and operators need them when
+/// there is no leader.
 const OPEN: [&str; 2] = ["/quorate.v1.Cluster/Status", "/quorate.v1.Cluster/WatchTopology"];
 
 /// Puts the check in front of all routes, so that a new RPC is covered by default.

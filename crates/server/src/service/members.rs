@@ -1,25 +1,28 @@
-//! `Members` and `PendingMembers`: membership changes.
+//! The `Members` and `PendingMembers` services: membership changes.
 
 use quorate_api::v1;
 use quorate_replica::machine::Command;
 use quorate_types::Member;
 use tonic::{Request, Response, Status};
 
-use super::Answer;
+use super::RpcResult;
 use crate::convert::write::Proposal;
 use crate::convert::{cluster, member};
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::{deadline, status};
 
-pub(super) struct Members(pub(super) Led);
+pub(super) struct Members(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::members_server::Members for Members {
-    async fn change(&self, request: Request<v1::ChangeMembersRequest>) -> Answer<v1::ChangeMembersResponse> {
+    async fn change(
+        &self,
+        request: Request<v1::ChangeMembersRequest>,
+    ) -> RpcResult<v1::ChangeMembersResponse> {
         let deadline = deadline::of(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let change = member::change(request.into_inner()).map_err(status::malformed)?;
-        self.0.here()?;
+        self.0.check_leader()?;
         let changed = tokio::time::timeout_at(deadline, self.0.replica().change_members(change)).await;
         let changed = changed.map_err(|_| status::member_outcome_unknown())?;
         changed.map_err(|error| self.refused(&error))?;
@@ -33,7 +36,7 @@ impl v1::pending_members_server::PendingMembers for Members {
     async fn add(
         &self,
         request: Request<v1::AddPendingMemberRequest>,
-    ) -> Answer<v1::AddPendingMemberResponse> {
+    ) -> RpcResult<v1::AddPendingMemberResponse> {
         let deadline = deadline::of(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let new = member::new_member(request.into_inner()).map_err(status::malformed)?;
@@ -46,7 +49,7 @@ impl v1::pending_members_server::PendingMembers for Members {
                 .map_err(|refusal| status::refused(&refusal))?;
             drop(image);
             self.0
-                .decide(
+                .propose(
                     &Proposal {
                         command,
                         request: None,
@@ -61,7 +64,7 @@ impl v1::pending_members_server::PendingMembers for Members {
     async fn list(
         &self,
         request: Request<v1::ListPendingMembersRequest>,
-    ) -> Answer<v1::ListPendingMembersResponse> {
+    ) -> RpcResult<v1::ListPendingMembersResponse> {
         let deadline = deadline::of(request.metadata());
         self.0.require_root(request.metadata(), deadline).await?;
         let mut pending = self.0.image(deadline).await?.pending_members();

@@ -1,4 +1,5 @@
-//! One file for each service, except those of [`unary`]. A handler checks, converts, calls and maps; what takes more than that has a module of its own.
+//! The gRPC services, one per file, except those in [`unary`]. A handler validates the request, calls the
+//! replica and converts the result; anything more complex has its own module.
 
 mod cluster;
 mod health;
@@ -28,39 +29,39 @@ use tonic::service::Routes;
 use tonic::{Response, Status};
 use tower::util::MapResponseLayer;
 
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::session::attachments::Attachments;
 use crate::status;
 
-pub(crate) use cluster::settle;
+pub(crate) use cluster::publish_settled_leader;
 
-/// What a call ends with.
-type Answer<T> = Result<Response<T>, Status>;
-/// Messages of a stream, until it ends.
+/// The result of a gRPC handler.
+type RpcResult<T> = Result<Response<T>, Status>;
+/// A stream of response messages.
 type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// What the services work with; cheap to clone.
+/// The state that the services share. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Services {
-    pub(crate) led: Led,
+    pub(crate) context: ServiceContext,
     pub(crate) attachments: Arc<Attachments>,
-    /// Streams end: the replica is about to stop, or has stopped by a fault.
+    /// Cancelled when streams must end: the replica is about to stop, or a fault has stopped it.
     pub(crate) ending: CancellationToken,
-    /// Who leads, for a crowd: what [`settle`] sends.
+    /// The output of [`publish_settled_leader`].
     pub(crate) settled: Receiver<Leadership>,
 }
 
 impl Services {
-    /// All services, health and reflection among them, and those of other packages.
-    pub(crate) fn routes(&self, beside: Routes) -> Routes {
+    /// The routes of all services, including health and reflection, merged with `other_routes`.
+    pub(crate) fn routes(&self, other_routes: Routes) -> Routes {
         macro_rules! with_limit {
             ($module:ident::$server:ident($service:expr)) => {
                 v1::$module::$server::new($service).max_decoding_message_size(REQUEST_BYTES_MAX)
             };
         }
-        let (led, ending) = (&self.led, &self.ending);
+        let (context, ending) = (&self.context, &self.ending);
         let sessions = sessions::Sessions {
-            led: led.clone(),
+            context: context.clone(),
             attachments: Arc::clone(&self.attachments),
             ending: ending.clone(),
         };
@@ -68,55 +69,55 @@ impl Services {
             .register_encoded_file_descriptor_set(DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             .build_v1()
-            .expect("the compiled protos are whole");
+            .expect("the compiled protos are valid");
         let mut routes = Routes::builder();
         routes
             .add_service(with_limit!(cluster_server::ClusterServer(cluster::Cluster {
-                led: led.clone(),
+                context: context.clone(),
                 ending: ending.clone(),
                 listeners: Arc::default(),
                 settled: self.settled.clone(),
             })))
-            .add_service(with_limit!(ids_server::IdsServer(ids::Ids(led.clone()))))
+            .add_service(with_limit!(ids_server::IdsServer(ids::Ids(context.clone()))))
             .add_service(with_limit!(members_server::MembersServer(members::Members(
-                led.clone()
+                context.clone()
             ))))
             .add_service(with_limit!(pending_members_server::PendingMembersServer(
-                members::Members(led.clone())
+                members::Members(context.clone())
             )))
             .add_service(with_limit!(roles_server::RolesServer(roles::Roles {
-                led: led.clone(),
+                context: context.clone(),
                 ending: ending.clone(),
             })))
             .add_service(with_limit!(sessions_server::SessionsServer(sessions)))
             .add_service(with_limit!(snapshots_server::SnapshotsServer(
-                snapshots::Snapshots::new(led.clone(), ending.clone())
+                snapshots::Snapshots::new(context.clone(), ending.clone())
             )))
             .add_service(with_limit!(timestamps_server::TimestampsServer(
                 timestamps::Timestamps {
-                    led: led.clone(),
+                    context: context.clone(),
                     ending: ending.clone(),
                 }
             )))
             .add_service(with_limit!(watch_server::WatchServer(watch::Watch {
-                led: led.clone(),
+                context: context.clone(),
                 ending: ending.clone(),
             })))
             .add_service(with_limit!(workers_server::WorkersServer(workers::Workers {
-                led: led.clone(),
+                context: context.clone(),
                 attachments: Arc::clone(&self.attachments),
             })))
             .add_service(with_limit!(writes_server::WritesServer(writes::Writes {
-                led: led.clone(),
+                context: context.clone(),
                 ending: ending.clone(),
             })))
-            .add_service(health::service(led.replica().clone(), ending.clone()))
+            .add_service(health::service(context.replica().clone(), ending.clone()))
             .add_service(reflection);
-        // What tonic answers by itself is explained in the words of the package that was called.
-        let ours = unary::routes(routes.routes().into_axum_router(), led);
-        let ours = ours.layer(MapResponseLayer::new(status::explained::<Body>));
-        let ours = login::protect(ours, led.authorizer());
-        let all = Routes::from(ours.merge(beside.into_axum_router().reset_fallback()));
-        led.authorizer().with_certificate_users(all).prepare()
+        // Add details to tonic's own errors only on these routes; other crates have their own error formats.
+        let router = unary::routes(routes.routes().into_axum_router(), context);
+        let router = router.layer(MapResponseLayer::new(status::add_error_detail::<Body>));
+        let router = login::protect(router, context.authorizer());
+        let all = Routes::from(router.merge(other_routes.into_axum_router().reset_fallback()));
+        context.authorizer().with_certificate_users(all).prepare()
     }
 }

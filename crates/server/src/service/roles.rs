@@ -1,4 +1,4 @@
-//! `Roles`: role elections.
+//! The `Roles` service: role elections.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::Answer;
+use super::RpcResult;
 use crate::convert::role;
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::{deadline, status};
 
 /// `Wait` returns after this long even if nothing has changed.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Roles {
-    pub(super) led: Led,
+    pub(super) context: ServiceContext,
     pub(super) ending: CancellationToken,
 }
 
@@ -26,14 +26,14 @@ impl v1::roles_server::Roles for Roles {
     async fn heartbeat(
         &self,
         request: Request<v1::RoleHeartbeatRequest>,
-    ) -> Answer<v1::RoleHeartbeatResponse> {
+    ) -> RpcResult<v1::RoleHeartbeatResponse> {
         let deadline = deadline::of(request.metadata());
         let command = role::heartbeat(request.into_inner()).map_err(status::malformed)?;
         let status = self.propose(command, deadline).await?;
         Ok(Response::new(role::heartbeat_response(status)))
     }
 
-    async fn wait(&self, request: Request<v1::WaitRoleRequest>) -> Answer<v1::WaitRoleResponse> {
+    async fn wait(&self, request: Request<v1::WaitRoleRequest>) -> RpcResult<v1::WaitRoleResponse> {
         let deadline = deadline::of(request.metadata()).min(Instant::now() + WAIT_MAX);
         let known = request.into_inner();
         let name = role::role_name(known.role).map_err(status::malformed)?;
@@ -42,15 +42,15 @@ impl v1::roles_server::Roles for Roles {
             _ = timeout_at(deadline, roles.changed(&name, known.token, known.stop_requested)) => {
                 Ok(Response::new(v1::WaitRoleResponse {}))
             }
-            () = self.ending.cancelled() => Err(status::stopping(&self.led.leadership())),
+            () = self.ending.cancelled() => Err(status::stopping(&self.context.leadership())),
         }
     }
 
-    async fn list(&self, request: Request<v1::ListRolesRequest>) -> Answer<v1::ListRolesResponse> {
+    async fn list(&self, request: Request<v1::ListRolesRequest>) -> RpcResult<v1::ListRolesResponse> {
         let deadline = deadline::of(request.metadata());
         let name = request.into_inner().role.map(role::role_name).transpose();
         let name = name.map_err(status::malformed)?;
-        let image = self.led.image(deadline).await?;
+        let image = self.context.image(deadline).await?;
         let roles = match name {
             Some(name) => image.role(&name).iter().map(role::info).collect(),
             None => role::list(&image),
@@ -58,13 +58,16 @@ impl v1::roles_server::Roles for Roles {
         Ok(Response::new(v1::ListRolesResponse { roles }))
     }
 
-    async fn transfer(&self, request: Request<v1::TransferRoleRequest>) -> Answer<v1::TransferRoleResponse> {
+    async fn transfer(
+        &self,
+        request: Request<v1::TransferRoleRequest>,
+    ) -> RpcResult<v1::TransferRoleResponse> {
         let deadline = deadline::of(request.metadata());
-        self.led.require_root(request.metadata(), deadline).await?;
+        self.context.require_root(request.metadata(), deadline).await?;
         let name = request.get_ref().role.clone();
         let command = role::transfer(request.into_inner()).map_err(status::malformed)?;
         self.propose(command, deadline).await?;
-        let image = self.led.replica().stale_image().ok();
+        let image = self.context.replica().stale_image().ok();
         let role = image.and_then(|image| image.role(&name)).as_ref().map(role::info);
         Ok(Response::new(v1::TransferRoleResponse { role }))
     }
@@ -72,8 +75,8 @@ impl v1::roles_server::Roles for Roles {
 
 impl Roles {
     fn on_leader(&self) -> Result<quorate_replica::Roles, Status> {
-        self.led.here()?;
-        self.led
+        self.context.check_leader()?;
+        self.context
             .replica()
             .roles()
             .map_err(|why| status::unavailable(&why))

@@ -1,4 +1,4 @@
-//! `Sessions`: who is there, and the streams that keep them so.
+//! The `Sessions` service: lists worker sessions, and serves the streams that keep them alive.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use quorate_host::Connection;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
-use super::{Answer, Messages};
-use crate::leader::Led;
+use super::{Messages, RpcResult};
+use crate::leader::ServiceContext;
 use crate::session::attachments::Attachments;
 use crate::session::stream::AttachStream;
 
 pub(super) struct Sessions {
-    pub(super) led: Led,
+    pub(super) context: ServiceContext,
     pub(super) attachments: Arc<Attachments>,
     pub(super) ending: CancellationToken,
 }
@@ -23,14 +23,14 @@ pub(super) struct Sessions {
 impl v1::sessions_server::Sessions for Sessions {
     type AttachStream = Messages<v1::AttachResponse>;
 
-    /// The headers leave at once; everything else, errors too, comes on the stream.
-    async fn attach(&self, request: Request<Streaming<v1::AttachRequest>>) -> Answer<Self::AttachStream> {
+    /// Sends the response headers at once. Everything else, including errors, is sent on the stream.
+    async fn attach(&self, request: Request<Streaming<v1::AttachRequest>>) -> RpcResult<Self::AttachStream> {
         let attachments = Arc::clone(&self.attachments);
         let connection = request.extensions().get::<Connection>().cloned();
         let stream = AttachStream::new(
             request.into_inner(),
             connection,
-            self.led.clone(),
+            self.context.clone(),
             attachments,
             self.ending.clone(),
         );
@@ -44,7 +44,7 @@ impl v1::sessions_server::Sessions for Sessions {
     async fn list_sessions(
         &self,
         request: Request<v1::ListSessionsRequest>,
-    ) -> Answer<v1::ListSessionsResponse> {
-        self.led.read(request).await
+    ) -> RpcResult<v1::ListSessionsResponse> {
+        self.context.read(request).await
     }
 }

@@ -1,8 +1,8 @@
-//! `Snapshots`: backups of the leader's state, streamed.
+//! The `Snapshots` service: streams a backup of the leader's state.
 //!
-//! Promises: the state includes everything acknowledged before the call; chunks are made when HTTP/2 has room for them,
-//! out of an immutable image, so that a slow reader makes nobody wait; at most [`BACKUPS_MAX`] are taken at once. A
-//! stream ends early only with an error.
+//! A backup includes every write acknowledged before the call. Chunks are encoded from an immutable image as
+//! HTTP/2 flow control allows, so a slow reader blocks nothing else. At most [`BACKUPS_MAX`] run at once. A
+//! stream that ends early always ends with an error.
 
 use std::sync::Arc;
 
@@ -14,37 +14,37 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Messages};
+use super::{Messages, RpcResult};
 use crate::convert::cluster;
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::limits::BACKUPS_MAX;
 use crate::{deadline, status};
 
 pub(super) struct Snapshots {
-    led: Led,
+    context: ServiceContext,
     ending: CancellationToken,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Snapshots {
-    pub(super) fn new(led: Led, ending: CancellationToken) -> Self {
+    pub(super) fn new(context: ServiceContext, ending: CancellationToken) -> Self {
         Self {
-            led,
+            context,
             ending,
-            turns: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
         }
     }
 
-    async fn begin(&self, deadline: tokio::time::Instant) -> Result<Saving, Unavailable> {
+    async fn begin(&self, deadline: tokio::time::Instant) -> Result<BackupStream, Unavailable> {
         let full = |_| Unavailable::Overloaded { what: "backups" };
-        let turn = Arc::clone(&self.turns).try_acquire_owned().map_err(full)?;
-        let backup = self.led.replica().backup(deadline).await?;
-        Ok(Saving {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(full)?;
+        let backup = self.context.replica().backup(deadline).await?;
+        Ok(BackupStream {
             summary: Some(cluster::summary(&backup)),
             backup,
             ending: self.ending.clone(),
-            over: false,
-            _turn: turn,
+            finished: false,
+            _permit: permit,
         })
     }
 }
@@ -53,46 +53,47 @@ impl Snapshots {
 impl v1::snapshots_server::Snapshots for Snapshots {
     type SaveStream = Messages<v1::SaveSnapshotResponse>;
 
-    async fn save(&self, request: Request<v1::SaveSnapshotRequest>) -> Answer<Self::SaveStream> {
+    async fn save(&self, request: Request<v1::SaveSnapshotRequest>) -> RpcResult<Self::SaveStream> {
         let deadline = deadline::of(request.metadata());
-        self.led.require_root(request.metadata(), deadline).await?;
-        self.led.here()?;
-        let saving = self.begin(deadline).await;
-        let saving = saving.map_err(|unavailable| status::unavailable(&unavailable))?;
-        // Authentication may have been enabled since the first check, and the backup would then hold the token secret.
-        self.led.require_root(request.metadata(), deadline).await?;
-        let messages = stream::unfold(saving, |mut saving| async move {
-            let message = saving.next().await?;
-            Some((message, saving))
+        self.context.require_root(request.metadata(), deadline).await?;
+        self.context.check_leader()?;
+        let backup_stream = self.begin(deadline).await;
+        let backup_stream = backup_stream.map_err(|unavailable| status::unavailable(&unavailable))?;
+        // Authentication may have been enabled since the first check, and the backup would then hold the
+        // token secret.
+        self.context.require_root(request.metadata(), deadline).await?;
+        let messages = stream::unfold(backup_stream, |mut backup_stream| async move {
+            let message = backup_stream.next().await?;
+            Some((message, backup_stream))
         });
         Ok(Response::new(Box::pin(messages)))
     }
 }
 
-/// One backup on its way.
-struct Saving {
-    /// Until it is told.
+/// A backup that is being streamed.
+struct BackupStream {
+    /// `None` once it has been sent.
     summary: Option<v1::SnapshotSummary>,
     backup: Backup,
     ending: CancellationToken,
-    over: bool,
-    _turn: OwnedSemaphorePermit,
+    finished: bool,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Saving {
+impl BackupStream {
     /// The next message; `None` after the last.
     async fn next(&mut self) -> Option<Result<v1::SaveSnapshotResponse, Status>> {
-        if self.over {
+        if self.finished {
             return None;
         }
         if self.ending.is_cancelled() {
-            self.over = true;
+            self.finished = true;
             return Some(Err(status::unavailable(&Unavailable::Stopped)));
         }
         let part = match self.summary.take() {
             Some(summary) => Part::Summary(summary),
             None => {
-                // Encoding a chunk takes a while; others get their turn on this thread in between.
+                // Encoding a chunk is slow, so let other tasks run between chunks.
                 tokio::task::yield_now().await;
                 Part::Chunk(self.backup.next()?.into())
             }

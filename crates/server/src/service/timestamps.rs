@@ -1,8 +1,9 @@
-//! `Timestamps`: timestamps that rise over the whole cluster.
+//! The `Timestamps` service: allocates timestamps that increase across the whole cluster.
 //!
-//! Promises: the answers of a stream come in the order of its requests; what arrived together shares one proof of leadership. While
-//! nobody leads, requests are held, those of a stream for ten seconds each time; when another replica leads, the stream ends with the
-//! redirect. Left out on purpose: numbers for requests. One that is sent again takes other timestamps, and nobody misses the first.
+//! A stream responds in request order, and requests that arrive together share one read barrier. While there
+//! is no leader, requests are held, on a stream for ten seconds per batch. If another replica leads, the
+//! stream ends with a redirect. Requests need no ids: a retry gets new timestamps, and skipping the first
+//! ones is harmless.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,17 +16,17 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answer, Messages};
+use super::{Messages, RpcResult};
 use crate::convert::Malformed;
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::limits::TIMESTAMP_REQUESTS_TOGETHER_MAX;
 use crate::{deadline, status};
 
-/// Requests of a stream are held this long while nobody leads.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a stream's requests are held while there is no leader.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Timestamps {
-    pub(super) led: Led,
+    pub(super) context: ServiceContext,
     pub(super) ending: CancellationToken,
 }
 
@@ -36,26 +37,26 @@ impl v1::timestamps_server::Timestamps for Timestamps {
     async fn alloc_timestamp(
         &self,
         request: Request<v1::AllocTimestampRequest>,
-    ) -> Answer<v1::AllocTimestampResponse> {
+    ) -> RpcResult<v1::AllocTimestampResponse> {
         let deadline = deadline::of(request.metadata());
         let counts = [count(request.get_ref())?];
-        let mut taken = take(&self.led, &counts, deadline).await?;
-        let taken = taken
+        let mut allocated = allocate(&self.context, &counts, deadline).await?;
+        let allocated = allocated
             .pop()
             .ok_or_else(|| Status::internal("no timestamp was allocated"))?;
-        Ok(Response::new(taken))
+        Ok(Response::new(allocated))
     }
 
     async fn alloc_timestamp_stream(
         &self,
         request: Request<Streaming<v1::AllocTimestampRequest>>,
-    ) -> Answer<Self::AllocTimestampStreamStream> {
-        self.led.here()?;
-        let stream = TakeStream {
-            led: self.led.clone(),
+    ) -> RpcResult<Self::AllocTimestampStreamStream> {
+        self.context.check_leader()?;
+        let stream = TimestampStream {
+            context: self.context.clone(),
             ending: self.ending.clone(),
             requests: request.into_inner(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             end: None,
         };
         let messages = stream::unfold(stream, |mut stream| async move {
@@ -75,48 +76,48 @@ fn count(request: &v1::AllocTimestampRequest) -> Result<u32, Status> {
     Ok(count)
 }
 
-async fn take(
-    led: &Led,
+async fn allocate(
+    context: &ServiceContext,
     counts: &[u32],
     deadline: Instant,
 ) -> Result<Vec<v1::AllocTimestampResponse>, Status> {
-    led.here()?;
-    let taken = led.replica().take_timestamps(counts, deadline).await;
-    let taken = taken
+    context.check_leader()?;
+    let allocated = context.replica().take_timestamps(counts, deadline).await;
+    let allocated = allocated
         .map_err(|unavailable| status::unavailable(&unavailable))?
         .map_err(|why| status::no_timestamps(&why))?;
-    let answers = taken.into_iter().zip(counts);
-    let answers = answers.map(|(first, count)| v1::AllocTimestampResponse {
+    let responses = allocated.into_iter().zip(counts);
+    let responses = responses.map(|(first, count)| v1::AllocTimestampResponse {
         first: first.0,
         count: *count,
     });
-    Ok(answers.collect())
+    Ok(responses.collect())
 }
 
-struct TakeStream {
-    led: Led,
+struct TimestampStream {
+    context: ServiceContext,
     ending: CancellationToken,
     requests: Streaming<v1::AllocTimestampRequest>,
-    /// Those that have not left yet.
-    answers: VecDeque<v1::AllocTimestampResponse>,
-    /// How the stream ends once they have.
+    /// Responses that have not been sent yet.
+    responses: VecDeque<v1::AllocTimestampResponse>,
+    /// How the stream ends once `responses` is empty.
     end: Option<Result<(), Status>>,
 }
 
-impl TakeStream {
+impl TimestampStream {
     async fn next(&mut self) -> Option<Result<v1::AllocTimestampResponse, Status>> {
         loop {
-            if let Some(answer) = self.answers.pop_front() {
-                return Some(Ok(answer));
+            if let Some(response) = self.responses.pop_front() {
+                return Some(Ok(response));
             }
             if let Some(end) = &mut self.end {
                 return std::mem::replace(end, Ok(())).err().map(Err);
             }
-            let (led, ending) = (self.led.clone(), self.ending.clone());
+            let (context, ending) = (self.context.clone(), self.ending.clone());
             let served = tokio::select! {
                 served = self.serve() => served,
-                _ = led.elsewhere() => Err(status::stopping(&led.leadership())),
-                () = ending.cancelled() => Err(status::stopping(&led.leadership())),
+                _ = context.wait_for_other_leader() => Err(status::stopping(&context.leadership())),
+                () = ending.cancelled() => Err(status::stopping(&context.leadership())),
             };
             if let Err(status) = served {
                 self.end = Some(Err(status));
@@ -124,7 +125,7 @@ impl TakeStream {
         }
     }
 
-    /// Answers the next request and all that have arrived with it.
+    /// Serves the next request, batched with all others that have already arrived.
     async fn serve(&mut self) -> Result<(), Status> {
         let mut counts = Vec::new();
         let mut next = Some(self.requests.message().await);
@@ -140,8 +141,9 @@ impl TakeStream {
             }
         }
         if !counts.is_empty() {
-            let deadline = Instant::now() + PATIENCE;
-            self.answers.extend(take(&self.led, &counts, deadline).await?);
+            let deadline = Instant::now() + BATCH_TIMEOUT;
+            self.responses
+                .extend(allocate(&self.context, &counts, deadline).await?);
         }
         Ok(())
     }

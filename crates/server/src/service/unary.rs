@@ -1,5 +1,5 @@
-//! The services in which every method is one command or one read of the state machine. Their methods come from
-//! the protos.
+//! The services in which every method is one command or one read of the state machine. Their methods come
+//! from the protos.
 //!
 //! The methods share one instance of tonic's server code, which the generated servers would compile once for
 //! each of them.
@@ -17,16 +17,16 @@ use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tower::service_fn;
 
-use super::Answer;
+use super::RpcResult;
 use crate::convert::read::Read;
 use crate::convert::write::Write;
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 
-type Responding = BoxFuture<'static, Answer<Bytes>>;
+type ResponseFuture = BoxFuture<'static, RpcResult<Bytes>>;
 
 struct Method {
     path: &'static str,
-    handler: fn(Led, Request<Bytes>) -> Responding,
+    handler: fn(ServiceContext, Request<Bytes>) -> ResponseFuture,
 }
 
 macro_rules! methods {
@@ -49,17 +49,17 @@ const SERVICES: &[&[Method]] = &[
 ];
 
 /// Adds a route for each method of [`SERVICES`].
-pub(super) fn routes(router: Router, led: &Led) -> Router {
+pub(super) fn routes(router: Router, context: &ServiceContext) -> Router {
     SERVICES
         .iter()
         .copied()
         .flatten()
         .fold(router, |router, &Method { path, handler }| {
-            let led = led.clone();
+            let context = context.clone();
             let serve = move |request: http::Request<Body>| {
-                let led = led.clone();
+                let context = context.clone();
                 async move {
-                    let method = service_fn(move |request| handler(led.clone(), request));
+                    let method = service_fn(move |request| handler(context.clone(), request));
                     let mut grpc = Grpc::new(BytesCodec(Ok)).max_decoding_message_size(REQUEST_BYTES_MAX);
                     Ok::<_, Infallible>(grpc.unary(method, request).await)
                 }
@@ -68,28 +68,28 @@ pub(super) fn routes(router: Router, led: &Led) -> Router {
         })
 }
 
-fn write<Q, A>(led: Led, request: Request<Bytes>) -> Responding
+fn write<Q, A>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
 where
-    Q: Write<Answer = A> + Message + Default + 'static,
+    Q: Write<Response = A> + Message + Default + 'static,
     A: Message,
 {
-    Box::pin(async move { led.write(decoded::<Q>(request)?).await.map(encoded) })
+    Box::pin(async move { context.write(decoded::<Q>(request)?).await.map(encoded) })
 }
 
-fn read<Q, A>(led: Led, request: Request<Bytes>) -> Responding
+fn read<Q, A>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
 where
-    Q: Read<Answer = A> + Message + Default + 'static,
+    Q: Read<Response = A> + Message + Default + 'static,
     A: Message,
 {
-    Box::pin(async move { led.read(decoded::<Q>(request)?).await.map(encoded) })
+    Box::pin(async move { context.read(decoded::<Q>(request)?).await.map(encoded) })
 }
 
-fn read_stale<Q, A>(led: Led, request: Request<Bytes>) -> Responding
+fn read_stale<Q, A>(context: ServiceContext, request: Request<Bytes>) -> ResponseFuture
 where
-    Q: Read<Answer = A> + Message + Default,
+    Q: Read<Response = A> + Message + Default,
     A: Message,
 {
-    let response = decoded::<Q>(request).and_then(|request| led.read_stale(request));
+    let response = decoded::<Q>(request).and_then(|request| context.read_stale(request));
     Box::pin(std::future::ready(response.map(encoded)))
 }
 

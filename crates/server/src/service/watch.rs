@@ -1,11 +1,13 @@
-//! `Watch`: changes as they happen, resumable at any replica.
+//! The `Watch` service: a stream of changes that a client can resume at any replica.
 //!
-//! Promises: each change of a selected kind comes once and in order, from the first revision asked for; with the state
-//! first, the state is that of one revision and the changes are those after it, without a gap and without a duplicate. A
-//! message goes out at least every five seconds and says how far the watch has come, so that a client can resume from a
-//! fresh revision and tell a dead stream. A slow client makes only its own stream wait: messages are made when HTTP/2 has
-//! room for them, out of an immutable image and the replicated history; who falls behind what history keeps is cancelled
-//! and told where it begins.
+//! Each change of a selected kind is delivered once and in order, from the requested revision. If the client
+//! asks for the state first, it gets the state at one revision and then all later changes, with no gap or
+//! duplicate. A progress message is sent at least every five seconds, so that the client can resume from a
+//! recent revision and detect a dead stream.
+//!
+//! A slow client delays only its own stream: messages are built from an immutable image and the replicated
+//! history as HTTP/2 flow control allows. A watch that falls behind the retained history is cancelled with
+//! the oldest available revision.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,17 +21,17 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Messages};
-use crate::convert::watch::{Beginning, Wanted, events, existing, wanted};
-use crate::leader::Led;
+use super::{Messages, RpcResult};
+use crate::convert::watch::{WatchOptions, WatchStart, events, existing, watch_options};
+use crate::leader::ServiceContext;
 use crate::limits::{WATCH_MESSAGE_BYTES, WATCH_MESSAGE_EVENTS};
 use crate::status;
 
-/// Below the five seconds that are promised, so that the way is covered.
+/// Less than the promised five seconds, to allow for transit time.
 const PROGRESS_EVERY: Duration = Duration::from_secs(4);
 
 pub(super) struct Watch {
-    pub(super) led: Led,
+    pub(super) context: ServiceContext,
     pub(super) ending: CancellationToken,
 }
 
@@ -37,10 +39,10 @@ pub(super) struct Watch {
 impl v1::watch_server::Watch for Watch {
     type WatchStream = Messages<v1::WatchResponse>;
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Answer<Self::WatchStream> {
-        let wanted = wanted(request.get_ref()).map_err(status::malformed)?;
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
+        let options = watch_options(request.get_ref()).map_err(status::malformed)?;
         let watch = self
-            .begin(wanted)
+            .begin(options)
             .map_err(|unavailable| status::unavailable(&unavailable))?;
         let messages = stream::unfold(watch, |mut watch| async move {
             let message = watch.next().await?;
@@ -51,37 +53,37 @@ impl v1::watch_server::Watch for Watch {
 }
 
 impl Watch {
-    fn begin(&self, wanted: Wanted) -> Result<ChangeWatch, Unavailable> {
-        let replica = self.led.replica();
+    fn begin(&self, options: WatchOptions) -> Result<ChangeWatch, Unavailable> {
+        let replica = self.context.replica();
         let image = replica.read_stale()?.image;
-        quorate_types::sabotage!(WatchGap => if matches!(wanted.beginning, Beginning::From(from) if from.0 > 1) {
-            let beginning = Beginning::Now;
-            return self.begin(Wanted { beginning, ..wanted });
+        quorate_types::sabotage!(WatchGap => if matches!(options.start, WatchStart::From(from) if from.0 > 1) {
+            let start = WatchStart::Now;
+            return self.begin(WatchOptions { start, ..options });
         });
-        let (from, state) = match wanted.beginning {
-            Beginning::From(revision) => (revision, None),
-            Beginning::Now => (image.revision().next(), None),
-            Beginning::State => (image.revision().next(), Some(state(image, &wanted))),
+        let (from, state) = match options.start {
+            WatchStart::From(revision) => (revision, None),
+            WatchStart::Now => (image.revision().next(), None),
+            WatchStart::State => (image.revision().next(), Some(state(image, &options))),
         };
         Ok(ChangeWatch {
             watcher: replica.watch(from)?,
             replica: replica.clone(),
-            wanted,
+            options,
             state,
             is_synced: false,
-            told: Instant::now(),
+            last_sent: Instant::now(),
             ending: self.ending.clone(),
-            over: false,
+            finished: false,
         })
     }
 }
 
-/// What exists, as events.
+/// The objects in the initial state, as events.
 type State = Box<dyn Iterator<Item = v1::Event> + Send>;
 
-fn state(image: Image, wanted: &Wanted) -> State {
+fn state(image: Image, options: &WatchOptions) -> State {
     let source = image.clone();
-    let resources = wanted
+    let resources = options
         .kinds
         .clone()
         .into_iter()
@@ -89,25 +91,25 @@ fn state(image: Image, wanted: &Wanted) -> State {
     Box::new(resources.map(move |(_, resource)| existing(resource, &image)))
 }
 
-/// One watch.
+/// One watch stream.
 struct ChangeWatch {
     watcher: Watcher,
     replica: Replica,
-    wanted: Wanted,
-    /// What is still to be delivered of the state.
+    options: WatchOptions,
+    /// The part of the initial state that has not been sent yet.
     state: Option<State>,
-    /// The client was told that it has what existed when it began.
+    /// Whether the `synced` message has been sent.
     is_synced: bool,
     /// When the last message went out.
-    told: Instant,
+    last_sent: Instant,
     ending: CancellationToken,
-    over: bool,
+    finished: bool,
 }
 
 impl ChangeWatch {
     /// The next message; `None` after the last.
     async fn next(&mut self) -> Option<v1::WatchResponse> {
-        if self.over {
+        if self.finished {
             return None;
         }
         let message = match &mut self.state {
@@ -122,19 +124,22 @@ impl ChangeWatch {
             }
             None => self.changes().await,
         };
-        self.over = message.cancelled.is_some();
-        self.wanted.tell = self.wanted.tell.filter(|tell| message.revision < tell.0);
-        self.told = Instant::now();
+        self.finished = message.cancelled.is_some();
+        self.options.notify_at = self
+            .options
+            .notify_at
+            .filter(|notify_at| message.revision < notify_at.0);
+        self.last_sent = Instant::now();
         Some(message)
     }
 
-    /// The next changes, or a sign when there are none.
+    /// Waits for the next changes. Returns a progress message if one is due first.
     async fn changes(&mut self) -> v1::WatchResponse {
         loop {
             if !self.is_synced && self.watcher.is_synced() {
                 return self.synced();
             }
-            let due = self.told + PROGRESS_EVERY;
+            let due = self.last_sent + PROGRESS_EVERY;
             let first = tokio::select! {
                 biased;
                 () = self.ending.cancelled() => return cancelled(Cancelled::Stopped),
@@ -145,30 +150,31 @@ impl ChangeWatch {
                 Ok(first) => first,
                 Err(why) => return cancelled(why),
             };
-            let events = self.gather(&first);
+            let events = self.collect_events(&first);
             let is_awaited = self
-                .wanted
-                .tell
-                .is_some_and(|tell| self.watcher.next_revision() > tell);
-            // Changes of other kinds alone are no news; the sign that is due says how far they went.
+                .options
+                .notify_at
+                .is_some_and(|notify_at| self.watcher.next_revision() > notify_at);
+            // Changes of unselected kinds need no message; the next progress message covers their revisions.
             if !events.is_empty() || is_awaited || Instant::now() >= due {
                 return self.message(events);
             }
         }
     }
 
-    /// The events of `first` and of whatever is there behind it, whole revisions, until a message is full.
-    fn gather(&mut self, first: &Arc<ChangeSet>) -> Vec<v1::Event> {
-        let mut gathered = Gathered::default();
-        gathered.extend(events(first, &self.wanted));
-        while !gathered.is_full() {
-            // What fails now fails again on the next call, after these events.
+    /// Collects the events of `first` and of the revisions that are ready after it, until a message is full.
+    /// Never splits a revision.
+    fn collect_events(&mut self, first: &Arc<ChangeSet>) -> Vec<v1::Event> {
+        let mut event_batch = EventBatch::default();
+        event_batch.extend(events(first, &self.options));
+        while !event_batch.is_full() {
+            // An error recurs on the next call, after these events have been sent.
             let Some(Ok(set)) = self.watcher.next().now_or_never() else {
                 break;
             };
-            gathered.extend(events(&set, &self.wanted));
+            event_batch.extend(events(&set, &self.options));
         }
-        gathered.events
+        event_batch.events
     }
 
     fn synced(&mut self) -> v1::WatchResponse {
@@ -181,8 +187,8 @@ impl ChangeWatch {
 
     fn message(&self, events: Vec<v1::Event>) -> v1::WatchResponse {
         let revision = self.watcher.next_revision().0.saturating_sub(1);
-        let has_all = self.state.is_none() && self.watcher.is_abreast();
-        let contact = self.replica.leader_contact().filter(|_| has_all);
+        let is_caught_up = self.state.is_none() && self.watcher.is_abreast();
+        let contact = self.replica.leader_contact().filter(|_| is_caught_up);
         v1::WatchResponse {
             revision,
             events,
@@ -208,14 +214,14 @@ fn cancelled(why: Cancelled) -> v1::WatchResponse {
     }
 }
 
-/// Events of one message.
+/// The events of one message.
 #[derive(Default)]
-struct Gathered {
+struct EventBatch {
     events: Vec<v1::Event>,
     bytes: usize,
 }
 
-impl Gathered {
+impl EventBatch {
     fn extend(&mut self, events: impl Iterator<Item = v1::Event>) {
         for event in events {
             self.bytes += event.encoded_len();
@@ -228,15 +234,15 @@ impl Gathered {
     }
 }
 
-/// As many events as one message carries; none when there are no more.
+/// Takes as many events as fit in one message. Returns an empty list at the end of the state.
 fn batch(state: &mut State) -> Vec<v1::Event> {
-    let mut gathered = Gathered::default();
-    while !gathered.is_full()
+    let mut event_batch = EventBatch::default();
+    while !event_batch.is_full()
         && let Some(event) = state.next()
     {
-        gathered.extend(std::iter::once(event));
+        event_batch.extend(std::iter::once(event));
     }
-    gathered.events
+    event_batch.events
 }
 
 #[cfg(test)]
@@ -283,16 +289,16 @@ mod tests {
     }
 
     #[test]
-    fn a_cancellation_says_from_where_history_is_kept() {
-        let gone = cancelled(Cancelled::Compacted { floor: Revision(9) })
+    fn cancellation_reports_the_compaction_revision() {
+        let compacted = cancelled(Cancelled::Compacted { floor: Revision(9) })
             .cancelled
             .expect("cancelled");
-        assert_eq!(gone.compacted_below, 9);
-        assert!(gone.why.contains("revision 9"), "{}", gone.why);
+        assert_eq!(compacted.compacted_below, 9);
+        assert!(compacted.why.contains("revision 9"), "{}", compacted.why);
         let stopped = cancelled(Cancelled::Stopped).cancelled.expect("cancelled");
         assert_eq!(
             stopped.compacted_below, 0,
-            "nothing is compacted; another replica goes on"
+            "nothing is compacted; the watch can resume at another replica"
         );
     }
 }

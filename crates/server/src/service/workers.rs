@@ -1,4 +1,5 @@
-//! `Workers`: who holds which work, why, and how an operator changes it.
+//! The `Workers` service: lists workers and their assignments, explains placement, drains workers and moves
+//! work.
 
 use std::sync::Arc;
 
@@ -11,17 +12,17 @@ use quorate_types::LogTime;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::Answer;
+use super::RpcResult;
 use crate::convert::which::{WhichWorker, which_work, which_worker};
 use crate::convert::work::{described, explained, explanation};
 use crate::convert::write::Proposal;
 use crate::convert::{Malformed, page};
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::session::attachments::Attachments;
 use crate::{deadline, status};
 
 pub(super) struct Workers {
-    pub(super) led: Led,
+    pub(super) context: ServiceContext,
     pub(super) attachments: Arc<Attachments>,
 }
 
@@ -30,54 +31,58 @@ impl v1::workers_server::Workers for Workers {
     async fn list_workers(
         &self,
         request: Request<v1::ListWorkersRequest>,
-    ) -> Answer<v1::ListWorkersResponse> {
-        let mut answer = self.led.read(request).await?;
-        for info in &mut answer.get_mut().workers {
-            self.judge(info);
+    ) -> RpcResult<v1::ListWorkersResponse> {
+        let mut response = self.context.read(request).await?;
+        for info in &mut response.get_mut().workers {
+            self.mark_suspect(info);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn describe_worker(
         &self,
         request: Request<v1::DescribeWorkerRequest>,
-    ) -> Answer<v1::DescribeWorkerResponse> {
+    ) -> RpcResult<v1::DescribeWorkerResponse> {
         let deadline = deadline::of(request.metadata());
-        let question = request.into_inner();
-        page::check(question.page.as_ref()).map_err(status::malformed)?;
-        let which = which_worker("worker", question.worker).map_err(status::malformed)?;
-        let image = self.led.image(deadline).await?;
-        let answer = described(&image, find(&image, &which)?, question.page.as_ref());
-        let mut answer = answer.map_err(|refusal| status::refused(&refusal))?;
-        if let Some(info) = &mut answer.worker {
-            self.judge(info);
+        let query = request.into_inner();
+        page::check(query.page.as_ref()).map_err(status::malformed)?;
+        let which = which_worker("worker", query.worker).map_err(status::malformed)?;
+        let image = self.context.image(deadline).await?;
+        let response = described(&image, find(&image, &which)?, query.page.as_ref());
+        let mut response = response.map_err(|refusal| status::refused(&refusal))?;
+        if let Some(info) = &mut response.worker {
+            self.mark_suspect(info);
         }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
-    async fn drain(&self, request: Request<v1::DrainRequest>) -> Answer<v1::DrainResponse> {
+    async fn drain(&self, request: Request<v1::DrainRequest>) -> RpcResult<v1::DrainResponse> {
         let deadline = deadline::of(request.metadata());
-        let worker_id = self.drained(request.into_inner().worker, true, deadline).await?;
+        let worker_id = self
+            .set_draining(request.into_inner().worker, true, deadline)
+            .await?;
         Ok(Response::new(v1::DrainResponse { worker_id }))
     }
 
-    async fn resume(&self, request: Request<v1::ResumeRequest>) -> Answer<v1::ResumeResponse> {
+    async fn resume(&self, request: Request<v1::ResumeRequest>) -> RpcResult<v1::ResumeResponse> {
         let deadline = deadline::of(request.metadata());
-        let worker_id = self.drained(request.into_inner().worker, false, deadline).await?;
+        let worker_id = self
+            .set_draining(request.into_inner().worker, false, deadline)
+            .await?;
         Ok(Response::new(v1::ResumeResponse { worker_id }))
     }
 
-    async fn move_work(&self, request: Request<v1::MoveWorkRequest>) -> Answer<v1::MoveWorkResponse> {
+    async fn move_work(&self, request: Request<v1::MoveWorkRequest>) -> RpcResult<v1::MoveWorkResponse> {
         let deadline = deadline::of(request.metadata());
-        let asked = request.into_inner();
-        let which = which_work("work", asked.work).map_err(status::malformed)?;
-        let to = which_worker("to", asked.to).map_err(status::malformed)?;
-        let image = self.led.image(deadline).await?;
-        let works = which.find(&image).map_err(|refusal| status::refused(&refusal))?;
+        let query = request.into_inner();
+        let which = which_work("work", query.work).map_err(status::malformed)?;
+        let to = which_worker("to", query.to).map_err(status::malformed)?;
+        let image = self.context.image(deadline).await?;
+        let items = which.find(&image).map_err(|refusal| status::refused(&refusal))?;
         let to = find(&image, &to)?;
-        let work = one_for(&image, &works, to).map_err(status::malformed)?;
-        let moved = self.moved(&image, work, to, deadline).await?;
-        let image = self.led.image(deadline).await?;
+        let work = select_item(&image, &items, to).map_err(status::malformed)?;
+        let moved = self.try_move(&image, work, to, deadline).await?;
+        let image = self.context.image(deadline).await?;
         let now = self.now(&image)?;
         let mut explained = explain(&image, now, &[work]);
         let mut explained = explanation(&image, explained.remove(0));
@@ -90,45 +95,46 @@ impl v1::workers_server::Workers for Workers {
         }))
     }
 
-    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> RpcResult<v1::ExplainResponse> {
         let deadline = deadline::of(request.metadata());
         let which = which_work("work", request.into_inner().work).map_err(status::malformed)?;
-        let image = self.led.image(deadline).await?;
-        let answer = explained(&image, self.now(&image)?, &which);
-        answer
+        let image = self.context.image(deadline).await?;
+        let response = explained(&image, self.now(&image)?, &which);
+        response
             .map(Response::new)
             .map_err(|refusal| status::refused(&refusal))
     }
 }
 
 impl Workers {
-    /// Says of a worker whether it is suspect: workers hold their streams with the leader, which answers here.
-    fn judge(&self, info: &mut v1::WorkerInfo) {
+    /// Marks a worker as suspect if its session has no stream. Workers keep their streams at the leader,
+    /// which also serves this request.
+    fn mark_suspect(&self, info: &mut v1::WorkerInfo) {
         let session = info.session.as_ref().map(|session| LeaseId(session.session_id));
         info.suspect = session.is_some_and(|session| !self.attachments.has(session));
     }
 
     fn now(&self, image: &Image) -> Result<LogTime, Status> {
-        let now = self.led.replica().planning_time(image);
+        let now = self.context.replica().planning_time(image);
         now.map_err(|unavailable| status::unavailable(&unavailable))
     }
 
-    /// Empties a worker, or lets it take work again; gives its id.
-    async fn drained(
+    /// Starts or stops draining a worker. Returns its id.
+    async fn set_draining(
         &self,
         worker: Option<v1::WhichWorker>,
         draining: bool,
         deadline: Instant,
     ) -> Result<u64, Status> {
         let which = which_worker("worker", worker).map_err(status::malformed)?;
-        let worker = find(&self.led.image(deadline).await?, &which)?;
-        self.decide(WorkCommand::Drain { worker, draining }, deadline)
+        let worker = find(&self.context.image(deadline).await?, &which)?;
+        self.propose(WorkCommand::Drain { worker, draining }, deadline)
             .await?;
         Ok(worker.0)
     }
 
-    /// Moves a work, if the machine lets it; whether it is there or on its way.
-    async fn moved(
+    /// Proposes to move a work item. Returns whether it is now on `to` or moving there.
+    async fn try_move(
         &self,
         image: &Image,
         work: Work,
@@ -143,18 +149,20 @@ impl Workers {
             return Ok(true);
         }
         let from = holding.and_then(|holding| holding.holder);
-        let by_hand = WorkCommand::Move(WorkMove { work, from, to });
-        let reply = self.decide(by_hand, deadline).await?;
+        let command = WorkCommand::Move(WorkMove { work, from, to });
+        let reply = self.propose(command, deadline).await?;
         Ok(matches!(reply, Reply::Work(WorkReply::Assigned { done: 1, .. })))
     }
 
-    async fn decide(&self, command: WorkCommand, deadline: Instant) -> Result<Reply, Status> {
+    async fn propose(&self, command: WorkCommand, deadline: Instant) -> Result<Reply, Status> {
         let (command, request) = (Command::Work(command), None);
-        self.led.decide(&Proposal { command, request }, deadline).await
+        self.context
+            .propose(&Proposal { command, request }, deadline)
+            .await
     }
 }
 
-/// The worker that is meant; it may be gone, but not forgotten.
+/// Resolves a worker selector. The worker may have lost its session, but must still be in the state.
 fn find(image: &Image, which: &WhichWorker) -> Result<WorkerId, Status> {
     let id = which.find(image).map_err(|error| status::no_worker(&error))?;
     match image.worker(id) {
@@ -163,11 +171,11 @@ fn find(image: &Image, which: &WhichWorker) -> Result<WorkerId, Status> {
     }
 }
 
-/// The one of `works` that a worker of this kind holds, or could.
-fn one_for(image: &Image, works: &[Work], to: WorkerId) -> Result<Work, Malformed> {
+/// The only one of `items` that exists and suits the kind of the worker `to`.
+fn select_item(image: &Image, items: &[Work], to: WorkerId) -> Result<Work, Malformed> {
     let kind = image.worker(to).map(|worker| worker.kind);
     let fits = |work: &&Work| Some(work.kind().worker()) == kind && image.holding(**work).is_some();
-    let mut fitting = works.iter().filter(fits);
+    let mut fitting = items.iter().filter(fits);
     match (fitting.next(), fitting.next()) {
         (Some(work), None) => Ok(*work),
         (None, _) => Err(Malformed::new(

@@ -1,11 +1,12 @@
-//! `Writes`: many writes in flight on one stream.
+//! The `Writes` service: many writes in flight on one stream.
 //!
-//! Promises: writes are proposed in the order in which they arrive, and those that arrive together without waiting for one
-//! another, so that they share a flush; each is answered when it is decided. At most [`WRITES_UNANSWERED_MAX`] are taken;
-//! then the stream is not read, and HTTP/2's window makes the client wait. A write that is malformed, refused or of unknown
-//! outcome costs its sender that one answer; when this replica does not lead, the stream ends with the redirect, and all
-//! that is unanswered is to be sent again elsewhere. A `grpc-timeout` concerns the stream and not its writes: each of
-//! these has ten seconds.
+//! Writes are proposed in arrival order. Those that arrive together do not wait for each other, so they share
+//! a flush, and each gets its response as soon as it is applied. With [`WRITES_UNANSWERED_MAX`] in flight,
+//! the server stops reading the stream, and HTTP/2 flow control blocks the client.
+//!
+//! A write that is malformed, is rejected or has an unknown outcome fails alone. If this replica is not the
+//! leader, the stream ends with a redirect, and the client must resend all writes that have no response.
+//! `grpc-timeout` applies to the stream; each write has a timeout of ten seconds.
 
 use std::future::{poll_fn, ready};
 use std::pin::Pin;
@@ -19,18 +20,18 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answer, Messages};
+use super::{Messages, RpcResult};
 use crate::convert::Malformed;
 use crate::convert::write::{Streamed, streamed};
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::limits::WRITES_UNANSWERED_MAX;
 use crate::status;
 
-/// A write of a stream is held this long while nobody leads.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a write is held while there is no leader.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Writes {
-    pub(super) led: Led,
+    pub(super) context: ServiceContext,
     pub(super) ending: CancellationToken,
 }
 
@@ -38,69 +39,69 @@ pub(super) struct Writes {
 impl v1::writes_server::Writes for Writes {
     type WriteStream = Messages<v1::WriteResponse>;
 
-    async fn write(&self, request: Request<Streaming<v1::WriteRequest>>) -> Answer<Self::WriteStream> {
-        self.led.here()?;
+    async fn write(&self, request: Request<Streaming<v1::WriteRequest>>) -> RpcResult<Self::WriteStream> {
+        self.context.check_leader()?;
         let stream = WriteStream {
-            led: self.led.clone(),
+            context: self.context.clone(),
             ending: self.ending.clone(),
             requests: Some(request.into_inner()),
-            deciding: FuturesUnordered::new(),
-            over: false,
+            in_flight: FuturesUnordered::new(),
+            finished: false,
         };
         let messages = stream::unfold(stream, |mut stream| async move {
             let message = stream.next().await?;
-            stream.over = message.is_err();
+            stream.finished = message.is_err();
             Some((message, stream))
         });
         Ok(Response::new(Box::pin(messages)))
     }
 }
 
-/// What a write came to: its answer, or the end of the stream.
-type Decided = Result<v1::WriteResponse, Status>;
+/// The response to a write, or the error that ends the stream.
+type WriteResult = Result<v1::WriteResponse, Status>;
 
-type Deciding = Pin<Box<dyn Future<Output = Decided> + Send>>;
+type WriteFuture = Pin<Box<dyn Future<Output = WriteResult> + Send>>;
 
 struct WriteStream {
-    led: Led,
+    context: ServiceContext,
     ending: CancellationToken,
-    /// `None` once the client has said that it sends no more.
+    /// `None` once the client has closed its side of the stream.
     requests: Option<Streaming<v1::WriteRequest>>,
-    deciding: FuturesUnordered<Deciding>,
-    over: bool,
+    in_flight: FuturesUnordered<WriteFuture>,
+    finished: bool,
 }
 
 impl WriteStream {
-    async fn next(&mut self) -> Option<Decided> {
-        while !self.over {
-            let reads = self.requests.is_some() && self.deciding.len() < WRITES_UNANSWERED_MAX;
-            if !reads && self.deciding.is_empty() {
+    async fn next(&mut self) -> Option<WriteResult> {
+        while !self.finished {
+            let can_read = self.requests.is_some() && self.in_flight.len() < WRITES_UNANSWERED_MAX;
+            if !can_read && self.in_flight.is_empty() {
                 return None;
             }
             tokio::select! {
-                // Everything that has arrived is proposed before the first answer leaves.
+                // Propose every write that has arrived before sending the first response.
                 biased;
-                request = read(&mut self.requests), if reads => match request {
-                    Ok(Some(request)) => self.take(request).await,
+                request = read(&mut self.requests), if can_read => match request {
+                    Ok(Some(request)) => self.start_write(request).await,
                     Ok(None) => self.requests = None,
                     Err(broken) => return status::unreadable(&broken).map(Err),
                 },
-                Some(decided) = self.deciding.next(), if !self.deciding.is_empty() => return Some(decided),
-                _ = self.led.elsewhere() => return Some(Err(status::stopping(&self.led.leadership()))),
-                () = self.ending.cancelled() => return Some(Err(status::stopping(&self.led.leadership()))),
+                Some(result) = self.in_flight.next(), if !self.in_flight.is_empty() => return Some(result),
+                _ = self.context.wait_for_other_leader() => return Some(Err(status::stopping(&self.context.leadership()))),
+                () = self.ending.cancelled() => return Some(Err(status::stopping(&self.context.leadership()))),
             }
         }
         None
     }
 
-    /// Proposes a write. Its first step puts it into the proposer's queue, so it is taken here and now: that keeps the
+    /// Starts a write. The first poll adds it to the proposer's queue, so polling it here preserves the
     /// order.
-    async fn take(&mut self, request: v1::WriteRequest) {
-        let mut deciding: Deciding = Box::pin(decide(self.led.clone(), request));
-        let first = poll_fn(|cx| Poll::Ready(deciding.as_mut().poll(cx))).await;
-        self.deciding.push(match first {
-            Poll::Ready(decided) => Box::pin(ready(decided)),
-            Poll::Pending => deciding,
+    async fn start_write(&mut self, request: v1::WriteRequest) {
+        let mut write: WriteFuture = Box::pin(execute(self.context.clone(), request));
+        let first = poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await;
+        self.in_flight.push(match first {
+            Poll::Ready(result) => Box::pin(ready(result)),
+            Poll::Pending => write,
         });
     }
 }
@@ -114,12 +115,12 @@ async fn read(
     }
 }
 
-async fn decide(led: Led, request: v1::WriteRequest) -> Decided {
+async fn execute(context: ServiceContext, request: v1::WriteRequest) -> WriteResult {
     let tag = request.tag;
-    let answer = match propose(&led, request).await {
+    let answer = match propose(&context, request).await {
         Ok(answer) => answer,
-        Err(Failed::Here(status)) => v1::write_response::Answer::Error(encode_status(&status)),
-        Err(Failed::Everywhere(status)) => return Err(status),
+        Err(WriteError::Write(status)) => v1::write_response::Answer::Error(encode_status(&status)),
+        Err(WriteError::Stream(status)) => return Err(status),
     };
     Ok(v1::WriteResponse {
         tag,
@@ -127,43 +128,49 @@ async fn decide(led: Led, request: v1::WriteRequest) -> Decided {
     })
 }
 
-/// Why a write has no answer of its kind.
-enum Failed {
-    /// It concerns this write.
-    Here(Status),
-    /// It concerns all writes of the stream: they are to be sent elsewhere.
-    Everywhere(Status),
+/// Why a write failed.
+enum WriteError {
+    /// Only this write failed.
+    Write(Status),
+    /// The whole stream fails, and the client must resend its writes to another replica.
+    Stream(Status),
 }
 
-impl From<Malformed> for Failed {
+impl From<Malformed> for WriteError {
     fn from(malformed: Malformed) -> Self {
-        Self::Here(status::malformed(malformed))
+        Self::Write(status::malformed(malformed))
     }
 }
 
-async fn propose(led: &Led, request: v1::WriteRequest) -> Result<v1::write_response::Answer, Failed> {
-    let Streamed { proposal, word } = streamed(request.write.ok_or_else(|| Malformed::missing("write"))?)?;
-    led.here().map_err(Failed::Everywhere)?;
-    let deadline = Instant::now() + PATIENCE;
-    match led
+async fn propose(
+    context: &ServiceContext,
+    request: v1::WriteRequest,
+) -> Result<v1::write_response::Answer, WriteError> {
+    let Streamed {
+        proposal,
+        to_response,
+    } = streamed(request.write.ok_or_else(|| Malformed::missing("write"))?)?;
+    context.check_leader().map_err(WriteError::Stream)?;
+    let deadline = Instant::now() + WRITE_TIMEOUT;
+    match context
         .replica()
         .propose(&proposal.command, proposal.request, deadline)
         .await
     {
-        Ok(decided) => {
-            let reply = decided
+        Ok(result) => {
+            let reply = result
                 .outcome
-                .map_err(|refusal| Failed::Here(status::refused(&refusal)))?;
-            word(reply).ok_or_else(|| Failed::Here(status::number_used()))
+                .map_err(|refusal| WriteError::Write(status::refused(&refusal)))?;
+            to_response(reply).ok_or_else(|| WriteError::Write(status::sequence_reused()))
         }
         Err(unavailable) => {
             let status = status::unavailable(&unavailable);
             Err(match unavailable {
                 Unavailable::OutcomeUnknown
                 | Unavailable::Overloaded { .. }
-                | Unavailable::TooLarge { .. } => Failed::Here(status),
+                | Unavailable::TooLarge { .. } => WriteError::Write(status),
                 Unavailable::NotLeader { .. } | Unavailable::TimedOut | Unavailable::Stopped => {
-                    Failed::Everywhere(status)
+                    WriteError::Stream(status)
                 }
             })
         }

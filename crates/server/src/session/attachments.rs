@@ -1,4 +1,5 @@
-//! Maps each session to its stream, and ends the stream as soon as the session is replaced, closed or expired.
+//! Maps each session to its stream, and ends the stream as soon as the session is replaced, closed or
+//! expired.
 //!
 //! A broken stream marks its session as suspect only if all of these hold:
 //!
@@ -26,54 +27,55 @@ use tokio_util::task::TaskTracker;
 
 use super::pending_updates::{PendingUpdates, RecentHistory};
 
-/// When all seats of watchers are taken, the follower asks again after this.
-const SEAT_RETRY: Duration = Duration::from_secs(1);
-/// The streams of a connection that ends are dropped first, and how it ended is known within this. Later it lives on, and its client gave up
-/// that one stream.
-const END_IS_KNOWN_WITHIN: Duration = Duration::from_millis(20);
+/// The delay before retrying when the replica is at its limit of watchers.
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// When a connection ends, its streams are dropped first, and the cause is known within this time. If it is
+/// still unknown then, the connection is alive and the client cancelled only this stream.
+const CONNECTION_END_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Keep-alives are answered at such moments, all that have come since the last one at once: one proof that this
-/// replica leads does for all of them. What a worker says right after a keep-alive waits as long. 3,000 sessions took 0.61 cores of the three replicas before, and 0.49 since.
-const ANSWERED_EVERY: Duration = Duration::from_millis(20);
+/// Keepalives are processed in batches at this interval, so that one read barrier covers many of them, which
+/// saves CPU. A request that follows a keepalive on the same stream waits as well.
+const KEEPALIVE_BATCH_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Messages about work that are put together at once. Each reads hundreds of rows, and all workers may wait for one, as after a change of leader: the
-/// group's own messages would stand behind theirs for seconds, and the next leader be elected.
-const TOLD_AT_ONCE: usize = 1;
+/// How many assignment messages are built concurrently. Each reads hundreds of rows, and after a leader
+/// change all workers may need one. Without this limit, they would delay Raft's messages for seconds and
+/// cause another election.
+const CONCURRENT_UPDATES_MAX: usize = 1;
 
 /// The open session streams of this replica.
 #[derive(Debug)]
 pub(crate) struct Attachments {
     state: Mutex<State>,
     pub(super) pending_updates: Arc<PendingUpdates>,
-    /// Whoever puts together a message about work holds one of these.
-    pub(super) turns: Arc<Semaphore>,
+    /// A stream holds a permit while it builds an assignment message.
+    pub(super) update_permits: Arc<Semaphore>,
     began: Instant,
-    /// Whoever owns them joins what judges breaks.
+    /// Tracks the tasks that check broken streams. The server joins them.
     tasks: TaskTracker,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    last_number: u64,
+    last_stream_id: u64,
     streams: BTreeMap<LeaseId, Stream>,
 }
 
 #[derive(Debug)]
 struct Stream {
-    number: u64,
+    stream_id: u64,
     epoch: Epoch,
-    over: CancellationToken,
+    session_ended: CancellationToken,
 }
 
 /// Registers a stream for its session until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Attachment {
-    all: Arc<Attachments>,
+    attachments: Arc<Attachments>,
     pub(crate) session: LeaseId,
     pub(crate) epoch: Epoch,
-    number: u64,
-    /// The session is over.
-    pub(crate) over: CancellationToken,
+    stream_id: u64,
+    /// Cancelled when the session ends.
+    pub(crate) session_ended: CancellationToken,
 }
 
 impl Default for Attachments {
@@ -81,7 +83,7 @@ impl Default for Attachments {
         Self {
             state: Mutex::default(),
             pending_updates: Arc::default(),
-            turns: Arc::new(Semaphore::new(TOLD_AT_ONCE)),
+            update_permits: Arc::new(Semaphore::new(CONCURRENT_UPDATES_MAX)),
             began: Instant::now(),
             tasks: TaskTracker::new(),
         }
@@ -89,7 +91,7 @@ impl Default for Attachments {
 }
 
 impl Attachments {
-    /// Judges breaks among `tasks`.
+    /// Checks of broken streams are spawned on `tasks`.
     pub(crate) fn new(tasks: TaskTracker) -> Self {
         Self {
             tasks,
@@ -97,72 +99,73 @@ impl Attachments {
         }
     }
 
-    /// Waits for the next moment at which keep-alives are answered.
-    pub(super) async fn answering(&self) {
-        let answered = self.began.elapsed().as_millis() / ANSWERED_EVERY.as_millis();
-        let answered = u32::try_from(answered).unwrap_or(u32::MAX);
-        sleep_until(self.began + ANSWERED_EVERY.saturating_mul(answered.saturating_add(1))).await;
+    /// Waits for the next keepalive batch.
+    pub(super) async fn next_keepalive_batch(&self) {
+        let batches = self.began.elapsed().as_millis() / KEEPALIVE_BATCH_INTERVAL.as_millis();
+        let batches = u32::try_from(batches).unwrap_or(u32::MAX);
+        sleep_until(self.began + KEEPALIVE_BATCH_INTERVAL.saturating_mul(batches.saturating_add(1))).await;
     }
 
-    /// Hangs a session on a stream; one that carried it before loses it.
+    /// Attaches a session to a stream, replacing its previous stream.
     pub(crate) fn attach(self: &Arc<Self>, session: LeaseId, epoch: Epoch) -> Attachment {
         let mut state = self.lock();
-        state.last_number += 1;
-        let (number, over) = (state.last_number, CancellationToken::new());
+        state.last_stream_id += 1;
+        let (stream_id, session_ended) = (state.last_stream_id, CancellationToken::new());
         state.streams.insert(
             session,
             Stream {
-                number,
+                stream_id,
                 epoch,
-                over: over.clone(),
+                session_ended: session_ended.clone(),
             },
         );
         Attachment {
-            all: Arc::clone(self),
+            attachments: Arc::clone(self),
             session,
             epoch,
-            number,
-            over,
+            stream_id,
+            session_ended,
         }
     }
 
-    /// Whether a stream carries a session.
+    /// Whether the session has an open stream.
     pub(crate) fn has(&self, session: LeaseId) -> bool {
         self.lock().streams.contains_key(&session)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it holds the lock.
+        // No code panics while it holds the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn end(&self, session: LeaseId) {
         if let Some(stream) = self.lock().streams.get(&session) {
-            stream.over.cancel();
+            stream.session_ended.cancel();
         }
     }
 
-    /// Ends the streams of sessions that are over. `image` is asked for only when it is known which to look for: every
-    /// session is in the state by the time it is attached, so one that is missing then is over and not merely new.
-    fn compare(&self, image: impl FnOnce() -> Option<Image>) {
+    /// Ends the streams of sessions that are no longer live. The image is taken after the list of streams. A
+    /// session is in the state before it is attached, so one that is missing from the image has ended, and is
+    /// not just new.
+    fn end_dead_sessions(&self, image: impl FnOnce() -> Option<Image>) {
         let streams = self
             .lock()
             .streams
             .iter()
-            .map(|(id, stream)| (*id, stream.epoch, stream.over.clone()))
+            .map(|(id, stream)| (*id, stream.epoch, stream.session_ended.clone()))
             .collect();
         let streams: Vec<(LeaseId, Epoch, CancellationToken)> = streams;
         let Some(image) = image() else {
             return;
         };
-        for (session, epoch, over) in streams {
+        for (session, epoch, session_ended) in streams {
             if !image.session_is_live(session, epoch) {
-                over.cancel();
+                session_ended.cancel();
             }
         }
     }
 
-    /// Follows the sessions that end, until `stop`.
+    /// Watches the state for ended sessions and changed assignments, until `stop` is cancelled.
     pub(crate) async fn follow(self: Arc<Self>, replica: Replica, stop: CancellationToken) {
         tokio::select! {
             () = self.follow_forever(&replica) => {}
@@ -180,15 +183,15 @@ impl Attachments {
                 return;
             };
             let Ok(mut watcher) = replica.watch(image_now.revision().next()) else {
-                sleep(SEAT_RETRY).await;
+                sleep(WATCH_RETRY_DELAY).await;
                 continue;
             };
-            let (now, past) = (image_now.revision(), past(&image_now).await);
-            self.pending_updates.begin(image_now, now, past);
-            // What ended before the watch began.
-            self.compare(image);
+            let (now, history) = (image_now.revision(), recent_history(&image_now).await);
+            self.pending_updates.begin(image_now, now, history);
+            // Catch sessions that ended before the watch began.
+            self.end_dead_sessions(image);
             loop {
-                match self.hear(&mut watcher, image).await {
+                match self.process_changes(&mut watcher, image).await {
                     Ok(()) => {}
                     Err(Cancelled::Compacted { .. }) => break,
                     Err(Cancelled::Stopped) => return,
@@ -197,42 +200,44 @@ impl Attachments {
         }
     }
 
-    /// Waits for the next changes, and hears all up to a state that has them.
-    async fn hear(
+    /// Waits for the next change set, and processes all change sets up to the current image.
+    async fn process_changes(
         &self,
         watcher: &mut Watcher,
         image: impl FnOnce() -> Option<Image>,
     ) -> Result<(), Cancelled> {
         let mut set = watcher.next().await?;
-        // Readers see at least what a watcher is given.
+        // The image is at least as new as any change set that a watcher has received.
         let image = image().ok_or(Cancelled::Stopped)?;
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         loop {
             for change in &set.changes {
-                ended(change).into_iter().for_each(|session| self.end(session));
-                let heard = image.work_news(change).into_iter();
-                news.extend(heard.map(|(worker, heard)| (set.revision, worker, heard)));
+                ended_session(change)
+                    .into_iter()
+                    .for_each(|session| self.end(session));
+                let affected = image.work_news(change).into_iter();
+                updates.extend(affected.map(|(worker, update)| (set.revision, worker, update)));
             }
             if set.revision >= image.revision() {
                 break;
             }
             set = watcher.next().await?;
         }
-        self.pending_updates.hear(news, image, set.revision);
+        self.pending_updates.record(updates, image, set.revision);
         Ok(())
     }
 }
 
-/// Which workers had news of their work in the changes that a state remembers.
-async fn past(image: &Image) -> RecentHistory {
+/// Finds each worker's last relevant change in the history that `image` retains.
+async fn recent_history(image: &Image) -> RecentHistory {
     let floor = image.history_floor();
     let mut last = BTreeMap::new();
     for set in image.history(floor).into_iter().flatten() {
         for change in &set.changes {
-            let heard = image.work_news(change).into_iter();
-            last.extend(heard.map(|(worker, _)| (worker, set.revision)));
+            let affected = image.work_news(change).into_iter();
+            last.extend(affected.map(|(worker, _)| (worker, set.revision)));
         }
-        // There may be many thousands.
+        // The history may have many thousands of change sets.
         yield_now().await;
     }
     RecentHistory {
@@ -242,7 +247,7 @@ async fn past(image: &Image) -> RecentHistory {
 }
 
 /// The session that a change ends.
-fn ended(change: &Change) -> Option<LeaseId> {
+fn ended_session(change: &Change) -> Option<LeaseId> {
     if change.kind() != Some(ResourceKind::Session) || change.after.is_some() {
         return None;
     }
@@ -253,47 +258,47 @@ fn ended(change: &Change) -> Option<LeaseId> {
 }
 
 impl Attachment {
-    /// Lets go; says whether the session was still on this stream.
+    /// Detaches the session. Returns whether this was still its stream.
     pub(crate) fn detach(&self) -> bool {
-        let mut state = self.all.lock();
-        let is_ours = state
+        let mut state = self.attachments.lock();
+        let is_current = state
             .streams
             .get(&self.session)
-            .is_some_and(|stream| stream.number == self.number);
-        if is_ours {
+            .is_some_and(|stream| stream.stream_id == self.stream_id);
+        if is_current {
             state.streams.remove(&self.session);
         }
-        is_ours
+        is_current
     }
 
-    /// The stream broke, and the session let go of it: makes the session suspect if that was the worker's doing, and if it does not come back
-    /// meanwhile.
-    pub(crate) fn broke(&self, connection: Option<Connection>, sessions: Sessions) {
-        let (all, session) = (Arc::clone(&self.all), self.session);
-        let judge = async move {
+    /// Handles a broken stream after it was detached. Marks the session as suspect if the worker caused the
+    /// break and has not reconnected since.
+    pub(crate) fn on_broken(&self, connection: Option<Connection>, sessions: Sessions) {
+        let (attachments, session) = (Arc::clone(&self.attachments), self.session);
+        let check = async move {
             if !worker_left(connection).await {
                 tracing::info!(
                     session = session.0,
                     "a worker is not responding; its session will expire by TTL"
                 );
-            } else if !all.has(session) {
+            } else if !attachments.has(session) {
                 tracing::info!(session = session.0, "a worker's stream broke");
                 sessions.suspect(session);
             }
         };
-        // Without a runtime everything is over.
+        // Without a runtime, the process is shutting down.
         if let Ok(runtime) = Handle::try_current() {
-            self.all.tasks.spawn_on(judge, &runtime);
+            self.attachments.tasks.spawn_on(check, &runtime);
         }
     }
 }
 
-/// Whether a stream broke because the worker, or what stands between, ended it or its connection.
+/// Whether the worker, or a proxy in between, closed the stream or its connection.
 async fn worker_left(connection: Option<Connection>) -> bool {
     let Some(connection) = connection else {
         return true;
     };
-    let ended = timeout(END_IS_KNOWN_WITHIN, connection.ended()).await;
+    let ended = timeout(CONNECTION_END_TIMEOUT, connection.ended()).await;
     ended.is_err() || ended == Ok(Ended::Broken)
 }
 
@@ -313,18 +318,18 @@ mod tests {
     const S: LeaseId = LeaseId(7);
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_worker_that_went_away_has_left() {
+    async fn worker_has_left_only_if_it_closed_the_stream_or_connection() {
         let cases = [
-            ("it ended the connection", Some(Ended::Broken), true),
-            ("it did not answer", Some(Ended::Silent), false),
-            ("we closed the connection", Some(Ended::Closed), false),
-            ("it ended the stream alone", None, true),
+            ("the worker closed the connection", Some(Ended::Broken), true),
+            ("the worker did not respond", Some(Ended::Silent), false),
+            ("the server closed the connection", Some(Ended::Closed), false),
+            ("the worker closed only the stream", None, true),
         ];
         for (name, ended, want) in cases {
             let served = ServedConnection::new(None);
             let connection = Some(served.connection());
             let (left, _alive) = tokio::join!(worker_left(connection), async {
-                sleep(END_IS_KNOWN_WITHIN / 2).await;
+                sleep(CONNECTION_END_TIMEOUT / 2).await;
                 match ended {
                     Some(ended) => {
                         served.ended(ended);
@@ -335,40 +340,49 @@ mod tests {
             });
             assert_eq!(left, want, "{name}");
         }
-        assert!(worker_left(None).await, "nobody knows the connection");
+        assert!(worker_left(None).await, "the connection is unknown");
     }
 
     #[test]
-    fn a_session_that_moved_on_is_not_let_go_by_its_old_stream() {
-        let all = Arc::new(Attachments::default());
-        let old = all.attach(S, Epoch(1));
-        let new = all.attach(S, Epoch(1));
+    fn old_stream_does_not_detach_a_reattached_session() {
+        let attachments = Arc::new(Attachments::default());
+        let old = attachments.attach(S, Epoch(1));
+        let new = attachments.attach(S, Epoch(1));
         assert!(!old.detach(), "it is on the new stream");
-        assert!(all.has(S));
+        assert!(attachments.has(S));
         assert!(new.detach());
-        assert!(!all.has(S));
-        assert!(!new.detach(), "once");
-        assert!(all.lock().streams.is_empty());
+        assert!(!attachments.has(S));
+        assert!(!new.detach(), "already detached");
+        assert!(attachments.lock().streams.is_empty());
     }
 
     #[test]
-    fn dropping_lets_go() {
-        let all = Arc::new(Attachments::default());
-        drop(all.attach(S, Epoch(1)));
-        assert!(all.lock().streams.is_empty());
+    fn dropping_an_attachment_detaches_it() {
+        let attachments = Arc::new(Attachments::default());
+        drop(attachments.attach(S, Epoch(1)));
+        assert!(attachments.lock().streams.is_empty());
     }
 
     #[test]
-    fn the_end_of_a_session_reaches_its_stream_and_no_other() {
-        let all = Arc::new(Attachments::default());
-        let (one, other) = (all.attach(S, Epoch(1)), all.attach(LeaseId(8), Epoch(2)));
-        all.end(S);
-        all.end(LeaseId(9));
+    fn ending_a_session_cancels_only_its_own_stream() {
+        let attachments = Arc::new(Attachments::default());
+        let (one, other) = (
+            attachments.attach(S, Epoch(1)),
+            attachments.attach(LeaseId(8), Epoch(2)),
+        );
+        attachments.end(S);
+        attachments.end(LeaseId(9));
         assert_eq!(
-            (one.over.is_cancelled(), other.over.is_cancelled()),
+            (
+                one.session_ended.is_cancelled(),
+                other.session_ended.is_cancelled()
+            ),
             (true, false)
         );
-        all.compare(|| Some(Machine::genesis().image()));
-        assert!(other.over.is_cancelled(), "no session is in an empty state");
+        attachments.end_dead_sessions(|| Some(Machine::genesis().image()));
+        assert!(
+            other.session_ended.is_cancelled(),
+            "no session is in an empty state"
+        );
     }
 }

@@ -14,101 +14,102 @@ use tokio::time::{Instant, sleep};
 use super::pending_updates::Subscription;
 use super::update_batch::UpdateBatch;
 
-/// Changes come in crowds: whoever is told of one waits this long for the next.
-const GATHER: Duration = Duration::from_millis(2);
-/// Between two looks whether leaders search elsewhere by now.
-const LOOK: Duration = Duration::from_millis(20);
-/// Leaders that have not said so after this long are not waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Changes arrive in bursts; wait this long to batch them.
+const BATCH_DELAY: Duration = Duration::from_millis(2);
+/// The interval between checks whether a deferred release can be sent.
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A deferred release is sent after this long, even if the shard leaders have not confirmed.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Produces the update messages of one worker.
 #[derive(Debug)]
 pub(crate) struct Notifier {
     subscription: Subscription,
-    round: Option<UpdateBatch>,
-    kept: DeferredReleases,
-    /// The worker was told everything up to here.
-    knows: Revision,
+    batch: Option<UpdateBatch>,
+    deferred: DeferredReleases,
+    /// The worker has been sent all changes up to this revision.
+    known_revision: Revision,
 }
 
-/// Segments that the worker must release, but has not been told to yet.
+/// Segments that the worker must release, but whose release has not been sent yet.
 #[derive(Debug, Default)]
 struct DeferredReleases {
-    searched: BTreeMap<Work, Searched>,
-    /// Nobody searches these there any more: the worker is to be told now.
-    over: BTreeSet<Work>,
+    waiting: BTreeMap<Work, DeferredRelease>,
+    /// Releases that no longer need to wait, and are sent with the next update.
+    ready: BTreeSet<Work>,
 }
 
 #[derive(Debug)]
-struct Searched {
-    /// By these workers, until they search by this state.
+struct DeferredRelease {
+    /// The shard leaders that may search the segment on this worker until they apply the view at `since`.
     leaders: Vec<WorkerId>,
     since: Revision,
-    patience: Instant,
+    deadline: Instant,
 }
 
 impl DeferredReleases {
-    /// Whether the worker keeps for now what it was given.
-    fn keeps(
+    /// Returns whether to withhold the release of `assignment`, because a shard leader may still search it
+    /// here.
+    fn defer_release(
         &mut self,
         subscription: &Subscription,
         image: &Image,
         until: Revision,
-        given: &Assignment,
+        assignment: &Assignment,
     ) -> bool {
-        let work = given.work;
-        if !given.release || self.over.contains(&work) {
-            self.searched.remove(&work);
+        let work = assignment.work;
+        if !assignment.release || self.ready.contains(&work) {
+            self.waiting.remove(&work);
             return false;
         }
-        if self.searched.contains_key(&work) {
+        if self.waiting.contains_key(&work) {
             return true;
         }
         let leaders = match work {
-            Work::QuerySegment { .. } if is_served(image, subscription.worker(), given) => {
+            Work::QuerySegment { .. } if is_served(image, subscription.worker(), assignment) => {
                 image.shard_of(work).map(|shard| image.leaders(shard))
             }
             _ => None,
         };
         let leaders = leaders.unwrap_or_default();
-        if subscription.search_by(&leaders, until) {
+        if subscription.have_applied(&leaders, until) {
             return false;
         }
-        let searched = Searched {
+        let release = DeferredRelease {
             leaders,
             since: until,
-            patience: Instant::now() + PATIENCE,
+            deadline: Instant::now() + RELEASE_TIMEOUT,
         };
-        self.searched.insert(work, searched);
+        self.waiting.insert(work, release);
         true
     }
 
-    /// Finds those that nobody searches there any more.
-    fn look(&mut self, subscription: &Subscription) {
+    /// Moves the releases that are confirmed or have timed out to `ready`.
+    fn collect_ready(&mut self, subscription: &Subscription) {
         let now = Instant::now();
-        let over = |searched: &Searched| {
-            now >= searched.patience || subscription.search_by(&searched.leaders, searched.since)
+        let is_ready = |release: &DeferredRelease| {
+            now >= release.deadline || subscription.have_applied(&release.leaders, release.since)
         };
-        let over = self.searched.extract_if(.., |_, searched| over(searched));
-        self.over.extend(over.map(|(work, _)| work));
+        let ready = self.waiting.extract_if(.., |_, release| is_ready(release));
+        self.ready.extend(ready.map(|(work, _)| work));
     }
 }
 
-/// Whether a worker has what it was given, in its present session.
-fn is_served(image: &Image, worker: WorkerId, given: &Assignment) -> bool {
+/// Whether the worker holds the assignment in its current session.
+fn is_served(image: &Image, worker: WorkerId, assignment: &Assignment) -> bool {
     let session = image
         .worker(worker)
         .and_then(|worker| image.session(worker.session?));
-    session.is_some_and(|session| session.epoch == given.held_epoch)
+    session.is_some_and(|session| session.epoch == assignment.held_epoch)
 }
 
 impl Notifier {
-    pub(crate) fn new(subscription: Subscription, knows: Revision) -> Self {
+    pub(crate) fn new(subscription: Subscription, known_revision: Revision) -> Self {
         Self {
             subscription,
-            round: None,
-            kept: DeferredReleases::default(),
-            knows,
+            batch: None,
+            deferred: DeferredReleases::default(),
+            known_revision,
         }
     }
 
@@ -116,66 +117,69 @@ impl Notifier {
         self.subscription.worker()
     }
 
-    /// Waits until there is something to tell. Cancel-safe.
-    pub(crate) async fn news(&self) {
-        if self.round.is_some() {
+    /// Waits until there may be an update to send. Cancel-safe.
+    pub(crate) async fn changed(&self) {
+        if self.batch.is_some() {
             return;
         }
-        let news = async {
-            self.subscription.news().await;
-            sleep(GATHER).await;
+        let changed = async {
+            self.subscription.changed().await;
+            sleep(BATCH_DELAY).await;
         };
         tokio::select! {
-            () = news => {}
-            () = sleep(LOOK), if !self.kept.searched.is_empty() => {}
+            () = changed => {}
+            () = sleep(RELEASE_POLL_INTERVAL), if !self.deferred.waiting.is_empty() => {}
         }
     }
 
-    /// The worker waits for word of these, which is not to come from a state before `from`.
-    pub(crate) fn again(&self, works: impl IntoIterator<Item = Work>, from: Revision) {
-        self.subscription.again(works, from);
+    /// Sends the state of these work items again, from a revision no older than `from`.
+    pub(crate) fn resend(&self, items: impl IntoIterator<Item = Work>, from: Revision) {
+        self.subscription.resend(items, from);
     }
 
-    /// The worker searches by these views.
-    pub(crate) fn seen(&self, view: u64) {
-        self.subscription.seen(Revision(view));
+    /// Records that the worker has applied the shard views at this revision.
+    pub(crate) fn acknowledge_view(&self, view: u64) {
+        self.subscription.acknowledge_view(Revision(view));
     }
 
-    /// The next message; `None` when there is nothing to tell after all.
+    /// Builds the next message. Returns `None` if there is nothing to send.
     pub(crate) fn next(&mut self) -> Option<v1::Assignments> {
         let Self {
             subscription,
-            round,
-            kept,
-            knows,
+            batch,
+            deferred,
+            known_revision,
         } = self;
-        let mut update = match round.take() {
+        let mut update = match batch.take() {
             Some(update) => update,
             None => {
-                kept.look(subscription);
-                if !kept.over.is_empty() {
-                    subscription.again(kept.over.iter().copied(), Revision(0));
+                deferred.collect_ready(subscription);
+                if !deferred.ready.is_empty() {
+                    subscription.resend(deferred.ready.iter().copied(), Revision(0));
                 }
                 UpdateBatch::new(subscription.worker(), subscription.take()?)
             }
         };
         let until = update.until();
-        let keeps = |image: &Image, given: &Assignment| kept.keeps(subscription, image, until, given);
-        let mut told = update.next(&subscription.ended(), keeps);
-        if !update.is_over() {
-            *round = Some(update);
-            return Some(told);
+        let defer_release = |image: &Image, assignment: &Assignment| {
+            deferred.defer_release(subscription, image, until, assignment)
+        };
+        let mut message = update.next(&subscription.ended(), defer_release);
+        if !update.is_finished() {
+            *batch = Some(update);
+            return Some(message);
         }
         let view = update.has_views().then_some(until);
-        subscription.told(view);
-        told.view = view.map_or(0, |view| view.0);
-        kept.over.clear();
-        // Whoever resumes elsewhere is still to be told of what it keeps.
-        if kept.searched.is_empty() {
-            *knows = until;
+        subscription.mark_sent(view);
+        message.view = view.map_or(0, |view| view.0);
+        deferred.ready.clear();
+        // Do not advance past a deferred release: a worker that resumes at another replica must still receive
+        // it.
+        if deferred.waiting.is_empty() {
+            *known_revision = until;
         }
-        // 0 would mean that there is more.
-        told.revision = knows.0.max(1);
-        Some(told)
+        // Revision 0 would mean that more messages follow.
+        message.revision = known_revision.0.max(1);
+        Some(message)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A subscriber gets every change since the revision that it knows, or the full state if that revision is too
 //! old. It takes the changed keys together with one image, and reads the values from that image, so an update
-//! is consistent and never out of date. A slow worker costs a bounded set of keys and blocks no other. After a
-//! leader change, a worker that is up to date costs one map lookup.
+//! is consistent and never out of date. A slow worker costs a bounded set of keys and blocks no other. After
+//! a leader change, a worker that is up to date costs one map lookup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,11 +14,12 @@ use quorate_types::Revision;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-/// Things that wait to be told to one worker; with more it is told everything anew.
-const WAITING_MAX: usize = 4_096;
-/// Workers whose last change is remembered; with more all are forgotten, and whoever resumes is told everything.
-const REMEMBERED_MAX: usize = 131_072;
-/// Changes that this replica has applied are heard about this much later.
+/// The maximum number of pending changes for one worker. Beyond it, the worker gets the full state instead.
+const BACKLOG_MAX: usize = 4_096;
+/// The maximum number of workers whose last change is tracked. Beyond it, the map is cleared, and a worker
+/// that resumes from an earlier revision gets the full state.
+const TRACKED_WORKERS_MAX: usize = 131_072;
+/// Roughly how long an applied change takes to be recorded here.
 const LAG: Duration = Duration::from_millis(1);
 
 /// The unsent changes of all subscribed workers.
@@ -29,117 +30,125 @@ pub(crate) struct PendingUpdates {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Which changes were heard; `None` before the first.
-    heard: Option<TrackedRevisions>,
+    /// `None` until tracking begins.
+    tracked: Option<TrackedRevisions>,
     subscriptions: BTreeMap<WorkerId, WorkerBacklog>,
-    last_number: u64,
+    last_subscription_id: u64,
 }
 
 #[derive(Debug)]
 struct TrackedRevisions {
-    /// All after this revision,
+    /// All changes after this revision have been recorded.
     after: Revision,
-    /// up to this one,
+    /// The last recorded revision.
     until: Revision,
-    /// which is this state's. Workers are told out of it for seconds, so it keeps no history: that would be many times what else changes meanwhile.
+    /// The state at `until`. Updates may hold it for seconds, so its history is stripped: retaining that
+    /// would cost many times more memory than the other changes in that time.
     image: Image,
-    /// The last one of each worker's.
+    /// The revision of each worker's last change.
     last: BTreeMap<WorkerId, Revision>,
-    /// Everybody was given word at this one, or later.
+    /// Every subscriber was scheduled for a message at this revision or later.
     refreshed: Revision,
 }
 
 /// The changes that an image still has in its history.
 #[derive(Debug)]
 pub(crate) struct RecentHistory {
-    /// It knows all changes after this one,
+    /// The history has all changes after this revision.
     pub(crate) after: Revision,
-    /// and of those the last one of each worker's.
+    /// The revision of each worker's last change in that history.
     pub(crate) last: BTreeMap<WorkerId, Revision>,
 }
 
 /// The changes that one worker has not been sent yet.
 #[derive(Debug)]
 struct WorkerBacklog {
-    number: u64,
+    subscription_id: u64,
     wake: Arc<Notify>,
-    /// It is told of no state before this one.
+    /// No update is built from a state older than this revision.
     from: Revision,
-    /// Everything.
-    anew: bool,
-    /// How it stands with these.
-    news: BTreeSet<WorkNews>,
-    /// Something else, or nothing but that it knows everything.
-    word: bool,
-    /// Works of which it has said that they ended, after the state that it is being told.
+    /// The worker needs the full state.
+    full_state: bool,
+    /// The keys that have changed.
+    changes: BTreeSet<WorkNews>,
+    /// The worker needs a message even if no key has changed: its own state changed, or it must learn the
+    /// current revision.
+    needs_message: bool,
+    /// Work items that the worker has reported as ended since the current update was taken.
     ended: BTreeSet<Work>,
-    sight: SearchedView,
+    view_progress: ViewProgress,
 }
 
-/// The revision of the views by which a worker searches its shards.
+/// Tracks which shard views a worker has been sent and has applied.
 #[derive(Debug, Default)]
-struct SearchedView {
-    /// It is being told something.
-    update: bool,
-    /// The last views that it was told,
-    told: Revision,
-    /// and those that it has said it searches by.
-    seen: Revision,
+struct ViewProgress {
+    /// An update is being sent.
+    is_sending: bool,
+    /// The revision of the last views that were sent.
+    sent: Revision,
+    /// The revision of the last views that the worker acknowledged.
+    acknowledged: Revision,
 }
 
 /// A worker's subscription to its updates. Dropping it unsubscribes.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    all: Arc<PendingUpdates>,
+    updates: Arc<PendingUpdates>,
     worker: WorkerId,
-    number: u64,
+    subscription_id: u64,
     wake: Arc<Notify>,
 }
 
 /// The changes to send to a worker now, and the image to read them from.
 #[derive(Debug)]
 pub(crate) struct Update {
-    /// Everything, and not only what is new.
-    pub(crate) anew: bool,
-    pub(crate) news: BTreeSet<WorkNews>,
-    /// The state to tell it from.
+    /// Whether to send the full state instead of only the changes.
+    pub(crate) full_state: bool,
+    pub(crate) changes: BTreeSet<WorkNews>,
+    /// The state to read the values from.
     pub(crate) image: Image,
-    /// The worker knows everything up to here afterwards.
+    /// The update brings the worker up to this revision.
     pub(crate) until: Revision,
 }
 
 impl WorkerBacklog {
     fn has_changes(&self) -> bool {
-        self.anew || self.word || !self.news.is_empty()
+        self.full_state || self.needs_message || !self.changes.is_empty()
     }
 
-    fn hear(&mut self, news: WorkNews) {
-        if news == WorkNews::Worker {
-            self.word = true;
-        } else if !self.anew {
-            self.news.insert(news);
-            if self.news.len() > WAITING_MAX {
-                self.restart();
+    fn add(&mut self, change: WorkNews) {
+        if change == WorkNews::Worker {
+            self.needs_message = true;
+        } else if !self.full_state {
+            self.changes.insert(change);
+            if self.changes.len() > BACKLOG_MAX {
+                self.require_full_update();
             }
         }
         self.wake.notify_one();
     }
 
-    fn restart(&mut self) {
-        self.anew = true;
-        self.news.clear();
+    fn require_full_update(&mut self) {
+        self.full_state = true;
+        self.changes.clear();
         self.wake.notify_one();
     }
 
-    /// The state by which it searches at least, when `until` is the newest.
-    fn searches_by(&self, until: Revision) -> Revision {
-        let knows_all = !self.has_changes() && !self.sight.update && self.sight.told <= self.sight.seen;
-        if knows_all { until } else { self.sight.seen }
+    /// The revision up to which the worker's views are known to be current. `until` is the newest revision.
+    fn applied_revision(&self, until: Revision) -> Revision {
+        let is_up_to_date = !self.has_changes()
+            && !self.view_progress.is_sending
+            && self.view_progress.sent <= self.view_progress.acknowledged;
+        if is_up_to_date {
+            until
+        } else {
+            self.view_progress.acknowledged
+        }
     }
 }
 
 impl TrackedRevisions {
-    /// Whether somebody who knows everything up to `revision` has missed nothing so far.
+    /// Whether a worker that is current up to `revision` has missed no change since.
     fn covers(&self, worker: WorkerId, revision: Revision) -> bool {
         let last = self.last.get(&worker).copied().unwrap_or_default();
         revision >= self.after && revision >= last
@@ -148,85 +157,93 @@ impl TrackedRevisions {
 
 impl PendingUpdates {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while it holds the lock.
+        // No code panics while it holds the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes are heard from now on, all after the `until` of this state; `past` has those before.
-    pub(crate) fn begin(&self, image: Image, until: Revision, past: RecentHistory) {
+    /// Starts tracking the changes after `until`, the revision of `image`. `history` covers earlier ones. All
+    /// current subscribers get the full state.
+    pub(crate) fn begin(&self, image: Image, until: Revision, history: RecentHistory) {
         let mut state = self.lock();
-        state.heard = Some(TrackedRevisions {
-            after: past.after,
+        state.tracked = Some(TrackedRevisions {
+            after: history.after,
             until,
             image: image.without_history(),
-            last: past.last,
+            last: history.last,
             refreshed: until,
         });
-        state.subscriptions.values_mut().for_each(WorkerBacklog::restart);
+        state
+            .subscriptions
+            .values_mut()
+            .for_each(WorkerBacklog::require_full_update);
     }
 
-    /// The next changes, all up to the `until` of this state, as news with their revisions.
-    pub(crate) fn hear(&self, news: Vec<(Revision, WorkerId, WorkNews)>, image: Image, until: Revision) {
+    /// Records the changes up to `until`, the revision of `image`.
+    pub(crate) fn record(&self, changes: Vec<(Revision, WorkerId, WorkNews)>, image: Image, until: Revision) {
         let mut state = self.lock();
         let State {
-            heard, subscriptions, ..
+            tracked,
+            subscriptions,
+            ..
         } = &mut *state;
-        let Some(heard) = heard else {
+        let Some(tracked) = tracked else {
             return;
         };
         let floor = image.history_floor();
-        (heard.until, heard.image) = (until, image.without_history());
-        for (revision, worker, news) in news {
-            heard.last.insert(worker, revision);
-            if let Some(waiting) = subscriptions.get_mut(&worker) {
-                waiting.hear(news);
+        (tracked.until, tracked.image) = (until, image.without_history());
+        for (revision, worker, change) in changes {
+            tracked.last.insert(worker, revision);
+            if let Some(backlog) = subscriptions.get_mut(&worker) {
+                backlog.add(change);
             }
         }
-        if heard.last.len() > REMEMBERED_MAX {
-            heard.last.clear();
-            heard.after = heard.until;
+        if tracked.last.len() > TRACKED_WORKERS_MAX {
+            tracked.last.clear();
+            tracked.after = tracked.until;
         }
-        // A replica that starts now knows the past from here on. If it leads later, whoever knows less has to be told everything.
-        if floor > heard.refreshed {
-            heard.refreshed = heard.until;
+        // A replica that starts now has history only from `floor`. If it becomes the leader, every worker
+        // with an older revision needs the full state. Avoid that by advancing the revisions of idle workers.
+        if floor > tracked.refreshed {
+            tracked.refreshed = tracked.until;
             subscriptions
                 .values_mut()
-                .for_each(|waiting| waiting.hear(WorkNews::Worker));
+                .for_each(|backlog| backlog.add(WorkNews::Worker));
         }
     }
 
-    /// Listens for a worker that knows everything up to `knows`, and is to be told of no state before `from`; whoever listened for
-    /// it before hears no more.
+    /// Subscribes a worker that is current up to `known_revision`, and replaces its previous subscription. No
+    /// update is built from a state older than `from`.
     pub(crate) fn subscribe(
         self: &Arc<Self>,
         worker: WorkerId,
-        knows: Revision,
+        known_revision: Revision,
         from: Revision,
     ) -> Subscription {
         let mut state = self.lock();
-        state.last_number += 1;
-        let (number, wake) = (state.last_number, Arc::new(Notify::new()));
-        let heard = state.heard.as_ref();
-        let anew = knows == Revision(0) || !heard.is_some_and(|heard| heard.covers(worker, knows));
-        let waiting = WorkerBacklog {
-            number,
+        state.last_subscription_id += 1;
+        let (subscription_id, wake) = (state.last_subscription_id, Arc::new(Notify::new()));
+        let tracked = state.tracked.as_ref();
+        let full_state = known_revision == Revision(0)
+            || !tracked.is_some_and(|tracked| tracked.covers(worker, known_revision));
+        let backlog = WorkerBacklog {
+            subscription_id,
             wake: Arc::clone(&wake),
             from,
-            anew,
-            news: BTreeSet::new(),
-            // Also who knows everything is told so.
-            word: true,
+            full_state,
+            changes: BTreeSet::new(),
+            // Even a worker that is up to date gets a message that confirms it.
+            needs_message: true,
             ended: BTreeSet::new(),
-            sight: SearchedView {
-                seen: if anew { Revision(0) } else { knows },
-                ..SearchedView::default()
+            view_progress: ViewProgress {
+                acknowledged: if full_state { Revision(0) } else { known_revision },
+                ..ViewProgress::default()
             },
         };
-        state.subscriptions.insert(worker, waiting);
+        state.subscriptions.insert(worker, backlog);
         Subscription {
-            all: Arc::clone(self),
+            updates: Arc::clone(self),
             worker,
-            number,
+            subscription_id,
             wake,
         }
     }
@@ -238,21 +255,23 @@ impl Subscription {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut WorkerBacklog, &TrackedRevisions) -> Option<T>) -> Option<T> {
-        let mut state = self.all.lock();
+        let mut state = self.updates.lock();
         let State {
-            heard, subscriptions, ..
+            tracked,
+            subscriptions,
+            ..
         } = &mut *state;
-        let waiting = subscriptions.get_mut(&self.worker)?;
-        (waiting.number == self.number).then(|| act(waiting, heard.as_ref()?))?
+        let backlog = subscriptions.get_mut(&self.worker)?;
+        (backlog.subscription_id == self.subscription_id).then(|| act(backlog, tracked.as_ref()?))?
     }
 
-    /// Waits until there is something to tell. Cancel-safe.
-    pub(crate) async fn news(&self) {
-        let look = |waiting: &mut WorkerBacklog, heard: &TrackedRevisions| {
-            waiting.has_changes().then_some(heard.until >= waiting.from)
+    /// Waits until an update is ready. Cancel-safe.
+    pub(crate) async fn changed(&self) {
+        let is_ready = |backlog: &mut WorkerBacklog, tracked: &TrackedRevisions| {
+            backlog.has_changes().then_some(tracked.until >= backlog.from)
         };
         loop {
-            match self.with(look) {
+            match self.with(is_ready) {
                 Some(true) => return,
                 Some(false) => sleep(LAG).await,
                 None => self.wake.notified().await,
@@ -260,82 +279,82 @@ impl Subscription {
         }
     }
 
-    /// Takes what is to be told now. Once all of it was told, [`Self::told`] is to be called.
+    /// Takes the pending update. Call [`Self::mark_sent`] once all of it has been sent.
     pub(crate) fn take(&self) -> Option<Update> {
-        self.with(|waiting, heard| {
-            if !waiting.has_changes() || heard.until < waiting.from {
+        self.with(|backlog, tracked| {
+            if !backlog.has_changes() || tracked.until < backlog.from {
                 return None;
             }
-            (waiting.word, waiting.sight.update) = (false, true);
-            waiting.ended.clear();
+            (backlog.needs_message, backlog.view_progress.is_sending) = (false, true);
+            backlog.ended.clear();
             Some(Update {
-                anew: std::mem::take(&mut waiting.anew),
-                news: std::mem::take(&mut waiting.news),
-                image: heard.image.clone(),
-                until: heard.until,
+                full_state: std::mem::take(&mut backlog.full_state),
+                changes: std::mem::take(&mut backlog.changes),
+                image: tracked.image.clone(),
+                until: tracked.until,
             })
         })
     }
 
-    /// Everything that was taken was told; when views of shards were in it, `view` is their state.
-    pub(crate) fn told(&self, view: Option<Revision>) {
-        self.with(|waiting, _| {
-            waiting.sight.update = false;
-            waiting.sight.told = view.unwrap_or(waiting.sight.told);
+    /// Records that the update has been sent. `view` is its revision, if it included shard views.
+    pub(crate) fn mark_sent(&self, view: Option<Revision>) {
+        self.with(|backlog, _| {
+            backlog.view_progress.is_sending = false;
+            backlog.view_progress.sent = view.unwrap_or(backlog.view_progress.sent);
             Some(())
         });
     }
 
-    /// The worker searches by these views now.
-    pub(crate) fn seen(&self, view: Revision) {
-        self.with(|waiting, _| {
-            let sight = &mut waiting.sight;
-            sight.seen = sight.seen.max(view.min(sight.told));
+    /// Records that the worker has applied the shard views at this revision.
+    pub(crate) fn acknowledge_view(&self, view: Revision) {
+        self.with(|backlog, _| {
+            let view_progress = &mut backlog.view_progress;
+            view_progress.acknowledged = view_progress.acknowledged.max(view.min(view_progress.sent));
             Some(())
         });
     }
 
-    /// Whether all of these workers search by a state that is not before `since`, or are gone.
-    pub(crate) fn search_by(&self, leaders: &[WorkerId], since: Revision) -> bool {
-        let state = self.all.lock();
-        let Some(heard) = &state.heard else {
+    /// Whether each of these shard leaders has applied the views at `since` or later, or is gone.
+    pub(crate) fn have_applied(&self, leaders: &[WorkerId], since: Revision) -> bool {
+        let state = self.updates.lock();
+        let Some(tracked) = &state.tracked else {
             return false;
         };
         leaders
             .iter()
             .all(|leader| match state.subscriptions.get(leader) {
-                Some(waiting) => waiting.searches_by(heard.until) >= since,
-                None => heard
+                Some(backlog) => backlog.applied_revision(tracked.until) >= since,
+                None => tracked
                     .image
                     .worker(*leader)
                     .is_none_or(|worker| worker.session.is_none()),
             })
     }
 
-    /// The worker is to be told how it stands with these, whether that has changed or not, from no state before `from`.
-    pub(crate) fn again(&self, works: impl IntoIterator<Item = Work>, from: Revision) {
-        self.with(|waiting, _| {
-            waiting.from = waiting.from.max(from);
-            for work in works {
-                waiting.ended.insert(work);
-                waiting.hear(WorkNews::Work(work));
+    /// Sends the state of these work items again, changed or not, from a revision no older than `from`.
+    pub(crate) fn resend(&self, items: impl IntoIterator<Item = Work>, from: Revision) {
+        self.with(|backlog, _| {
+            backlog.from = backlog.from.max(from);
+            for work in items {
+                backlog.ended.insert(work);
+                backlog.add(WorkNews::Work(work));
             }
             Some(())
         });
     }
 
-    /// Works that are not to be told from the state that was taken last, because the worker has ended them since.
+    /// Work items to omit from the update that was taken last, because the worker has ended them since.
     pub(crate) fn ended(&self) -> BTreeSet<Work> {
-        self.with(|waiting, _| Some(waiting.ended.clone()))
+        self.with(|backlog, _| Some(backlog.ended.clone()))
             .unwrap_or_default()
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let mut state = self.all.lock();
-        let listens = state.subscriptions.get(&self.worker);
-        if listens.is_some_and(|waiting| waiting.number == self.number) {
+        let mut state = self.updates.lock();
+        let current = state.subscriptions.get(&self.worker);
+        if current.is_some_and(|backlog| backlog.subscription_id == self.subscription_id) {
             state.subscriptions.remove(&self.worker);
         }
     }

@@ -1,4 +1,4 @@
-//! Who is told what, and who searches by what.
+//! Tests which updates each worker gets, and the tracking of shard views.
 
 use quorate_replica::machine::{AlterDatabase, CollectionId, Command, CreateDatabase, Machine};
 use quorate_types::Index;
@@ -20,89 +20,89 @@ fn image() -> Image {
     Machine::genesis().image()
 }
 
-/// Nobody had news before `until`, or it is forgotten.
-fn forgotten(until: u64) -> RecentHistory {
+/// An empty history that starts after `until`.
+fn empty_history(until: u64) -> RecentHistory {
     RecentHistory {
         after: Revision(until),
         last: BTreeMap::new(),
     }
 }
 
-fn begun(until: u64) -> Arc<PendingUpdates> {
-    let all = Arc::new(PendingUpdates::default());
-    all.begin(image(), Revision(until), forgotten(until));
-    all
+fn tracking_from(until: u64) -> Arc<PendingUpdates> {
+    let updates = Arc::new(PendingUpdates::default());
+    updates.begin(image(), Revision(until), empty_history(until));
+    updates
 }
 
-fn change(all: &PendingUpdates, revision: u64, worker: WorkerId, shards: impl IntoIterator<Item = u32>) {
-    let news = shards.into_iter().map(|shard| {
-        let news = WorkNews::Work(channel(shard));
-        (Revision(revision), worker, news)
+fn change(updates: &PendingUpdates, revision: u64, worker: WorkerId, shards: impl IntoIterator<Item = u32>) {
+    let changes = shards.into_iter().map(|shard| {
+        let work_change = WorkNews::Work(channel(shard));
+        (Revision(revision), worker, work_change)
     });
-    all.hear(news.collect(), image(), Revision(revision));
+    updates.record(changes.collect(), image(), Revision(revision));
 }
 
-/// What is told next: everything, or these shards; and up to where the worker knows everything then.
-fn told(subscription: &Subscription) -> Option<(Option<Vec<u32>>, u64)> {
+/// Takes the next update. Returns its shards (`None` for the full state) and its revision.
+fn next_update(subscription: &Subscription) -> Option<(Option<Vec<u32>>, u64)> {
     let update = subscription.take()?;
-    subscription.told(None);
-    let shards = update.news.iter().map(|news| match news {
+    subscription.mark_sent(None);
+    let shards = update.changes.iter().map(|work_change| match work_change {
         WorkNews::Work(Work::DataChannel { shard, .. }) => *shard,
         other => panic!("{other:?}"),
     });
     let shards = shards.collect();
-    Some(((!update.anew).then_some(shards), update.until.0))
+    Some(((!update.full_state).then_some(shards), update.until.0))
 }
 
 #[test]
-fn who_knows_everything_is_told_nothing_and_who_does_not_everything() {
-    let all = begun(10);
-    change(&all, 20, W, [1]);
-    change(&all, 30, OTHER, [2]);
-    let anew = Some((None, 30));
+fn only_a_worker_that_missed_changes_gets_the_full_state() {
+    let updates = tracking_from(10);
+    change(&updates, 20, W, [1]);
+    change(&updates, 30, OTHER, [2]);
+    let full = Some((None, 30));
     let nothing = Some((Some(vec![]), 30));
     let cases = [
-        ("a new session", 0, anew.clone()),
-        ("from before we listened", 9, anew.clone()),
-        ("before its last change", 19, anew),
+        ("a new session", 0, full.clone()),
+        ("before tracking began", 9, full.clone()),
+        ("before its last change", 19, full),
         ("after it", 20, nothing.clone()),
-        ("ahead of us", 31, nothing),
+        ("ahead of this replica", 31, nothing),
     ];
-    for (name, knows, want) in cases {
-        let subscription = all.subscribe(W, Revision(knows), Revision(0));
-        assert_eq!(told(&subscription), want, "{name}");
-        assert_eq!(told(&subscription), None, "{name}: once");
+    for (name, known_revision, want) in cases {
+        let subscription = updates.subscribe(W, Revision(known_revision), Revision(0));
+        assert_eq!(next_update(&subscription), want, "{name}");
+        assert_eq!(next_update(&subscription), None, "{name}: once");
     }
     let early = Arc::new(PendingUpdates::default());
     let subscription = early.subscribe(W, Revision(5), Revision(0));
-    assert_eq!(told(&subscription), None, "nothing is known yet");
-    early.begin(image(), Revision(6), forgotten(6));
-    assert_eq!(told(&subscription), Some((None, 6)));
+    assert_eq!(next_update(&subscription), None, "nothing is known yet");
+    early.begin(image(), Revision(6), empty_history(6));
+    assert_eq!(next_update(&subscription), Some((None, 6)));
 }
 
 #[test]
-fn what_a_replica_remembers_from_before_it_began_counts() {
-    let all = Arc::new(PendingUpdates::default());
-    let past = RecentHistory {
+fn history_from_before_tracking_began_is_used() {
+    let updates = Arc::new(PendingUpdates::default());
+    let history = RecentHistory {
         after: Revision(3),
         last: BTreeMap::from([(W, Revision(5))]),
     };
-    all.begin(image(), Revision(10), past);
-    let (anew, nothing) = (Some((None, 10)), Some((Some(vec![]), 10)));
+    updates.begin(image(), Revision(10), history);
+    let (full, nothing) = (Some((None, 10)), Some((Some(vec![]), 10)));
     let cases = [
-        ("its last change", W, 5, nothing.clone()),
-        ("less", W, 4, anew.clone()),
-        ("all since a change that is forgotten", OTHER, 3, nothing),
-        ("less than is remembered", OTHER, 2, anew),
+        ("at its last change", W, 5, nothing.clone()),
+        ("before its last change", W, 4, full.clone()),
+        ("at the start of the history", OTHER, 3, nothing),
+        ("before the start of the history", OTHER, 2, full),
     ];
-    for (name, worker, knows, want) in cases {
-        let subscription = all.subscribe(worker, Revision(knows), Revision(0));
-        assert_eq!(told(&subscription), want, "{name}");
+    for (name, worker, known_revision, want) in cases {
+        let subscription = updates.subscribe(worker, Revision(known_revision), Revision(0));
+        assert_eq!(next_update(&subscription), want, "{name}");
     }
 }
 
-/// A state that has forgotten its first changes.
-fn image_without_a_past() -> Image {
+/// A state whose oldest changes have been compacted.
+fn image_with_compacted_history() -> Image {
     let mut machine = Machine::genesis();
     let name = || "d".to_owned();
     let create = Command::CreateDatabase(CreateDatabase {
@@ -128,81 +128,84 @@ fn image_without_a_past() -> Image {
 }
 
 #[test]
-fn who_has_no_news_for_long_is_given_word() {
-    let image = image_without_a_past();
+fn idle_worker_gets_a_new_revision_when_history_is_compacted() {
+    let image = image_with_compacted_history();
     let (floor, now) = (image.history_floor(), image.revision());
-    let all = begun(floor.0 - 1);
-    let subscription = all.subscribe(W, Revision(floor.0 - 1), Revision(0));
-    assert_eq!(told(&subscription), Some((Some(vec![]), floor.0 - 1)));
-    all.hear(Vec::new(), image.clone(), now);
+    let updates = tracking_from(floor.0 - 1);
+    let subscription = updates.subscribe(W, Revision(floor.0 - 1), Revision(0));
+    assert_eq!(next_update(&subscription), Some((Some(vec![]), floor.0 - 1)));
+    updates.record(Vec::new(), image.clone(), now);
     assert_eq!(
-        told(&subscription),
+        next_update(&subscription),
         Some((Some(vec![]), now.0)),
-        "whoever begins now knows nothing of the time before"
+        "a replica that starts now has no earlier history"
     );
-    all.hear(Vec::new(), image, now.next());
-    assert_eq!(told(&subscription), None, "once");
+    updates.record(Vec::new(), image, now.next());
+    assert_eq!(next_update(&subscription), None, "once");
 }
 
 #[test]
-fn changes_wait_in_a_bounded_set() {
-    let all = begun(1);
-    let subscription = all.subscribe(W, Revision(1), Revision(0));
-    assert_eq!(told(&subscription), Some((Some(vec![]), 1)));
-    change(&all, 2, W, [3, 1]);
-    change(&all, 3, OTHER, [7]);
-    change(&all, 4, W, [1, 2]);
-    assert_eq!(told(&subscription), Some((Some(vec![1, 2, 3]), 4)));
-    change(&all, 5, W, 0..=4_096);
-    assert_eq!(told(&subscription), Some((None, 5)));
-    assert_eq!(told(&subscription), None);
+fn backlog_overflows_into_a_full_update() {
+    let updates = tracking_from(1);
+    let subscription = updates.subscribe(W, Revision(1), Revision(0));
+    assert_eq!(next_update(&subscription), Some((Some(vec![]), 1)));
+    change(&updates, 2, W, [3, 1]);
+    change(&updates, 3, OTHER, [7]);
+    change(&updates, 4, W, [1, 2]);
+    assert_eq!(next_update(&subscription), Some((Some(vec![1, 2, 3]), 4)));
+    change(&updates, 5, W, 0..=4_096);
+    assert_eq!(next_update(&subscription), Some((None, 5)));
+    assert_eq!(next_update(&subscription), None);
 }
 
 #[test]
-fn nobody_is_told_of_a_state_that_is_behind_what_it_did() {
-    let all = begun(1);
-    let subscription = all.subscribe(W, Revision(1), Revision(2));
-    assert_eq!(told(&subscription), None, "its session is not in it yet");
-    change(&all, 2, OTHER, [1]);
-    assert_eq!(told(&subscription), Some((Some(vec![]), 2)));
-    subscription.again([channel(3)], Revision(4));
-    change(&all, 3, W, [1]);
-    assert_eq!(told(&subscription), None, "its report is not in it yet");
-    change(&all, 4, OTHER, [1]);
-    assert_eq!(told(&subscription), Some((Some(vec![1, 3]), 4)));
+fn update_is_never_older_than_the_workers_own_writes() {
+    let updates = tracking_from(1);
+    let subscription = updates.subscribe(W, Revision(1), Revision(2));
+    assert_eq!(next_update(&subscription), None, "its session is not in it yet");
+    change(&updates, 2, OTHER, [1]);
+    assert_eq!(next_update(&subscription), Some((Some(vec![]), 2)));
+    subscription.resend([channel(3)], Revision(4));
+    change(&updates, 3, W, [1]);
+    assert_eq!(next_update(&subscription), None, "its report is not in it yet");
+    change(&updates, 4, OTHER, [1]);
+    assert_eq!(next_update(&subscription), Some((Some(vec![1, 3]), 4)));
 }
 
 #[test]
-fn a_later_listener_takes_over() {
-    let all = begun(1);
-    let old = all.subscribe(W, Revision(0), Revision(0));
-    let new = all.subscribe(W, Revision(0), Revision(0));
+fn new_subscription_replaces_the_old_one() {
+    let updates = tracking_from(1);
+    let old = updates.subscribe(W, Revision(0), Revision(0));
+    let new = updates.subscribe(W, Revision(0), Revision(0));
     assert!(old.take().is_none());
     drop(old);
     assert!(new.take().is_some());
     drop(new);
-    assert!(all.lock().subscriptions.is_empty());
+    assert!(updates.lock().subscriptions.is_empty());
 }
 
 #[test]
-fn a_leader_searches_by_what_it_has_seen() {
-    let all = begun(1);
-    let node = all.subscribe(OTHER, Revision(1), Revision(0));
-    let search = |since| node.search_by(&[W], Revision(since));
-    assert!(search(9), "there is no such worker");
-    let leader = all.subscribe(W, Revision(1), Revision(0));
-    assert!(search(1) && !search(2), "it knows what it knew when it resumed");
-    assert!(told(&leader).is_some());
-    change(&all, 5, OTHER, [1]);
-    assert!(search(5), "nothing of it was news to the leader");
-    change(&all, 6, W, [1]);
-    assert!(!search(6), "it was not told");
-    let update = leader.take().expect("news");
-    assert!(!search(6), "it is being told");
-    leader.told(Some(update.until));
-    assert!(!search(6), "it has not said that it searches so");
-    leader.seen(Revision(99));
-    assert!(search(6));
-    change(&all, 7, W, [1]);
-    assert!(search(6) && !search(7));
+fn shard_leader_is_current_once_it_acknowledges_its_views() {
+    let updates = tracking_from(1);
+    let node = updates.subscribe(OTHER, Revision(1), Revision(0));
+    let has_applied = |since| node.have_applied(&[W], Revision(since));
+    assert!(has_applied(9), "there is no such worker");
+    let leader = updates.subscribe(W, Revision(1), Revision(0));
+    assert!(
+        has_applied(1) && !has_applied(2),
+        "it is at the revision from which it resumed"
+    );
+    assert!(next_update(&leader).is_some());
+    change(&updates, 5, OTHER, [1]);
+    assert!(has_applied(5), "the change does not affect the leader");
+    change(&updates, 6, W, [1]);
+    assert!(!has_applied(6), "the update is pending");
+    let update = leader.take().expect("an update");
+    assert!(!has_applied(6), "the update is being sent");
+    leader.mark_sent(Some(update.until));
+    assert!(!has_applied(6), "the update is not acknowledged");
+    leader.acknowledge_view(Revision(99));
+    assert!(has_applied(6));
+    change(&updates, 7, W, [1]);
+    assert!(has_applied(6) && !has_applied(7));
 }

@@ -1,19 +1,21 @@
 //! One worker's stream, from its first request to its end.
 //!
 //! A keepalive is acknowledged only after a read barrier confirms the renewal. An election or a short
-//! partition delays the response, and never ends the session. If another replica leads, the stream ends with a
-//! redirect. An orderly end never marks the session as suspect. Reports are committed before they are
+//! partition delays the response, and never ends the session. If another replica leads, the stream ends with
+//! a redirect. An orderly end never marks the session as suspect. Reports are committed before they are
 //! acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_api::v1::attach_request::Kind as Asked;
-use quorate_api::v1::attach_response::Kind as Said;
+use quorate_api::v1::attach_request::Kind as RequestKind;
+use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
 use quorate_host::Connection;
-use quorate_replica::machine::{Command, LeaseId, Refusal, Reply, Said as Reported, WorkCommand, WorkReply};
+use quorate_replica::machine::{
+    Command, LeaseId, Refusal, Reply, Said as ReportKind, WorkCommand, WorkReply,
+};
 use quorate_replica::{Grant, Unavailable};
 use quorate_types::{Epoch, Revision};
 use tokio::sync::OwnedSemaphorePermit;
@@ -26,23 +28,23 @@ use super::attachments::{Attachment, Attachments};
 use super::notifier::Notifier;
 use crate::convert::session::{Opening, opening};
 use crate::convert::{Malformed, assignment};
-use crate::leader::Led;
+use crate::leader::ServiceContext;
 use crate::status;
 
-/// A client that opens a stream has this long to say what for.
+/// A client has this long to send the first request on a new stream.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an opening, a renewal or a close is tried in one go.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Between two tries after a passing reason. What they wait for is not announced: a leader that is about to claim its
-/// duties, an expiry whose outcome is on its way.
-const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// The timeout of one attempt to open, renew or close a session, or to commit a command.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay between retries after a transient error. There is no notification for what they wait for: a new
+/// leader that is about to start serving, or an expiry that is being committed.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The server side of one `Sessions.Attach` call.
 pub(crate) struct AttachStream {
     requests: Streaming<v1::AttachRequest>,
-    /// Absent when nobody has said on which it came.
+    /// `None` if the request does not identify its connection.
     connection: Option<Connection>,
-    led: Led,
+    context: ServiceContext,
     attachments: Arc<Attachments>,
     ending: CancellationToken,
     phase: Phase,
@@ -55,22 +57,22 @@ pub(crate) struct AttachStream {
 enum Phase {
     Opening,
     Open(SessionGuard),
-    Over,
+    Finished,
 }
 
-/// What an open stream was woken by.
+/// The event that woke an open stream.
 enum Wakeup {
-    Asked(Result<Option<v1::AttachRequest>, Status>),
-    /// There is something to tell the worker, whose turn it is until this is dropped.
-    News(Option<OwnedSemaphorePermit>),
+    Request(Result<Option<v1::AttachRequest>, Status>),
+    /// An update is ready. The permit is held while the message is built.
+    Update(Option<OwnedSemaphorePermit>),
 }
 
 /// What a stream does next.
 enum Next {
-    Say(Said),
-    /// Nothing yet.
+    Send(ResponseKind),
+    /// There is nothing to send yet.
     Wait,
-    /// The last message.
+    /// Send this message and end the stream.
     Last(v1::SessionClosed),
     Fail(Status),
     /// The stream broke.
@@ -81,14 +83,14 @@ impl AttachStream {
     pub(crate) fn new(
         requests: Streaming<v1::AttachRequest>,
         connection: Option<Connection>,
-        led: Led,
+        context: ServiceContext,
         attachments: Arc<Attachments>,
         ending: CancellationToken,
     ) -> Self {
         Self {
             requests,
             connection,
-            led,
+            context,
             attachments,
             ending,
             phase: Phase::Opening,
@@ -100,11 +102,11 @@ impl AttachStream {
         let next = loop {
             let next = match &self.phase {
                 Phase::Opening => self.open().await,
-                Phase::Open(hold) => {
-                    let over = hold.attachment.over.clone();
-                    self.go_on(&over).await
+                Phase::Open(guard) => {
+                    let session_ended = guard.attachment.session_ended.clone();
+                    self.serve(&session_ended).await
                 }
-                Phase::Over => return None,
+                Phase::Finished => return None,
             };
             if !matches!(next, Next::Wait) {
                 break next;
@@ -112,40 +114,40 @@ impl AttachStream {
         };
         match next {
             Next::Wait => None,
-            Next::Say(kind) => Some(Ok(said(kind))),
+            Next::Send(kind) => Some(Ok(response(kind))),
             Next::Last(closed) => {
-                self.settle();
-                Some(Ok(said(Said::Closed(closed))))
+                self.finish_cleanly();
+                Some(Ok(response(ResponseKind::Closed(closed))))
             }
-            // Letting go of the hold makes the session suspect.
+            // Dropping the guard marks the session as suspect.
             Next::Fail(status) => {
-                self.phase = Phase::Over;
+                self.phase = Phase::Finished;
                 Some(Err(status))
             }
             Next::Broken => {
-                self.phase = Phase::Over;
+                self.phase = Phase::Finished;
                 None
             }
         }
     }
 
-    /// Ends in order: nothing is suspected.
-    fn settle(&mut self) {
-        if let Phase::Open(hold) = &mut self.phase {
-            hold.in_order = true;
+    /// Ends the stream without marking the session as suspect.
+    fn finish_cleanly(&mut self) {
+        if let Phase::Open(guard) = &mut self.phase {
+            guard.ended_cleanly = true;
         }
-        self.phase = Phase::Over;
+        self.phase = Phase::Finished;
     }
 
     async fn open(&mut self) -> Next {
         let first = timeout(FIRST_REQUEST_TIMEOUT, self.requests.message());
         let first = tokio::select! {
             first = first => first,
-            () = self.ending.cancelled() => return Next::Fail(status::stopping(&self.led.leadership())),
+            () = self.ending.cancelled() => return Next::Fail(status::stopping(&self.context.leadership())),
         };
         let open = match first {
             Ok(Ok(Some(v1::AttachRequest {
-                kind: Some(Asked::Open(open)),
+                kind: Some(RequestKind::Open(open)),
             }))) => open,
             Ok(Ok(Some(_))) => {
                 return Next::Fail(status::malformed(Malformed::new(
@@ -160,30 +162,30 @@ impl AttachStream {
                 return Next::Fail(status::malformed(Malformed::new("open", why)));
             }
         };
-        let knows = open.takes_work.map(|takes| Revision(takes.revision));
+        let known_revision = open.takes_work.map(|takes| Revision(takes.revision));
         let opening = match opening(open) {
             Ok(opening) => opening,
             Err(malformed) => return Next::Fail(status::malformed(malformed.under("open"))),
         };
-        if let Err(redirect) = self.led.here() {
+        if let Err(redirect) = self.context.check_leader() {
             return Next::Fail(redirect);
         }
         tokio::select! {
             next = self.grant(opening) => match next {
-                Ok((grant, resumed)) => self.opened(grant, resumed, knows),
+                Ok((grant, resumed)) => self.opened(grant, resumed, known_revision),
                 Err(next) => next,
             },
-            _ = self.led.elsewhere() => Next::Fail(status::stopping(&self.led.leadership())),
-            () = self.ending.cancelled() => Next::Fail(status::stopping(&self.led.leadership())),
+            _ = self.context.wait_for_other_leader() => Next::Fail(status::stopping(&self.context.leadership())),
+            () = self.ending.cancelled() => Next::Fail(status::stopping(&self.context.leadership())),
         }
     }
 
     async fn grant(&self, opening: Opening) -> Result<(Grant, bool), Next> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let fail = |unavailable: Unavailable| Next::Fail(status::unavailable(&unavailable));
         match opening {
             Opening::New { worker, ttl_ms } => {
-                let sessions = self.led.replica().sessions().map_err(fail)?;
+                let sessions = self.context.replica().sessions().map_err(fail)?;
                 let granted = sessions.open(worker, ttl_ms, deadline).await.map_err(fail)?;
                 let grant = granted.map_err(|refusal| Next::Fail(status::refused(&refusal)))?;
                 Ok((grant, false))
@@ -195,39 +197,43 @@ impl AttachStream {
                     .map_err(Next::Fail)?;
                 match renewed {
                     Ok(grant) => Ok((grant, true)),
-                    // Whatever the reason, it is over for good.
+                    // Whatever the reason, the session has ended permanently.
                     Err(_) => Err(Next::Last(closed(Why::Fenced))),
                 }
             }
         }
     }
 
-    /// `knows`: the worker takes work, and was told everything up to this revision.
-    fn opened(&mut self, grant: Grant, resumed: bool, knows: Option<Revision>) -> Next {
+    /// Attaches the granted session. `known_revision` is set if the worker accepts assignments, and is the
+    /// revision up to which it has received them.
+    fn opened(&mut self, grant: Grant, resumed: bool, known_revision: Option<Revision>) -> Next {
         let attachment = self.attachments.attach(grant.session, grant.epoch);
-        let stale = self.led.replica().read_stale();
+        let stale = self.context.replica().read_stale();
         let image = stale.ok().map(|stale| stale.image);
         let session = image.as_ref().and_then(|image| image.session(grant.session));
-        // What ended between the grant and the attachment went by unheard.
+        // If the session ended between the grant and the attachment, this stream missed the notification.
         let session = session.filter(|session| session.epoch == grant.epoch);
         if session.is_none() {
-            attachment.over.cancel();
+            attachment.session_ended.cancel();
         }
         let from = image.map_or(Revision(0), |image| image.revision());
-        let notifier = session.zip(knows).map(|(session, knows)| {
+        let notifier = session.zip(known_revision).map(|(session, known_revision)| {
             let pending_updates = &self.attachments.pending_updates;
-            Notifier::new(pending_updates.subscribe(session.worker_id(), knows, from), knows)
+            Notifier::new(
+                pending_updates.subscribe(session.worker_id(), known_revision, from),
+                known_revision,
+            )
         });
-        let (led, ending) = (self.led.clone(), self.ending.clone());
+        let (context, ending) = (self.context.clone(), self.ending.clone());
         self.phase = Phase::Open(SessionGuard {
             attachment,
             connection: self.connection.clone(),
             notifier,
-            led,
+            context,
             ending,
-            in_order: false,
+            ended_cleanly: false,
         });
-        Next::Say(Said::Opened(v1::SessionOpened {
+        Next::Send(ResponseKind::Opened(v1::SessionOpened {
             session_id: grant.session.0,
             epoch: grant.epoch.0,
             ttl_ms: millis(grant.ttl),
@@ -236,51 +242,62 @@ impl AttachStream {
         }))
     }
 
-    /// Serves the open session until there is something to say.
-    async fn go_on(&mut self, over: &CancellationToken) -> Next {
-        let Phase::Open(hold) = &self.phase else {
+    /// Waits for the next request or update of the open session, and handles it.
+    async fn serve(&mut self, session_ended: &CancellationToken) -> Next {
+        let Phase::Open(guard) = &self.phase else {
             return Next::Broken;
         };
-        let (session, epoch) = (hold.attachment.session, hold.attachment.epoch);
-        let news = async {
-            match &hold.notifier {
-                Some(notifier) => notifier.news().await,
+        let (session, epoch) = (guard.attachment.session, guard.attachment.epoch);
+        let update = async {
+            match &guard.notifier {
+                Some(notifier) => notifier.changed().await,
                 None => std::future::pending().await,
             }
-            // Between two messages everything else has its turn.
+            // Let other tasks run between two messages.
             yield_now().await;
-            Arc::clone(&self.attachments.turns).acquire_owned().await.ok()
+            Arc::clone(&self.attachments.update_permits)
+                .acquire_owned()
+                .await
+                .ok()
         };
         let woken = tokio::select! {
             biased;
-            () = over.cancelled() => return Next::Last(closed(Why::Fenced)),
-            hint = self.led.elsewhere() => return Next::Last(moved(Some(hint))),
+            () = session_ended.cancelled() => return Next::Last(closed(Why::Fenced)),
+            hint = self.context.wait_for_other_leader() => return Next::Last(leader_changed(Some(hint))),
             () = self.ending.cancelled() => return Next::Last(self.stopping()),
-            asked = self.requests.message() => Wakeup::Asked(asked),
-            turn = news => Wakeup::News(turn),
+            request = self.requests.message() => Wakeup::Request(request),
+            permit = update => Wakeup::Update(permit),
         };
-        let asked = match woken {
-            Wakeup::Asked(asked) => asked,
-            Wakeup::News(_turn) => return self.tell(),
+        let request = match woken {
+            Wakeup::Request(request) => request,
+            Wakeup::Update(_permit) => return self.send_update(),
         };
-        let closes = match asked {
+        let is_close = match request {
             Ok(Some(v1::AttachRequest {
-                kind: Some(Asked::KeepAlive(_)),
+                kind: Some(RequestKind::KeepAlive(_)),
             })) => false,
             Ok(Some(v1::AttachRequest {
-                kind: Some(Asked::Close(_)),
+                kind: Some(RequestKind::Close(_)),
             })) => true,
             Ok(Some(v1::AttachRequest {
-                kind: Some(Asked::Report(report)),
-            })) => return self.until_over(over, self.report(session, epoch, report)).await,
+                kind: Some(RequestKind::Report(report)),
+            })) => {
+                return self
+                    .unless_interrupted(session_ended, self.report(session, epoch, report))
+                    .await;
+            }
             Ok(Some(v1::AttachRequest {
-                kind: Some(Asked::Drain(drain)),
-            })) => return self.until_over(over, self.drain(drain.draining)).await,
+                kind: Some(RequestKind::Drain(drain)),
+            })) => {
+                return self
+                    .unless_interrupted(session_ended, self.drain(drain.draining))
+                    .await;
+            }
             Ok(Some(v1::AttachRequest {
-                kind: Some(Asked::Seen(seen)),
-            })) => return self.seen(seen.view),
+                kind: Some(RequestKind::Seen(seen)),
+            })) => return self.acknowledge_view(seen.view),
             Ok(Some(v1::AttachRequest {
-                kind: Some(Asked::Open(_)),
+                kind: Some(RequestKind::Open(_)),
             })) => {
                 let malformed = Malformed::new(
                     "open",
@@ -294,18 +311,19 @@ impl AttachStream {
             Ok(None) => return Next::Broken,
             Err(broken) => return unreadable(&broken),
         };
-        if closes {
-            // Our own close ends the session, too: it must not be taken for a fence.
+        if is_close {
+            // The close itself ends the session, so do not watch `session_ended` here: it would look like
+            // fencing.
             return tokio::select! {
                 next = self.close(session, epoch) => next,
-                hint = self.led.elsewhere() => Next::Last(moved(Some(hint))),
+                hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
                 () = self.ending.cancelled() => Next::Last(self.stopping()),
             };
         }
         let renewing = async {
-            self.attachments.answering().await;
+            self.attachments.next_keepalive_batch().await;
             match self.renew(session, epoch, None).await {
-                Ok(Ok(grant)) => Next::Say(Said::KeptAlive(v1::KeptAlive {
+                Ok(Ok(grant)) => Next::Send(ResponseKind::KeptAlive(v1::KeptAlive {
                     ttl_ms: millis(grant.ttl),
                     resume_within_ms: millis(grant.resume_within),
                 })),
@@ -313,21 +331,25 @@ impl AttachStream {
                 Err(_) => Next::Last(self.stopping()),
             }
         };
-        self.until_over(over, renewing).await
+        self.unless_interrupted(session_ended, renewing).await
     }
 
-    /// What `next` comes to, unless the stream is over before.
-    async fn until_over(&self, over: &CancellationToken, next: impl Future<Output = Next>) -> Next {
+    /// Runs `next`, unless the session ends, another replica leads or the server stops first.
+    async fn unless_interrupted(
+        &self,
+        session_ended: &CancellationToken,
+        next: impl Future<Output = Next>,
+    ) -> Next {
         tokio::select! {
             next = next => next,
-            () = over.cancelled() => Next::Last(closed(Why::Fenced)),
-            hint = self.led.elsewhere() => Next::Last(moved(Some(hint))),
+            () = session_ended.cancelled() => Next::Last(closed(Why::Fenced)),
+            hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
             () = self.ending.cancelled() => Next::Last(self.stopping()),
         }
     }
 
-    /// Tells the worker what is new.
-    fn tell(&mut self) -> Next {
+    /// Builds the worker's next update message.
+    fn send_update(&mut self) -> Next {
         let Phase::Open(SessionGuard {
             notifier: Some(notifier),
             ..
@@ -335,23 +357,23 @@ impl AttachStream {
         else {
             return Next::Wait;
         };
-        notifier
-            .next()
-            .map_or(Next::Wait, |told| Next::Say(Said::Assignments(told)))
+        notifier.next().map_or(Next::Wait, |message| {
+            Next::Send(ResponseKind::Assignments(message))
+        })
     }
 
-    /// The worker searches its shards by these views.
-    fn seen(&self, view: u64) -> Next {
+    /// Records that the worker has applied the shard views at this revision.
+    fn acknowledge_view(&self, view: u64) -> Next {
         match self.notifier("seen") {
             Ok(notifier) => {
-                notifier.seen(view);
+                notifier.acknowledge_view(view);
                 Next::Wait
             }
             Err(next) => next,
         }
     }
 
-    /// The part of the stream that is about work, if the worker takes any.
+    /// The stream's notifier. Fails, naming `field`, if the worker does not accept assignments.
     fn notifier(&self, field: &str) -> Result<&Notifier, Next> {
         match &self.phase {
             Phase::Open(SessionGuard {
@@ -366,7 +388,7 @@ impl AttachStream {
         }
     }
 
-    /// Commits what the worker says, and answers with what came too late.
+    /// Commits the worker's reports. The response lists those that were stale.
     async fn report(&self, session: LeaseId, epoch: Epoch, report: v1::ReportWork) -> Next {
         let notifier = match self.notifier("report") {
             Ok(notifier) => notifier,
@@ -376,7 +398,7 @@ impl AttachStream {
             Ok(reports) => reports,
             Err(malformed) => return Next::Fail(status::malformed(malformed.under("report"))),
         };
-        let ends = |said: &Reported| !matches!(said, Reported::Held { .. });
+        let ends = |kind: &ReportKind| !matches!(kind, ReportKind::Held { .. });
         let ended: Vec<_> = reports
             .iter()
             .filter(|report| ends(&report.said))
@@ -389,12 +411,13 @@ impl AttachStream {
         };
         match self.commit(command).await {
             Ok(Ok(WorkReply::Reported { stale })) => {
-                // The worker has not listened to what was said of them since.
-                if let Ok(stale) = self.led.replica().read_stale() {
-                    notifier.again(ended, stale.image.revision());
+                // The worker ignores updates to these items until its report is acknowledged, so send them
+                // again.
+                if let Ok(stale) = self.context.replica().read_stale() {
+                    notifier.resend(ended, stale.image.revision());
                 }
                 let number = report.number;
-                Next::Say(Said::Reported(v1::WorkReported { number, stale }))
+                Next::Send(ResponseKind::Reported(v1::WorkReported { number, stale }))
             }
             Ok(Err(Refusal::SessionFenced { .. })) => Next::Last(closed(Why::Fenced)),
             Ok(Err(refusal)) => Next::Fail(status::refused(&refusal)),
@@ -403,7 +426,7 @@ impl AttachStream {
         }
     }
 
-    /// Has the worker emptied. It hears of it like of everything that others do to it.
+    /// Starts or stops draining the worker. The worker learns the result through a regular update.
     async fn drain(&self, draining: bool) -> Next {
         let worker = match self.notifier("drain") {
             Ok(notifier) => notifier.worker(),
@@ -411,8 +434,9 @@ impl AttachStream {
         };
         match self.commit(WorkCommand::Drain { worker, draining }).await {
             Ok(Ok(_)) => Next::Wait,
-            // It is of a kind, or the cluster of a release, that knows no work: it is empty.
-            Ok(Err(_)) => Next::Say(Said::Assignments(v1::Assignments {
+            // This kind of worker, or this cluster's release, has no assignments, so the worker is already
+            // drained.
+            Ok(Err(_)) => Next::Send(ResponseKind::Assignments(v1::Assignments {
                 anew: true,
                 revision: 1,
                 draining,
@@ -422,28 +446,29 @@ impl AttachStream {
         }
     }
 
-    /// Has a command decided, again and again until there is an answer: saying it twice is saying it once.
+    /// Proposes a command, and retries until it has a result. These commands are idempotent.
     async fn commit(&self, command: WorkCommand) -> Result<Result<WorkReply, Refusal>, Next> {
         let command = Command::Work(command);
         loop {
-            let deadline = Instant::now() + PATIENCE;
-            match self.led.replica().propose(&command, None, deadline).await {
-                Ok(decided) => {
-                    return Ok(decided.outcome.map(|reply| match reply {
+            let deadline = Instant::now() + ATTEMPT_TIMEOUT;
+            match self.context.replica().propose(&command, None, deadline).await {
+                Ok(proposed) => {
+                    return Ok(proposed.outcome.map(|reply| match reply {
                         Reply::Work(reply) => reply,
-                        other => unreachable!("a command on work answers with work, not with {other:?}"),
+                        other => unreachable!("unexpected reply to a work command: {other:?}"),
                     }));
                 }
                 Err(Unavailable::Stopped) => return Err(Next::Last(self.stopping())),
                 Err(unavailable @ Unavailable::TooLarge { .. }) => {
                     return Err(Next::Fail(status::unavailable(&unavailable)));
                 }
-                Err(_) => sleep(RETRY_PAUSE).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    /// Renews until there is an answer, the replica has stopped, or `until`. A leader elsewhere is for the caller to see.
+    /// Renews the session. Retries until there is a result, the replica stops, or `until` passes. The caller
+    /// must watch for another replica becoming the leader.
     async fn renew(
         &self,
         session: LeaseId,
@@ -451,8 +476,8 @@ impl AttachStream {
         until: Option<Instant>,
     ) -> Result<Result<Grant, Refusal>, Status> {
         loop {
-            let deadline = until.unwrap_or_else(|| Instant::now() + PATIENCE);
-            let sessions = self.led.replica().sessions();
+            let deadline = until.unwrap_or_else(|| Instant::now() + ATTEMPT_TIMEOUT);
+            let sessions = self.context.replica().sessions();
             let unavailable = match sessions {
                 Ok(sessions) => match sessions.renew(session, epoch, deadline).await {
                     Ok(renewed) => return Ok(renewed),
@@ -460,67 +485,69 @@ impl AttachStream {
                 },
                 Err(unavailable) => unavailable,
             };
-            let is_late = until.is_some_and(|until| Instant::now() + RETRY_PAUSE >= until);
+            let is_late = until.is_some_and(|until| Instant::now() + RETRY_DELAY >= until);
             if is_late || unavailable == Unavailable::Stopped {
                 return Err(status::unavailable(&unavailable));
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Closes, again and again until it is certain: closing twice is harmless.
+    /// Closes the session, and retries until the outcome is known. Closing twice is harmless.
     async fn close(&self, session: LeaseId, epoch: Epoch) -> Next {
-        let mut perhaps_closed = false;
+        let mut may_have_closed = false;
         loop {
-            let Ok(sessions) = self.led.replica().sessions() else {
+            let Ok(sessions) = self.context.replica().sessions() else {
                 return Next::Last(self.stopping());
             };
-            match sessions.close(session, epoch, Instant::now() + PATIENCE).await {
+            match sessions
+                .close(session, epoch, Instant::now() + ATTEMPT_TIMEOUT)
+                .await
+            {
                 Ok(Ok(())) => return Next::Last(closed(Why::Closed)),
-                // Over already: by an earlier try of ours, or by somebody else's doing.
-                Ok(Err(_)) if perhaps_closed => return Next::Last(closed(Why::Closed)),
+                // The session has already ended, through an earlier attempt or for another reason.
+                Ok(Err(_)) if may_have_closed => return Next::Last(closed(Why::Closed)),
                 Ok(Err(_)) => return Next::Last(closed(Why::Fenced)),
                 Err(Unavailable::Stopped) => return Next::Last(self.stopping()),
-                Err(unavailable) => perhaps_closed |= unavailable.outcome_unknown(),
+                Err(unavailable) => may_have_closed |= unavailable.outcome_unknown(),
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    /// This replica is about to stop; the session goes on at whoever leads.
+    /// The last message when this replica is about to stop. The session continues at the leader.
     fn stopping(&self) -> v1::SessionClosed {
-        moved(status::leader_elsewhere(&self.led.leadership()))
+        leader_changed(status::leader_elsewhere(&self.context.leadership()))
     }
 }
 
-/// An open session's stream, as seen by the session. Dropping it is how a break is noticed: HTTP/2 drops the stream's
-/// answers when the connection is gone.
+/// Detects a broken stream by being dropped: HTTP/2 drops the response stream when the connection is gone.
 struct SessionGuard {
     attachment: Attachment,
     connection: Option<Connection>,
-    /// Absent when the worker takes no work here.
+    /// `None` if the worker does not accept assignments.
     notifier: Option<Notifier>,
-    led: Led,
+    context: ServiceContext,
     ending: CancellationToken,
-    in_order: bool,
+    ended_cleanly: bool,
 }
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        let was_ours = self.attachment.detach();
-        // A replica that stops or no longer leads breaks streams of workers that are well.
-        let is_telling = self.led.leadership().serving && !self.ending.is_cancelled();
-        if was_ours
-            && is_telling
-            && !self.in_order
-            && let Ok(sessions) = self.led.replica().sessions()
+        let was_current = self.attachment.detach();
+        // A replica that stops or loses leadership also breaks the streams of healthy workers.
+        let is_serving = self.context.leadership().serving && !self.ending.is_cancelled();
+        if was_current
+            && is_serving
+            && !self.ended_cleanly
+            && let Ok(sessions) = self.context.replica().sessions()
         {
-            self.attachment.broke(self.connection.take(), sessions);
+            self.attachment.on_broken(self.connection.take(), sessions);
         }
     }
 }
 
-fn said(kind: Said) -> v1::AttachResponse {
+fn response(kind: ResponseKind) -> v1::AttachResponse {
     v1::AttachResponse { kind: Some(kind) }
 }
 
@@ -531,7 +558,7 @@ fn closed(why: Why) -> v1::SessionClosed {
     }
 }
 
-fn moved(leader: Option<v1::LeaderHint>) -> v1::SessionClosed {
+fn leader_changed(leader: Option<v1::LeaderHint>) -> v1::SessionClosed {
     v1::SessionClosed {
         why: Why::LeaderChanged.into(),
         leader,

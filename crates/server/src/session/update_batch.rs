@@ -12,9 +12,9 @@ use quorate_types::Revision;
 use super::pending_updates::Update;
 use crate::convert::{assignment, shard};
 
-/// Works in one message.
-const WORKS_PER_MESSAGE: usize = 256;
-/// Segments of views that one message looks at. It takes some milliseconds, for which a thread does nothing else.
+/// The maximum number of work items in one message.
+const ITEMS_PER_MESSAGE: usize = 256;
+/// The maximum number of segments read for one message. Reading them blocks a thread for a few milliseconds.
 const SEGMENTS_PER_MESSAGE: usize = 256;
 
 /// The part of an update that has not been sent yet.
@@ -23,42 +23,43 @@ pub(super) struct UpdateBatch {
     worker: WorkerId,
     image: Image,
     until: Revision,
-    works: Works,
-    /// Whole views that are still to be told, and the segment after which the last one goes on; `None`: it has not begun.
+    items: WorkItems,
+    /// Full views that remain to be sent, each with the last segment sent so far, or `None` if it has not
+    /// started.
     shards: Vec<(Work, Option<SegmentId>)>,
-    /// What has changed in others, in reverse.
+    /// Incremental changes to views, in reverse order.
     changes: Vec<WorkNews>,
-    /// Those that were named so far: most shards are on the same ones.
+    /// A cache of the nodes referenced so far. Most shards use the same nodes.
     nodes: shard::Nodes,
     has_views: bool,
 }
 
 #[derive(Debug)]
-enum Works {
-    /// All, after this one.
-    List { after: Option<Work> },
-    /// These, in reverse.
-    These(Vec<Work>),
+enum WorkItems {
+    /// All of the worker's assignments after this one.
+    All { after: Option<Work> },
+    /// Only these items, in reverse order.
+    Changed(Vec<Work>),
 }
 
 impl UpdateBatch {
     pub(super) fn new(worker: WorkerId, update: Update) -> Self {
-        let (mut works, mut changes) = (Vec::new(), Vec::new());
-        for news in update.news.into_iter().rev() {
-            match news {
+        let (mut items, mut changes) = (Vec::new(), Vec::new());
+        for change in update.changes.into_iter().rev() {
+            match change {
                 WorkNews::Worker => {}
-                WorkNews::Work(work) => works.push(work),
-                WorkNews::Segment(..) | WorkNews::Node(..) => changes.push(news),
+                WorkNews::Work(work) => items.push(work),
+                WorkNews::Segment(..) | WorkNews::Node(..) => changes.push(change),
             }
         }
         Self {
             worker,
             image: update.image,
             until: update.until,
-            works: if update.anew {
-                Works::List { after: None }
+            items: if update.full_state {
+                WorkItems::All { after: None }
             } else {
-                Works::These(works)
+                WorkItems::Changed(items)
             },
             shards: Vec::new(),
             changes,
@@ -67,145 +68,147 @@ impl UpdateBatch {
         }
     }
 
-    /// The state's revision.
+    /// The revision of the update's image.
     pub(super) fn until(&self) -> Revision {
         self.until
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        let no_works = matches!(&self.works, Works::These(works) if works.is_empty());
-        no_works && self.shards.is_empty() && self.changes.is_empty()
+    pub(super) fn is_finished(&self) -> bool {
+        let no_items = matches!(&self.items, WorkItems::Changed(items) if items.is_empty());
+        no_items && self.shards.is_empty() && self.changes.is_empty()
     }
 
-    /// Whether views were among what was told.
+    /// Whether any message so far included a shard view.
     pub(super) fn has_views(&self) -> bool {
         self.has_views
     }
 
-    /// The next message. Nothing is said of what has `ended` since; and what `keeps` says is kept, the worker is not told to let go of.
+    /// Builds the next message. Omits the items in `ended`, and withholds a release if `defer_release`
+    /// returns true.
     pub(super) fn next(
         &mut self,
         ended: &BTreeSet<Work>,
-        keeps: impl FnMut(&Image, &Assignment) -> bool,
+        defer_release: impl FnMut(&Image, &Assignment) -> bool,
     ) -> v1::Assignments {
         let draining = self
             .image
             .worker(self.worker)
             .is_some_and(|worker| worker.draining);
-        let mut told = v1::Assignments {
+        let mut message = v1::Assignments {
             draining,
             ..Default::default()
         };
-        self.tell_works(&mut told, ended, keeps);
-        if matches!(&self.works, Works::These(works) if works.is_empty()) {
-            let mut room = SEGMENTS_PER_MESSAGE;
-            while room > 0 && self.tell_view(&mut told, &mut room).is_some() {}
+        self.add_assignments(&mut message, ended, defer_release);
+        if matches!(&self.items, WorkItems::Changed(items) if items.is_empty()) {
+            let mut capacity = SEGMENTS_PER_MESSAGE;
+            while capacity > 0 && self.add_view(&mut message, &mut capacity).is_some() {}
         }
-        self.has_views |= !told.shards.is_empty();
-        told
+        self.has_views |= !message.shards.is_empty();
+        message
     }
 
-    fn tell_works(
+    fn add_assignments(
         &mut self,
-        told: &mut v1::Assignments,
+        message: &mut v1::Assignments,
         ended: &BTreeSet<Work>,
-        mut keeps: impl FnMut(&Image, &Assignment) -> bool,
+        mut defer_release: impl FnMut(&Image, &Assignment) -> bool,
     ) {
         let image = &self.image;
-        match &mut self.works {
-            Works::List { after } => {
-                told.anew = after.is_none();
-                let mut given = image.assignments_after(self.worker, *after);
-                for mut given in given.by_ref().take(WORKS_PER_MESSAGE) {
-                    *after = Some(given.work);
-                    if ended.contains(&given.work) {
+        match &mut self.items {
+            WorkItems::All { after } => {
+                message.anew = after.is_none();
+                let mut remaining = image.assignments_after(self.worker, *after);
+                for mut assigned in remaining.by_ref().take(ITEMS_PER_MESSAGE) {
+                    *after = Some(assigned.work);
+                    if ended.contains(&assigned.work) {
                         continue;
                     }
-                    // What a whole list does not name is gone.
-                    given.release &= !keeps(image, &given);
-                    Self::give(image, &given, told, &mut self.shards);
+                    // A worker drops whatever a full list omits, so list a deferred release as a normal
+                    // assignment.
+                    assigned.release &= !defer_release(image, &assigned);
+                    Self::add_assignment(image, &assigned, message, &mut self.shards);
                 }
-                if given.next().is_none() {
-                    self.works = Works::These(Vec::new());
+                if remaining.next().is_none() {
+                    self.items = WorkItems::Changed(Vec::new());
                 }
             }
-            Works::These(works) => {
-                for work in works
-                    .split_off(works.len().saturating_sub(WORKS_PER_MESSAGE))
+            WorkItems::Changed(items) => {
+                for work in items
+                    .split_off(items.len().saturating_sub(ITEMS_PER_MESSAGE))
                     .into_iter()
                     .rev()
                 {
                     match image.assignment(self.worker, work) {
-                        Some(given) if ended.contains(&work) || keeps(image, &given) => {}
-                        Some(given) => Self::give(image, &given, told, &mut self.shards),
-                        None => told.gone.push(assignment::work(work)),
+                        Some(assigned) if ended.contains(&work) || defer_release(image, &assigned) => {}
+                        Some(assigned) => Self::add_assignment(image, &assigned, message, &mut self.shards),
+                        None => message.gone.push(assignment::work(work)),
                     }
                 }
             }
         }
     }
 
-    fn give(
+    fn add_assignment(
         image: &Image,
-        given: &Assignment,
-        told: &mut v1::Assignments,
+        assigned: &Assignment,
+        message: &mut v1::Assignments,
         shards: &mut Vec<(Work, Option<SegmentId>)>,
     ) {
-        told.assignments.push(assignment::assignment(image, given));
-        if given.work.kind() == WorkKind::QueryChannel && !given.release {
-            shards.push((given.work, None));
+        message.assignments.push(assignment::assignment(image, assigned));
+        if assigned.work.kind() == WorkKind::QueryChannel && !assigned.release {
+            shards.push((assigned.work, None));
         }
     }
 
-    /// Tells the next part of a view; `None` when there is none.
-    fn tell_view(&mut self, told: &mut v1::Assignments, room: &mut usize) -> Option<()> {
+    /// Adds the next part of a view to `message`. Returns `None` if no view is left.
+    fn add_view(&mut self, message: &mut v1::Assignments, capacity: &mut usize) -> Option<()> {
         let image = &self.image;
-        if let Some((of, after)) = self.shards.last_mut() {
-            let mut view = shard::View::new(image, *of, &mut self.nodes);
+        if let Some((shard_work, after)) = self.shards.last_mut() {
+            let mut view = shard::View::new(image, *shard_work, &mut self.nodes);
             if after.is_none() {
                 view.begin();
             }
-            let mut flushed = image.flushed_shard_segments(*of, after.unwrap_or_default());
-            for (id, segment) in flushed.by_ref().take(*room) {
+            let mut flushed = image.flushed_shard_segments(*shard_work, after.unwrap_or_default());
+            for (id, segment) in flushed.by_ref().take(*capacity) {
                 *after = Some(id);
-                *room -= 1;
-                segment.into_iter().for_each(|segment| view.tell(segment));
+                *capacity -= 1;
+                segment.into_iter().for_each(|segment| view.add_segment(segment));
             }
-            *room = room.saturating_sub(1);
-            told.shards.push(view.finish());
+            *capacity = capacity.saturating_sub(1);
+            message.shards.push(view.finish());
             if flushed.next().is_none() {
                 self.shards.pop();
             }
             return Some(());
         }
-        let of = shard_of(self.changes.last()?)?;
-        let mut view = shard::View::new(image, of, &mut self.nodes);
-        while *room > 0
-            && let Some(change) = self.changes.pop_if(|change| shard_of(change) == Some(of))
+        let shard_work = shard_of(self.changes.last()?)?;
+        let mut view = shard::View::new(image, shard_work, &mut self.nodes);
+        while *capacity > 0
+            && let Some(change) = self.changes.pop_if(|change| shard_of(change) == Some(shard_work))
         {
-            *room -= 1;
+            *capacity -= 1;
             match change {
-                WorkNews::Segment(_, id) => match image.shard_segment(of, id) {
-                    Some(segment) => view.tell(segment),
-                    None => view.forget(id),
+                WorkNews::Segment(_, id) => match image.shard_segment(shard_work, id) {
+                    Some(segment) => view.add_segment(segment),
+                    None => view.remove_segment(id),
                 },
                 WorkNews::Node(_, node) => {
-                    view.name(node);
+                    view.add_node(node);
                 }
                 WorkNews::Worker | WorkNews::Work(_) => {}
             }
         }
-        // It may have been given to another since.
-        let given = image.assignment(self.worker, of);
-        if given.is_some_and(|given| !given.release) {
-            told.shards.push(view.finish());
+        // The shard may have been reassigned since the change.
+        let assigned = image.assignment(self.worker, shard_work);
+        if assigned.is_some_and(|assigned| !assigned.release) {
+            message.shards.push(view.finish());
         }
         Some(())
     }
 }
 
-fn shard_of(news: &WorkNews) -> Option<Work> {
-    match news {
+fn shard_of(change: &WorkNews) -> Option<Work> {
+    match change {
         WorkNews::Segment(shard, _) | WorkNews::Node(shard, _) => Some(*shard),
         WorkNews::Worker | WorkNews::Work(_) => None,
     }

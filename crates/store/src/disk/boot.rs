@@ -1,4 +1,4 @@
-//! Opening a data directory: everything is read and checked first, and only then is anything changed.
+//! Opens a data directory. Everything is read and checked before anything is modified.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ use quorate_types::{Incarnation, Position};
 use super::DiskOptions;
 use super::directory::{Directory, Lock, replace_file};
 use super::facts::{DurableSled, FactsError, StoredFacts, encode_facts, encode_snapshot, set_aside};
-use super::files::{Owned, Shared};
+use super::files::{FilesState, Shared};
 use super::inspect::{Inspected, inspect};
 use super::log::DiskLog;
 use super::misplaced;
@@ -24,39 +24,39 @@ use crate::snapshot::SnapshotId;
 use crate::store::LogState;
 use crate::view::LogView;
 
-/// A directory that is open and durable as it stands.
+/// An open data directory whose contents are durable.
 pub(super) struct Booted {
     pub(super) lock: Lock,
     pub(super) view: LogView,
     pub(super) log: DiskLog,
-    pub(super) owned: Owned,
-    /// How long small writes took to be durable.
-    pub(super) tries: Vec<Duration>,
+    pub(super) files_state: FilesState,
+    /// The durations of a few small synced writes.
+    pub(super) probe_times: Vec<Duration>,
 }
 
-/// sled, or why there is none.
-enum Found {
+/// The result of opening sled.
+enum OpenedFacts {
     Opened(DurableSled, Box<StoredFacts>),
     Damaged(String),
 }
 
-/// What a directory holds, checked, before anything is changed.
+/// The checked contents of a directory, before anything is modified.
 pub(super) struct Examined {
-    /// The identity and the boots; `None` in a fresh directory.
+    /// The identity and boot count. `None` in a new directory.
     pub(super) known: Option<IdentityFile>,
     pub(super) log: Inspected,
     pub(super) snapshots: Survey,
     pub(super) memberships: Vec<MembershipFact>,
-    /// sled, or why it does not open.
+    /// The open sled database, or the reason that it cannot be opened.
     sled: Result<DurableSled, String>,
 }
 
-/// Reads and checks everything.
+/// Reads and checks the identity, the log, the snapshots and the facts.
 pub(super) fn examine(directory: &Directory, options: DiskOptions) -> Result<Examined, OpenError> {
     let file = directory.read_identity()?;
     let (sled, mut stored) = match open_facts(directory)? {
-        Found::Opened(sled, stored) => (Ok(sled), *stored),
-        Found::Damaged(why) => (Err(why), StoredFacts::default()),
+        OpenedFacts::Opened(sled, stored) => (Ok(sled), *stored),
+        OpenedFacts::Damaged(why) => (Err(why), StoredFacts::default()),
     };
     let known = reconcile(directory, file.as_ref(), stored.identity.take())?;
     let was_opened = known.as_ref().is_some_and(|known| known.boots > 0);
@@ -79,7 +79,7 @@ pub(super) fn examine(directory: &Directory, options: DiskOptions) -> Result<Exa
     })
 }
 
-/// Opens the directory and counts the boot.
+/// Opens the directory and increments its boot count.
 pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenError> {
     misplaced::reject(root)?;
     let (directory, lock) = Directory::prepare(root)?;
@@ -99,7 +99,7 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
         tracing::warn!(path = %root.display(), "other users can read the data directory; restrict it with chmod 700");
     }
 
-    // All is sound: from here on things change.
+    // All checks have passed. From here on, the directory is modified.
     if let Some(unfinished) = unfinished {
         tracing::info!(
             path = %unfinished.path.display(),
@@ -107,22 +107,22 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
             bytes = unfinished.bytes,
             "truncating a log write that a crash left incomplete"
         );
-        let cut = unfinished.cut_off();
-        cut.map_err(|error| OpenError::io("truncating", &unfinished.path, error))?;
+        let truncated = unfinished.truncate();
+        truncated.map_err(|error| OpenError::io("truncating", &unfinished.path, error))?;
     }
     let log = DiskLog::open(&directory.log, options.chunk_bytes)?;
     tracing::debug!(bytes, "opened the log");
     for (path, error) in &snapshots.damaged {
         tracing::warn!(path = %path.display(), %error, "setting a damaged snapshot aside; the log still has the entries needed to rebuild the state");
     }
-    let changing = |error| OpenError::io("cleaning up", &directory.snapshots, error);
-    let files = SnapshotFiles::take(directory.snapshots.clone(), &snapshots).map_err(changing)?;
+    let io_error = |error| OpenError::io("cleaning up", &directory.snapshots, error);
+    let files = SnapshotFiles::from_survey(directory.snapshots.clone(), &snapshots).map_err(io_error)?;
     let sled = match sled {
         Ok(sled) => sled,
         Err(why) => rebuild_facts(&directory, &why)?,
     };
 
-    // A fresh directory is named before anybody hears of it: what it answered to a peer must still hold after a crash.
+    // Persist a new directory's incarnation before any peer sees it, so that it is the same after a crash.
     let fresh = || IdentityFile {
         incarnation: Incarnation(entropy::random_u128()),
         ..IdentityFile::default()
@@ -147,29 +147,29 @@ pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenErro
     let shared = Arc::new(Shared::default());
     shared.set_facts(facts.clone());
     shared.set_newest(newest);
-    let owned = Owned {
+    let files_state = FilesState {
         sled,
         snapshots: files,
         facts,
         identity_path: directory.identity,
         shared,
     };
-    let tries = lock
-        .try_disk()
+    let probe_times = lock
+        .probe_disk()
         .map_err(|error| OpenError::io("writing to", root, error))?;
     Ok(Booted {
         lock,
         view,
         log,
-        owned,
-        tries,
+        files_state,
+        probe_times,
     })
 }
 
-fn open_facts(directory: &Directory) -> Result<Found, OpenError> {
+fn open_facts(directory: &Directory) -> Result<OpenedFacts, OpenError> {
     let opened = DurableSled::open(&directory.facts).and_then(|sled| {
         let stored = sled.load()?;
-        Ok(Found::Opened(sled, Box::new(stored)))
+        Ok(OpenedFacts::Opened(sled, Box::new(stored)))
     });
     match opened {
         Ok(found) => Ok(found),
@@ -179,11 +179,12 @@ fn open_facts(directory: &Directory) -> Result<Found, OpenError> {
             supported: DIRECTORY_FORMAT,
         }),
         Err(FactsError::Io(error)) => Err(OpenError::io("opening", &directory.facts, error)),
-        Err(FactsError::Damaged(why)) => Ok(Found::Damaged(why)),
+        Err(FactsError::Damaged(why)) => Ok(OpenedFacts::Damaged(why)),
     }
 }
 
-/// The identity and the boots from the file and from sled, which must agree where both have them.
+/// Merges the identity and boot count from the `IDENTITY` file and from sled. If both have an identity, they
+/// must match.
 fn reconcile(
     directory: &Directory,
     file: Option<&IdentityFile>,
@@ -220,8 +221,8 @@ fn reconcile(
     }))
 }
 
-/// What a snapshot covered must still be there without it: the log reaches back to an intact snapshot, or to the
-/// beginning, and forward to where the damaged or missing snapshot ended.
+/// Checks that no data was lost with a damaged or missing snapshot. The log must reach back to an intact
+/// snapshot or to the beginning, and forward to the last entry that the lost snapshot covered.
 fn check_snapshots(
     directory: &Directory,
     log: LogState,
@@ -229,12 +230,12 @@ fn check_snapshots(
     manifest: Option<SnapshotId>,
 ) -> Result<(), OpenError> {
     let newest = survey.newest.as_ref().and_then(|(newest, _)| newest.id.last);
-    let lost = |path: &Path, what: String, covered: Option<Position>| {
-        // By index: an uncommitted end of the log may be of a later term and yet be shorter.
+    let check_loss = |path: &Path, what: String, covered: Option<Position>| {
+        // Compare by index: an uncommitted tail can have a later term and still be shorter.
         let end = log.last.map(|last| last.index);
-        let back = log.purged.filter(|purged| newest < Some(*purged));
-        let forth = covered.filter(|covered| newest < Some(*covered) && end < Some(covered.index));
-        match back.max(forth) {
+        let missing_before = log.purged.filter(|purged| newest < Some(*purged));
+        let missing_after = covered.filter(|covered| newest < Some(*covered) && end < Some(covered.index));
+        match missing_before.max(missing_after) {
             None => Ok(()),
             Some(needs) => {
                 let path = path.to_owned();
@@ -250,26 +251,26 @@ fn check_snapshots(
                 supported: (*supported).into(),
             });
         }
-        lost(path, error.to_string(), position_of(path))?;
+        check_loss(path, error.to_string(), position_of(path))?;
     }
     let (what, covered) = match manifest {
         Some(id) if newest < id.last => (format!("the snapshot {id} is missing"), id.last),
         _ => ("there is no snapshot".to_owned(), None),
     };
-    lost(&directory.snapshots, what, covered)
+    check_loss(&directory.snapshots, what, covered)
 }
 
 fn rebuild_facts(directory: &Directory, why: &str) -> Result<DurableSled, OpenError> {
-    let refused = |error| OpenError::io("rebuilding", &directory.facts, error);
-    let aside = set_aside(&directory.facts).map_err(refused)?;
+    let io_error = |error| OpenError::io("rebuilding", &directory.facts, error);
+    let aside = set_aside(&directory.facts).map_err(io_error)?;
     tracing::warn!(
         path = %aside.display(),
         why,
         "cannot open facts.sled; setting it aside and rebuilding it without the membership history"
     );
     DurableSled::open(&directory.facts).map_err(|error| match error {
-        FactsError::Io(error) => refused(error),
-        other => refused(io::Error::other(format!("{other:?}"))),
+        FactsError::Io(error) => io_error(error),
+        other => io_error(io::Error::other(format!("{other:?}"))),
     })
 }
 
@@ -278,7 +279,7 @@ fn save_facts(directory: &Directory, sled: &DurableSled, facts: &Facts) -> Resul
         .map_err(|error| OpenError::io("writing", &directory.identity, error))
 }
 
-/// Writes both copies of the identity and the boots.
+/// Writes both copies of the identity and boot count.
 pub(super) fn write_identity(path: &Path, sled: &DurableSled, facts: &Facts) -> io::Result<()> {
     let file = IdentityFile {
         incarnation: facts.incarnation,

@@ -1,13 +1,13 @@
-//! The data directory: its layout, its lock, and the few file operations that have to be durable.
+//! The data directory: its layout, its lock, and durable file operations.
 //!
 //! ```text
-//! LOCK         held while a process uses the directory; the process id in it is for people
-//! IDENTITY     whose directory it is, its format, the boot counter
+//! LOCK         held while a process uses the directory; holds its pid, for error messages
+//! IDENTITY     the owning replica, the directory format, the boot count
 //! log/         chunks of raft-log
-//! snapshots/   <term>-<leader>-<index>.snap, *.tmp while written, *.part while received
-//! facts.sled/  copies of the identity, the manifest of the snapshot, memberships
-//! next/        all of the above again, about to take its place; next.tmp/ while it is put together
-//! before-*/    what was replaced so
+//! snapshots/   <term>-<leader>-<index>.snap, *.tmp while being written, *.part while being received
+//! facts.sled/  a copy of the identity, the snapshot manifest, memberships
+//! next/        a complete replacement for all of the above; next.tmp/ while it is being built
+//! before-*/    the contents that a replacement displaced
 //! ```
 
 use std::fs::{self, File};
@@ -34,16 +34,17 @@ pub(super) struct Directory {
     pub(super) identity: PathBuf,
 }
 
-/// Keeps other processes out of the directory while it lives.
+/// An exclusive lock on the directory, held until it is dropped.
 #[derive(Debug)]
 pub(super) struct Lock(File);
 
-/// A killed replica holds its lock until the kernel has freed its memory, and a restart may come sooner.
-const PREDECESSOR_LETS_GO_WITHIN: Duration = Duration::from_secs(1);
-const TRY_EVERY: Duration = Duration::from_millis(10);
+/// A killed replica holds its lock until the kernel has freed its memory, and the restart may come before
+/// that.
+const DEAD_HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Writes by which a disk is tried; their median bears two hiccups.
-const TRIES: usize = 5;
+/// The number of writes that measure the disk's latency. Their median tolerates two outliers.
+const PROBE_WRITES: usize = 5;
 
 impl Directory {
     pub(super) fn at(root: &Path) -> Self {
@@ -56,18 +57,19 @@ impl Directory {
         }
     }
 
-    /// Makes the directory and what is in it, and locks it. What was to take its place does so first.
+    /// Creates the directory and its subdirectories, and locks it. First completes any interrupted
+    /// replacement.
     pub(super) fn prepare(root: &Path) -> Result<(Self, Lock), OpenError> {
         let directory = Self::at(root);
         make_directory(root)?;
         let lock = Lock::take(root)?;
-        staging::settle(&directory)?;
+        staging::recover(&directory)?;
         make_directory(&directory.log)?;
         make_directory(&directory.snapshots)?;
         Ok((directory, lock))
     }
 
-    /// What `IDENTITY` says; `None` when there is no such file.
+    /// Reads `IDENTITY`. Returns `None` if the file does not exist.
     pub(super) fn read_identity(&self) -> Result<Option<IdentityFile>, OpenError> {
         let path = &self.identity;
         let bytes = match fs::read(path) {
@@ -93,58 +95,58 @@ impl Directory {
 
 impl Lock {
     pub(super) fn take(root: &Path) -> Result<Self, OpenError> {
-        // The kernel waits for a lock for ever or not at all.
-        Self::take_resting(root, || std::thread::sleep(TRY_EVERY))
+        // `flock` has no timeout, so poll.
+        Self::take_with_retry(root, || std::thread::sleep(LOCK_RETRY_INTERVAL))
     }
 
-    /// Rests between two tries while whoever holds it has ended.
-    fn take_resting(root: &Path, mut rest: impl FnMut()) -> Result<Self, OpenError> {
+    /// Retries, calling `pause` in between, as long as the holder is a process that has already exited.
+    fn take_with_retry(root: &Path, mut pause: impl FnMut()) -> Result<Self, OpenError> {
         let path = root.join("LOCK");
-        let refused = |error| OpenError::io("locking", root, error);
-        let file = permissions::open_or_create(&path).map_err(refused)?;
+        let io_error = |error| OpenError::io("locking", root, error);
+        let file = permissions::open_or_create(&path).map_err(io_error)?;
         let began = Instant::now();
         while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {
             if error != Errno::WOULDBLOCK {
-                return Err(refused(error.into()));
+                return Err(io_error(error.into()));
             }
             let holder = holder(&file);
-            if !holder.is_some_and(has_ended) || began.elapsed() > PREDECESSOR_LETS_GO_WITHIN {
+            if !holder.is_some_and(has_exited) || began.elapsed() > DEAD_HOLDER_TIMEOUT {
                 let path = root.to_owned();
                 return Err(OpenError::Locked { path, pid: holder });
             }
-            rest();
+            pause();
         }
-        file.set_len(0).map_err(refused)?;
+        file.set_len(0).map_err(io_error)?;
         let lock = Self(file);
-        lock.sign().map_err(refused)?;
+        lock.write_pid().map_err(io_error)?;
         Ok(lock)
     }
 
-    fn sign(&self) -> io::Result<()> {
+    fn write_pid(&self) -> io::Result<()> {
         let pid = format!("{}\n", std::process::id());
         self.0.write_all_at(pid.as_bytes(), 0)
     }
 
-    /// How long the disk takes for a small write, some times in a row: what a replica should know before it chooses its timeouts.
-    pub(super) fn try_disk(&self) -> io::Result<Vec<Duration>> {
+    /// Times a few small synced writes, so that the replica can choose its timeouts.
+    pub(super) fn probe_disk(&self) -> io::Result<Vec<Duration>> {
         let write = |_| {
             let began = Instant::now();
-            self.sign()?;
+            self.write_pid()?;
             self.0.sync_data()?;
             Ok(began.elapsed())
         };
-        (0..TRIES).map(write).collect()
+        (0..PROBE_WRITES).map(write).collect()
     }
 }
 
-/// Whom the lock names: a courtesy, so whatever else stands there is not worth an error.
+/// The pid in the lock file. It is only informational, so invalid contents are not an error.
 fn holder(lock: &File) -> Option<u32> {
     let mut start = [0; 20];
     let length = lock.read_at(&mut start, 0).ok()?;
     std::str::from_utf8(&start[..length]).ok()?.trim().parse().ok()
 }
 
-fn has_ended(process: u32) -> bool {
+fn has_exited(process: u32) -> bool {
     let process = i32::try_from(process).ok().and_then(Pid::from_raw);
     process.is_some_and(|process| test_kill_process(process) == Err(Errno::SRCH))
 }
@@ -161,18 +163,19 @@ pub(super) fn make_directory(path: &Path) -> Result<(), OpenError> {
         parent
     };
     match sync_directory(parent) {
-        // A parent that may be searched but not read existed before, and so did its entry for us.
+        // A parent that is searchable but not readable already existed, and so did its entry for this
+        // directory.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         synced => synced.map_err(|error| OpenError::io("flushing", parent, error)),
     }
 }
 
-/// Makes names in a directory durable: files made, renamed and removed.
+/// Makes the creation, renaming and removal of files in a directory durable.
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Replaces a small file so that either the old or the new content is there, durably the new one on return.
+/// Replaces a small file atomically. The new content is durable on return.
 pub(super) fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = permissions::create_file(&temporary)?;
@@ -192,45 +195,42 @@ mod tests {
     fn a_locked_directory_names_its_holder() {
         let dir = tempfile::tempdir().unwrap();
         let (_, lock) = Directory::prepare(dir.path()).unwrap();
-        let refused = Directory::prepare(dir.path()).unwrap_err().to_string();
+        let error = Directory::prepare(dir.path()).unwrap_err().to_string();
         let want = format!("is in use by process {}; stop it first", std::process::id());
-        assert!(refused.contains(&want), "{refused}");
+        assert!(error.contains(&want), "{error}");
         drop(lock);
         assert!(Directory::prepare(dir.path()).is_ok());
     }
 
     #[test]
-    fn the_lock_of_a_process_that_has_ended_is_waited_for() {
+    fn lock_held_by_an_exited_process_is_retried() {
         let dir = tempfile::tempdir().unwrap();
         let mut ended = std::process::Command::new("true").spawn().unwrap();
         ended.wait().unwrap();
-        // As a killed replica holds it for a moment.
+        // Hold the lock as a killed replica briefly does.
         let held = File::create(dir.path().join("LOCK")).unwrap();
         flock(&held, FlockOperation::NonBlockingLockExclusive).unwrap();
         held.write_all_at(ended.id().to_string().as_bytes(), 0).unwrap();
         let mut held = Some(held);
-        let mut rests = 0;
-        let rest = || {
-            rests += 1;
-            if rests == 3 {
+        let mut pauses = 0;
+        let pause = || {
+            pauses += 1;
+            if pauses == 3 {
                 drop(held.take());
             }
         };
-        assert!(Lock::take_resting(dir.path(), rest).is_ok());
-        assert_eq!(rests, 3);
+        assert!(Lock::take_with_retry(dir.path(), pause).is_ok());
+        assert_eq!(pauses, 3);
     }
 
     #[test]
-    fn a_path_that_is_no_directory_is_refused() {
+    fn path_that_is_not_a_directory_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         fs::write(&file, b"mine").unwrap();
         for path in [file.clone(), file.join("below")] {
-            let refused = Directory::prepare(&path).unwrap_err().to_string();
-            assert!(
-                refused.contains("is not a directory; give the replica"),
-                "{refused}"
-            );
+            let error = Directory::prepare(&path).unwrap_err().to_string();
+            assert!(error.contains("is not a directory; give the replica"), "{error}");
         }
         assert_eq!(fs::read(&file).unwrap(), b"mine");
     }

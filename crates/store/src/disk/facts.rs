@@ -1,11 +1,13 @@
-//! The small facts, in sled: a copy of `IDENTITY`, the manifest of the snapshot, the memberships.
+//! The directory's metadata in sled: a copy of `IDENTITY`, the snapshot manifest and the memberships. All of
+//! it can be rebuilt or is also stored elsewhere, so a database that does not open is set aside.
 //!
-//! Promises: durable when a write returns. sled's own flush does not do that on Linux (it waits for the pages to be
-//! written, but sends no flush to the disk: in 34 of 60 simulated power cuts acknowledged writes were lost), so each
-//! write is followed by our own `sync_data` of its file. A write ends when the disk fails, which sled's flush does not
-//! always do. Everything in here can be rebuilt or stands elsewhere, too: a sled that does not open is set aside. Values
-//! stay far below the size at which sled puts them into files of their own, which our sync would not reach;
-//! `flush_async` is never used, because it can deadlock.
+//! A write is durable when it returns, which takes these precautions:
+//!
+//! - On Linux, sled's flush waits for writeback but does not flush the disk's cache, and loses acknowledged
+//!   writes in a power cut. Each write therefore ends with a `sync_data` of sled's file.
+//! - Values stay far below the size at which sled stores them in separate files, which that sync would miss.
+//! - sled's flush can hang when the disk fails; see `DurableSled::flush`.
+//! - `flush_async` is never used, because it can deadlock.
 //!
 //! ```text
 //! "identity"                     the text of IDENTITY
@@ -32,19 +34,19 @@ use crate::identity::{IdentityFile, IdentityFileError};
 use crate::snapshot::{SnapshotId, decode_position, encode_position};
 
 const VERSION: u8 = 1;
-/// The notes behind this crate saw sled safe below 4 KB.
+/// Keeps values below 4 KB, where sled was observed to store them in its main file.
 const PART_BYTES: usize = 3 * 1024;
-/// A flush takes milliseconds. One that takes longer may have been forgotten.
-const REMIND_EVERY: Duration = Duration::from_secs(1);
+/// A flush takes milliseconds. One that takes this long may have missed its wakeup.
+const WAKE_INTERVAL: Duration = Duration::from_secs(1);
 const IDENTITY: &[u8] = b"identity";
 const SNAPSHOT: &[u8] = b"snapshot";
 const MEMBER: &[u8] = b"member";
-/// Never has a value.
-const NOTHING: &[u8] = b"nothing";
+/// A key that never has a value.
+const UNUSED_KEY: &[u8] = b"nothing";
 
-/// sled, with a flush that is one.
+/// A sled database whose writes are really durable.
 pub(super) struct DurableSled {
-    /// `None` only while it is dropped.
+    /// `None` only during drop.
     sled: Option<sled::Db>,
     file: File,
 }
@@ -52,12 +54,12 @@ pub(super) struct DurableSled {
 impl Drop for DurableSled {
     fn drop(&mut self) {
         let sled = self.sled.take();
-        // sled flushes when it is dropped, and panics when the disk fails that.
+        // sled flushes on drop, and panics if that fails.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(sled)));
     }
 }
 
-/// What was found in sled.
+/// The facts read from sled.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredFacts {
     pub(super) identity: Option<IdentityFile>,
@@ -65,25 +67,25 @@ pub(super) struct StoredFacts {
     pub(super) memberships: Vec<MembershipFact>,
 }
 
-/// Why sled gave nothing.
+/// Why the facts could not be read.
 #[derive(Debug)]
 pub(super) enum FactsError {
-    /// Something in it is of a newer version.
+    /// A value has a newer version.
     Newer(u64),
-    /// The system refused: no space, no rights.
+    /// An operating system error, such as a full disk or missing permissions.
     Io(io::Error),
-    /// It does not open, or what is in it is damaged.
+    /// The database does not open, or its contents are damaged.
     Damaged(String),
 }
 
 impl DurableSled {
-    /// Opens or makes the database in `path`. All access is from one thread at a time.
+    /// Opens or creates the database in `path`. Only one thread accesses it at a time.
     pub(super) fn open(path: &Path) -> Result<Self, FactsError> {
         if !path.exists() {
             permissions::create_directory(path).map_err(FactsError::Io)?;
         }
         let config = sled::Config::new().path(path).cache_capacity(8 << 20);
-        // A damaged sled may panic instead of answering.
+        // A damaged sled may panic instead of returning an error.
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
         let sled = match opened {
             Ok(Ok(sled)) => sled,
@@ -113,17 +115,18 @@ impl DurableSled {
         self.file.sync_data()
     }
 
-    /// sled leaves its writes to other threads, and the one that ends a batch wakes nobody when it fails
-    /// (`exit_reservation` in sled 0.34.7's `pagecache/logger.rs`): who waits already would wait for ever. Any
-    /// later change finds the failure and wakes them, so there is one, which removes what is not there.
+    /// sled writes on background threads, and the one that ends a batch wakes no waiter if it fails
+    /// (`exit_reservation` in sled 0.34.7's `pagecache/logger.rs`), so a flush could wait forever. Any later
+    /// write notices the failure and wakes the waiters, so this periodically removes a key that does not
+    /// exist.
     fn flush(&self) -> io::Result<()> {
-        let flushed = reminding(
-            REMIND_EVERY,
+        let flushed = with_periodic_wake(
+            WAKE_INTERVAL,
             || self.sled().flush(),
             || {
                 let nothing = None::<&[u8]>;
-                // It fails as the flush does, which tells it.
-                let _ = self.sled().compare_and_swap(NOTHING, nothing, nothing);
+                // If this fails, so does the flush, which reports the error.
+                let _ = self.sled().compare_and_swap(UNUSED_KEY, nothing, nothing);
             },
         )?;
         flushed?;
@@ -145,15 +148,15 @@ impl DurableSled {
                 IDENTITY => stored.identity = Some(decode_identity(&body)?),
                 SNAPSHOT => stored.snapshot = Some(decode_id(body).ok_or_else(damaged)?),
                 key if key.starts_with(MEMBER) && key.len() == MEMBER.len() + 9 => {
-                    // Parts of one membership follow each other; the last byte of a key numbers them.
-                    let whole = members.entry(key[..key.len() - 1].to_vec()).or_default();
-                    whole.extend_from_slice(&body);
+                    // The parts of a membership are adjacent; the key's last byte is the part number.
+                    let joined = members.entry(key[..key.len() - 1].to_vec()).or_default();
+                    joined.extend_from_slice(&body);
                 }
                 _ => return Err(damaged()),
             }
         }
-        for whole in members.into_values() {
-            let mut rest = Bytes::from(whole);
+        for joined in members.into_values() {
+            let mut rest = Bytes::from(joined);
             let position = decode_position(&mut rest).flatten().ok_or_else(damaged)?;
             let membership = rest;
             stored.memberships.push(MembershipFact { position, membership });
@@ -162,10 +165,10 @@ impl DurableSled {
     }
 
     fn sled(&self) -> &sled::Db {
-        self.sled.as_ref().expect("it is taken only when this is dropped")
+        self.sled.as_ref().expect("sled is taken only on drop")
     }
 
-    /// sled makes its files without making their names durable.
+    /// sled creates its files without syncing their directory entries.
     fn sync_new_files(&self, path: &Path) -> io::Result<()> {
         self.flush()?;
         self.file.sync_all()?;
@@ -177,15 +180,19 @@ impl DurableSled {
     }
 }
 
-/// Runs `wait` here, and `remind` on another thread each time that so long has passed without an end of it.
-fn reminding<T>(every: Duration, wait: impl FnOnce() -> T, remind: impl Fn() + Send) -> io::Result<T> {
+/// Runs `wait` on this thread. Until it returns, calls `wake` on another thread after each `interval`.
+fn with_periodic_wake<T>(
+    interval: Duration,
+    wait: impl FnOnce() -> T,
+    wake: impl Fn() + Send,
+) -> io::Result<T> {
     thread::scope(|scope| {
         let (waiting, ended) = mpsc::channel::<()>();
         thread::Builder::new()
             .name("quorate-reminder".to_owned())
             .spawn_scoped(scope, move || {
-                while ended.recv_timeout(every) == Err(RecvTimeoutError::Timeout) {
-                    remind();
+                while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                    wake();
                 }
             })?;
         let result = wait();
@@ -194,7 +201,7 @@ fn reminding<T>(every: Duration, wait: impl FnOnce() -> T, remind: impl Fn() + S
     })
 }
 
-/// The batch that makes sled agree with `facts`.
+/// The batch that stores the identity and boot count of `facts`.
 pub(super) fn encode_facts(facts: &Facts) -> sled::Batch {
     let mut batch = sled::Batch::default();
     let file = IdentityFile {
@@ -206,7 +213,7 @@ pub(super) fn encode_facts(facts: &Facts) -> sled::Batch {
     batch
 }
 
-/// The batch that names the newest snapshot.
+/// The batch that records the newest snapshot.
 pub(super) fn encode_snapshot(id: SnapshotId) -> sled::Batch {
     let mut body = Vec::new();
     encode_position(id.last, &mut body);
@@ -217,7 +224,7 @@ pub(super) fn encode_snapshot(id: SnapshotId) -> sled::Batch {
     batch
 }
 
-/// The batch that turns the memberships `before` into those `after`.
+/// The batch that changes the stored memberships from `before` to `after`.
 pub(super) fn encode_memberships(before: &[MembershipFact], after: &[MembershipFact]) -> sled::Batch {
     let mut batch = sled::Batch::default();
     for fact in before.iter().filter(|fact| !after.contains(fact)) {
@@ -291,15 +298,15 @@ fn damaged() -> FactsError {
     FactsError::Damaged("a value is damaged".to_owned())
 }
 
-/// Moves a sled that does not open out of the way; gives where it went.
+/// Renames a database that does not open. Returns its new path.
 pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
-    let free = (1_u32..)
+    let aside = (1_u32..)
         .map(|number| path.with_extension(format!("sled.damaged-{number}")))
         .find(|candidate| !candidate.exists())
         .expect("four billion damaged databases do not fit on a disk");
-    fs::rename(path, &free)?;
+    fs::rename(path, &aside)?;
     sync_directory(path.parent().unwrap_or(Path::new(".")))?;
-    Ok(free)
+    Ok(aside)
 }
 
 #[cfg(test)]
@@ -317,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_are_there_after_reopening() {
+    fn facts_survive_reopening() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("facts.sled");
         let sled = DurableSled::open(&path).unwrap();
@@ -343,20 +350,26 @@ mod tests {
         assert_eq!(stored.memberships, after);
     }
 
-    /// That sled is woken by it cannot be asked for: it takes a disk that fails between two writes a few microseconds
-    /// apart. `tests/faults/power_cut.rs` met that twice in some 800 power cuts.
+    /// Waking sled itself cannot be tested deterministically: the disk must fail between two writes a few
+    /// microseconds apart. `tests/faults/power_cut.rs` hits that case rarely.
     #[test]
-    fn who_waits_is_reminded_until_it_ends() {
-        let (reminder, reminded) = mpsc::channel();
-        let wait = || reminded.iter().take(3).count();
-        let remind = move || reminder.send(()).unwrap_or(());
-        assert_eq!(reminding(Duration::from_millis(1), wait, remind).unwrap(), 3);
-        let never = || panic!("it had ended");
-        assert_eq!(reminding(Duration::from_secs(600), || 7, never).unwrap(), 7);
+    fn wake_is_called_until_the_wait_ends() {
+        let (sender, receiver) = mpsc::channel();
+        let wait = || receiver.iter().take(3).count();
+        let wake = move || sender.send(()).unwrap_or(());
+        assert_eq!(
+            with_periodic_wake(Duration::from_millis(1), wait, wake).unwrap(),
+            3
+        );
+        let never = || panic!("the wait had already ended");
+        assert_eq!(
+            with_periodic_wake(Duration::from_secs(600), || 7, never).unwrap(),
+            7
+        );
     }
 
     #[test]
-    fn damaged_and_newer_values_are_told_apart() {
+    fn damaged_and_newer_values_are_distinguished() {
         let value = seal(b"body");
         assert_eq!(unseal(&value).unwrap(), &b"body"[..]);
         for bit in 0..value.len() * 8 {

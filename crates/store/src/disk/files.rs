@@ -1,7 +1,8 @@
-//! The second thread of a store: snapshots and facts, so that a large snapshot never delays the log.
+//! The store's second thread, which handles snapshots and facts so that a large snapshot never delays the
+//! log.
 //!
-//! Work comes as closures, which take the file they work on with them and bring it back: at any time a file belongs to
-//! one side. The queue is bounded; a caller waits for room in it, and each handle has one piece of work in it at most.
+//! A job is a closure that takes ownership of its file and returns it, so a file is never shared. The queue
+//! is bounded: a caller waits for capacity, and each handle has at most one job in it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -16,10 +17,10 @@ use crate::facts::Facts;
 use crate::intake::Intake;
 use crate::snapshot::Snapshot;
 
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
-/// What the thread owns.
-pub(super) struct Owned {
+/// The state that the files thread owns.
+pub(super) struct FilesState {
     pub(super) sled: DurableSled,
     pub(super) snapshots: SnapshotFiles,
     /// The facts as they are on disk.
@@ -28,15 +29,15 @@ pub(super) struct Owned {
     pub(super) shared: Arc<Shared>,
 }
 
-impl Owned {
-    /// These facts are durable now.
+impl FilesState {
+    /// Publishes facts that have become durable.
     pub(super) fn set_facts(&mut self, facts: Facts) {
         self.facts.clone_from(&facts);
         self.shared.set_facts(facts);
     }
 }
 
-/// What everybody may look at while the thread works.
+/// The state that other threads can read while the files thread works.
 #[derive(Default)]
 pub(super) struct Shared {
     facts: Mutex<Facts>,
@@ -61,72 +62,72 @@ impl Shared {
     }
 }
 
-type Job = Box<dyn FnOnce(&mut Owned) + Send>;
+type Job = Box<dyn FnOnce(&mut FilesState) + Send>;
 
-/// The way to the thread. Clones lead to the same one.
+/// A handle to the files thread. Clones share the thread.
 #[derive(Clone)]
 pub(super) struct Files {
-    /// `None` tells the thread to end, after everything that was sent before.
+    /// `None` tells the thread to exit after the jobs sent before it.
     sender: mpsc::Sender<Option<Job>>,
     intake: Arc<Intake>,
 }
 
 impl Files {
     pub(super) fn new(intake: Arc<Intake>) -> (Self, mpsc::Receiver<Option<Job>>) {
-        let (sender, receiver) = mpsc::channel(QUEUE);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         (Self { sender, intake }, receiver)
     }
 
     /// Runs `work` on the thread.
     pub(super) async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Owned) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&mut FilesState) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         self.intake.check_open()?;
-        let (answer, answered) = oneshot::channel();
-        let job: Job = Box::new(move |owned| {
-            // A caller that went away needs no answer.
-            let _ = answer.send(work(owned));
+        let (respond, response) = oneshot::channel();
+        let job: Job = Box::new(move |files_state| {
+            // The caller may have stopped waiting.
+            let _ = respond.send(work(files_state));
         });
-        let gone = || self.intake.check_open().err().unwrap_or(StoreError::Closed);
-        self.sender.send(Some(job)).await.map_err(|_| gone())?;
-        answered.await.map_err(|_| gone())?
+        let closed_error = || self.intake.check_open().err().unwrap_or(StoreError::Closed);
+        self.sender.send(Some(job)).await.map_err(|_| closed_error())?;
+        response.await.map_err(|_| closed_error())?
     }
 
-    /// Drops `value` on the thread, for what touches files when it is dropped. When the queue is full it is dropped
-    /// here instead.
+    /// Drops `value` on the files thread, for values whose drop does file I/O. If the queue is full, drops it
+    /// on the calling thread instead.
     pub(super) fn discard<T: Send + 'static>(&self, value: T) {
         drop(self.sender.try_send(Some(Box::new(move |_| drop(value)))));
     }
 
-    /// Stops the store.
+    /// Stops the store because of an I/O error.
     pub(super) fn fail(&self, doing: &str, path: &Path, error: std::io::Error) -> StoreError {
         self.intake.fail(Fault::disk(doing, path, error))
     }
 
-    /// Stops the store because of what it read.
-    pub(super) fn fail_damaged(&self, sentence: String, cause: Option<std::io::Error>) -> StoreError {
-        self.intake.fail(Fault::damage(sentence, cause))
+    /// Stops the store because it read damaged data.
+    pub(super) fn fail_damaged(&self, message: String, cause: Option<std::io::Error>) -> StoreError {
+        self.intake.fail(Fault::damage(message, cause))
     }
 
     pub(super) fn check_open(&self) -> Result<(), StoreError> {
         self.intake.check_open()
     }
 
-    /// Tells the thread to end. Waits for room in its queue when there is none.
+    /// Tells the thread to exit. Waits if its queue is full.
     pub(super) async fn end(&self) {
-        // When the thread has ended already there is nobody to tell.
+        // The thread may have exited already.
         let _ = self.sender.send(None).await;
     }
 
-    /// As [`end`](Self::end), for a thread that may block.
+    /// Like [`end`](Self::end), for a caller that may block.
     pub(super) fn end_blocking(&self) {
         let mut last = None;
         loop {
             match self.sender.try_send(last) {
                 Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => return,
-                Err(mpsc::error::TrySendError::Full(back)) => {
-                    last = back;
+                Err(mpsc::error::TrySendError::Full(unsent)) => {
+                    last = unsent;
                     std::thread::yield_now();
                 }
             }
@@ -134,13 +135,14 @@ impl Files {
     }
 }
 
-/// The thread: works until it is told to end. A snapshot of a large state takes it seconds, in which others come first.
-pub(super) fn run(mut owned: Owned, mut jobs: mpsc::Receiver<Option<Job>>, intake: &Intake) {
+/// The files thread's main loop. It runs at a low priority, because a snapshot of a large state takes
+/// seconds.
+pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<Job>>, intake: &Intake) {
     if let Err(error) = quorate_host::give_way() {
         tracing::debug!(%error, "could not lower the priority of the snapshot thread");
     }
     while let Some(Some(job)) = jobs.blocking_recv() {
-        if catch_unwind(AssertUnwindSafe(|| job(&mut owned))).is_err() {
+        if catch_unwind(AssertUnwindSafe(|| job(&mut files_state))).is_err() {
             intake.fail(Fault::invariant("the thread for snapshots and facts panicked"));
             return;
         }

@@ -1,20 +1,22 @@
-//! Reads the whole log before raft-log opens it, and refuses what raft-log would cut off or not notice.
+//! Checks the whole log before raft-log opens it, and rejects damage that raft-log would truncate or miss.
 //!
-//! raft-log takes a last chunk that ends within a record for an unfinished write and cuts it there; a last chunk
-//! without a whole first record it deletes. After a crash that is right: nobody was told that the record is durable.
-//! But a flipped bit in a type, a length or a flag can look the same, and then an acknowledged record would silently
-//! be lost. So an end is believed to be unfinished only when
+//! If the last chunk ends within a record, raft-log assumes an unfinished write and truncates it. If that
+//! chunk lacks a complete first record, raft-log deletes it. After a crash this is correct, because the
+//! record was never acknowledged. But a flipped bit in a type, length or flag can look the same, and an
+//! acknowledged record would then be lost silently. So a tail counts as an unfinished write only if all of
+//! these hold:
 //!
-//! - what is left of the file is zeros, or is zeros from a block's boundary on (a crash can leave a file with its new
-//!   length and without its last blocks; ext4 did in our power cuts), or is a record that goes beyond the end and that
-//!   no single flipped bit turns into a whole one (a payload's length has its own checksum, see
-//!   [`record`](super::record)),
-//! - no chunk after it holds a byte, because a chunk's first byte is written after its predecessor was flushed,
-//! - and, for the very first chunk, the directory was never opened before, because opening flushes that chunk.
+//! - The rest of the file is zeros, or zeros from a sector boundary on, or a record that extends past the end
+//!   of the file and that no single flipped bit would complete. (After a crash, ext4 can leave a file with
+//!   its new length but without its last blocks. A payload's length has its own checksum; see
+//!   [`record`](super::record).)
+//! - All later chunks are empty, because a chunk is written only after its predecessor was flushed.
+//! - If the very first chunk lacks its first record, the directory was never opened before, because opening
+//!   flushes that record.
 //!
-//! Everything else that does not decode, does not continue what is before it, or is missing, is damage: the file, the
-//! offset and what to do are named, and nothing is changed. An unfinished end is cut off here, not by raft-log, which
-//! does not know all of its shapes.
+//! Any other record that does not decode, does not continue the log or is missing counts as damage: the error
+//! names the file, the offset and the remedy, and nothing is modified. An unfinished write is truncated here,
+//! because raft-log does not recognize all of its forms.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -32,22 +34,22 @@ use crate::limits::ENTRY_BYTES_MAX;
 use crate::store::LogState;
 use crate::view::{LogView, Violation};
 
-/// The longest record but for an entry's payload, rounded up: a checkpoint has 107 bytes.
+/// An upper bound on the size of a record without its payload. A checkpoint has 107 bytes.
 const HEAD_BYTES_MAX: usize = 128;
-/// A record ends with its CRC-32 in eight bytes: four zeros, and four that are hardly ever all zeros.
+/// A record ends with its CRC-32 in eight bytes: four zeros, then four that are almost never all zero.
 const CHECKSUM_BYTES: usize = 8;
 const CRC_BYTES: u64 = 4;
-/// What a disk writes as a whole, at least.
+/// The smallest unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
 const BEGINNING_LOST: &str = "its beginning is missing, although this replica has run before";
 const RECORD_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + HEAD_BYTES_MAX) as u64;
 
-/// What the log holds.
+/// The result of inspecting the log.
 pub(super) struct Inspected {
-    /// Ready to be the view of the running store: its tail has every entry of the last chunk.
+    /// The initial view for the running store. Its tail has every entry of the last chunk.
     pub(super) view: LogView,
     pub(super) bytes: u64,
-    /// An unfinished write, to be cut off before raft-log opens the log.
+    /// An unfinished write, to be truncated before raft-log opens the log.
     pub(super) unfinished: Option<Unfinished>,
 }
 
@@ -75,7 +77,7 @@ impl Chunk {
     }
 }
 
-/// Reads the log in `directory`. `was_opened` says whether an earlier opening was completed.
+/// Reads the log in `directory`. `was_opened` is true if the directory has been opened successfully before.
 pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> Result<Inspected, OpenError> {
     let mut chunks = list_chunks(directory)?;
     let bytes = chunks.iter().map(|chunk| chunk.bytes).sum();
@@ -86,7 +88,8 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
             what: "all its files are missing".to_owned(),
         });
     }
-    // A chunk is made before its predecessor is flushed: empty ones at the end say nothing about what is before them.
+    // A chunk is created before its predecessor is flushed, so trailing empty chunks prove nothing about
+    // earlier ones.
     while let Some(empty) = chunks.pop_if(|chunk| chunk.bytes == 0) {
         if chunks.is_empty() && (was_opened || empty.start != 0) {
             return Err(empty.damaged(0, BEGINNING_LOST));
@@ -101,7 +104,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
         });
     };
 
-    // The open chunk's entries must stay in the tail, whatever its size was set to when it was written.
+    // The tail must hold all entries of the open chunk, even if that was written with a larger chunk size.
     let last_chunk = chunks.last().map_or(0, |chunk| chunk.bytes);
     let tail_bytes = tail_bytes.max(usize::try_from(last_chunk).unwrap_or(usize::MAX));
     let mut replay = Replay {
@@ -115,9 +118,9 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
             let what = format!("a part of the log before it is missing, from byte {end}");
             return Err(chunk.damaged(0, what));
         }
-        let (read, stopped) = read_chunk(chunk, &mut replay)?;
+        let (read, decode_error) = read_chunk(chunk, &mut replay)?;
         end = chunk.start + read;
-        if let Some(error) = stopped {
+        if let Some(error) = decode_error {
             if let Some(later) = chunks.get(number + 1) {
                 let what = format!("{error}, and {} continues after it", later.path.display());
                 return Err(chunk.damaged(read, what));
@@ -125,7 +128,7 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
             if read == 0 && number == 0 && (was_opened || chunk.start != 0) {
                 return Err(chunk.damaged(read, BEGINNING_LOST));
             }
-            judge_end(chunk, read, &error)?;
+            check_torn_tail(chunk, read, &error)?;
             unfinished = Some(Unfinished {
                 path: chunk.path.clone(),
                 offset: read,
@@ -144,19 +147,19 @@ pub(super) fn inspect(directory: &Path, was_opened: bool, tail_bytes: usize) -> 
 }
 
 fn list_chunks(directory: &Path) -> Result<Vec<Chunk>, OpenError> {
-    let refused = |error| OpenError::io("reading", directory, error);
+    let io_error = |error| OpenError::io("reading", directory, error);
     let mut chunks = Vec::new();
-    for file in fs::read_dir(directory).map_err(refused)? {
-        let file = file.map_err(refused)?;
+    for file in fs::read_dir(directory).map_err(io_error)? {
+        let file = file.map_err(io_error)?;
         let name = file.file_name();
         let Some(name) = name.to_str().filter(|name| name.starts_with("r-")) else {
             continue;
         };
-        let bytes = file.metadata().map_err(refused)?.len();
+        let bytes = file.metadata().map_err(io_error)?.len();
         let path = file.path();
         match chunked_wal::Config::parse_chunk_file_name(name) {
             Ok(start) => chunks.push(Chunk { path, start, bytes }),
-            // raft-log would pass over it, and with it perhaps over the newest entries.
+            // raft-log would skip this file, and possibly the newest entries with it.
             Err(error) => {
                 return Err(OpenError::LogDamaged {
                     path,
@@ -170,11 +173,11 @@ fn list_chunks(directory: &Path) -> Result<Vec<Chunk>, OpenError> {
     Ok(chunks)
 }
 
-/// Replays a chunk; gives where it stopped, and why when that is not its end.
+/// Replays a chunk. Returns the offset where it stopped and, if that is before the end, the decoding error.
 fn read_chunk(chunk: &Chunk, replay: &mut Replay) -> Result<(u64, Option<io::Error>), OpenError> {
-    let refused = |error| OpenError::io("reading", &chunk.path, error);
-    let file = File::open(&chunk.path).map_err(refused)?;
-    let mut input = Counted {
+    let io_error = |error| OpenError::io("reading", &chunk.path, error);
+    let file = File::open(&chunk.path).map_err(io_error)?;
+    let mut input = CountingReader {
         input: BufReader::with_capacity(256 * 1024, file),
         count: 0,
     };
@@ -191,19 +194,19 @@ fn read_chunk(chunk: &Chunk, replay: &mut Replay) -> Result<(u64, Option<io::Err
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {
                     return Ok((offset, Some(error)));
                 }
-                _ => return Err(refused(error)),
+                _ => return Err(io_error(error)),
             },
         }
     }
 }
 
-/// Whether what follows `offset` is an unfinished write, as the module says.
-fn judge_end(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), OpenError> {
+/// Fails unless the bytes after `offset` are an unfinished write, by the rules in the module's documentation.
+fn check_torn_tail(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), OpenError> {
     quorate_types::sabotage!(TornTailAccepted => return Ok(()););
-    let refused = |error| OpenError::io("reading", &chunk.path, error);
-    let file = File::open(&chunk.path).map_err(refused)?;
-    let written = chunk.bytes - trailing_zeros(&file, offset, chunk.bytes).map_err(refused)?;
-    // So many zeros end no whole record.
+    let io_error = |error| OpenError::io("reading", &chunk.path, error);
+    let file = File::open(&chunk.path).map_err(io_error)?;
+    let written = chunk.bytes - trailing_zeros(&file, offset, chunk.bytes).map_err(io_error)?;
+    // No complete record ends with `CRC_BYTES` zeros.
     let missing = chunk.bytes.saturating_sub(written.next_multiple_of(SECTOR_BYTES));
     if written == offset || missing >= CRC_BYTES {
         return Ok(());
@@ -214,7 +217,7 @@ fn judge_end(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), OpenEr
         return Err(undecodable());
     }
     let mut end = vec![0; usize::try_from(left).unwrap_or(usize::MAX)];
-    file.read_exact_at(&mut end, offset).map_err(refused)?;
+    file.read_exact_at(&mut end, offset).map_err(io_error)?;
     if error.kind() != io::ErrorKind::UnexpectedEof {
         let lost = usize::try_from(missing).unwrap_or(0);
         return match lacks_only_its_last_bytes(&end, lost) {
@@ -230,16 +233,16 @@ fn judge_end(chunk: &Chunk, offset: u64, error: &io::Error) -> Result<(), OpenEr
 }
 
 impl Unfinished {
-    /// Cuts it off, durably.
-    pub(super) fn cut_off(&self) -> io::Result<()> {
+    /// Truncates the unfinished write, durably.
+    pub(super) fn truncate(&self) -> io::Result<()> {
         let file = fs::OpenOptions::new().write(true).open(&self.path)?;
         file.set_len(self.offset)?;
         file.sync_all()
     }
 }
 
-/// Whether one flipped bit in the head of the first record makes a whole record of it. Bits of a payload need no try:
-/// they do not change where the record ends.
+/// Whether flipping one bit in the first record's header yields a complete record. Payload bits need no
+/// check, because they do not affect where the record ends.
 fn is_one_flip_away(bytes: &mut [u8]) -> bool {
     (0..bytes.len().min(HEAD_BYTES_MAX) * 8).any(|bit| {
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -249,7 +252,7 @@ fn is_one_flip_away(bytes: &mut [u8]) -> bool {
     })
 }
 
-/// Whether `record` is whole but for its last `lost` bytes, and one flipped bit cannot be why.
+/// Whether `record` is intact except for its last `lost` bytes, and a single flipped bit cannot explain that.
 fn lacks_only_its_last_bytes(record: &[u8], lost: usize) -> bool {
     let Some((body, found)) = record.split_last_chunk::<CHECKSUM_BYTES>() else {
         return false;
@@ -259,7 +262,7 @@ fn lacks_only_its_last_bytes(record: &[u8], lost: usize) -> bool {
     found.starts_with(kept) && lost.iter().map(|byte| byte.count_ones()).sum::<u32>() > 1
 }
 
-/// How many zeros `[from, to)` ends with.
+/// The number of zeros at the end of `[from, to)`.
 fn trailing_zeros(file: &File, from: u64, to: u64) -> io::Result<u64> {
     let mut buffer = vec![0; 64 * 1024];
     let mut end = to;
@@ -276,12 +279,12 @@ fn trailing_zeros(file: &File, from: u64, to: u64) -> io::Result<u64> {
     Ok(to - from)
 }
 
-struct Counted<R> {
+struct CountingReader<R> {
     input: R,
     count: u64,
 }
 
-impl<R: Read> Read for Counted<R> {
+impl<R: Read> Read for CountingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.input.read(buffer)?;
         self.count += u64::try_from(read).unwrap_or(0);
@@ -289,7 +292,7 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// What a record that decodes can still be.
+/// Why a record that decodes is still invalid.
 enum Problem {
     Damage(String),
     Newer(u8),
@@ -301,7 +304,7 @@ impl Problem {
             Self::Damage(what) => chunk.damaged(offset, what),
             Self::Newer(kind) => OpenError::NewerFormat {
                 path: chunk.path.clone(),
-                // Kinds are added with a format; which one is not known here.
+                // A new entry kind comes with a new format, but this version cannot know which.
                 found: DIRECTORY_FORMAT.max(u64::from(kind)),
                 supported: DIRECTORY_FORMAT,
             },
@@ -315,9 +318,10 @@ impl From<Violation> for Problem {
     }
 }
 
-/// Follows the records by the rules of the log.
+/// Replays records, and checks them against the log's invariants.
 struct Replay {
-    /// `None` before the first record. The view is the same one that checks the writes of a running store.
+    /// The view, and the last entry in removed chunks; `None` before the first record. The same view type
+    /// checks the writes of a running store.
     view: Option<(LogView, Option<Position>)>,
     tail_bytes: usize,
 }
@@ -367,7 +371,7 @@ impl Replay {
             ));
         }
         match &self.view {
-            // Entries up to `state.last` stood in chunks that were removed.
+            // The entries up to `state.last` were in chunks that have been removed.
             None => {
                 let first = state.last.map_or(0, |last| last.index.0.saturating_add(1));
                 let view = LogView::new(state, first, Vec::new(), self.tail_bytes);
@@ -382,7 +386,7 @@ impl Replay {
         }
     }
 
-    /// The view of everything; chunks that were removed must all have been purged.
+    /// Returns the final view. Fails if a removed chunk had entries that were not purged.
     fn finish(self, first: &Chunk) -> Result<LogView, OpenError> {
         let Some((view, removed)) = self.view else {
             let view = LogView::new(LogState::default(), 0, Vec::new(), self.tail_bytes);

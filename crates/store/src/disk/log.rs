@@ -1,13 +1,13 @@
-//! The log on disk: raft-log, driven by one thread that groups what waits into one flush.
+//! The log on disk: raft-log, driven by one thread that batches queued writes into one flush.
 //!
-//! Promises: writes reach the disk in the order of the queue; a batch is told "durable" after one fdatasync of all of
-//! it; any error ends the thread, and nothing is tried again. raft-log writes and flushes on a thread of its own; with
-//! a wait of zero it never batches by itself, so the grouping here needs no timer.
+//! Writes reach the disk in queue order, and a batch is acknowledged after one fdatasync. Any error ends the
+//! thread; nothing is retried. raft-log writes and flushes on its own thread, and its own batching is
+//! disabled by a wait of zero, so the batching here needs no timer.
 //!
-//! Reads come here only for entries that the tail no longer holds. Those stand in closed chunks: the tail holds at
-//! least as many bytes as a chunk, hence all entries of the open one. That matters, because raft-log can serve an
-//! entry of the open chunk from its cache alone, and may have dropped it from there when its position is below that
-//! of a truncated entry (a later leader's older entries). So the cache of raft-log is set to nothing.
+//! Only reads of entries that have left the in-memory tail come here. The tail is at least as large as a
+//! chunk, so those entries are all in closed chunks. This matters because raft-log serves entries of the open
+//! chunk only from its cache, and may have evicted one whose position is below that of a truncated entry
+//! (older entries from a later leader). raft-log's cache is therefore disabled.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,23 +26,23 @@ use crate::intake::{Batch, Intake, Job, Work};
 use crate::store::Entry;
 use crate::view::Write;
 
-/// See the module.
+/// The raft-log instance, owned by the log thread.
 pub(super) struct DiskLog {
     log: RaftLog<LogTypes>,
     path: PathBuf,
 }
 
 impl DiskLog {
-    /// Opens a log that was found sound, and makes sure that its first chunk is durable.
+    /// Opens a log that has passed inspection, and makes its first chunk durable.
     pub(super) fn open(path: &Path, chunk_bytes: usize) -> Result<Self, OpenError> {
         let config = Config {
             wal: chunked_wal::Config {
                 dir: path.to_string_lossy().into_owned(),
-                // The buffer of a sequential read when opening; the default takes 64 MiB for each chunk.
+                // The buffer for sequential reads on opening. The default is 64 MiB per chunk.
                 read_buffer_size: Some(256 * 1024),
                 chunk_max_records: None,
                 chunk_max_size: Some(chunk_bytes),
-                // Whatever is unfinished was cut off before.
+                // Any unfinished write has already been truncated.
                 truncate_incomplete_record: Some(false),
                 flush_batch_wait: Some(Duration::ZERO),
                 flush_batch_max_items: None,
@@ -51,12 +51,12 @@ impl DiskLog {
             log_cache_max_items: Some(0),
             log_cache_capacity: Some(0),
         };
-        let refused = |error| OpenError::io("opening the log in", path, error);
+        let io_error = |error| OpenError::io("opening the log in", path, error);
         let mut log = Self {
-            log: RaftLog::open(Arc::new(config)).map_err(refused)?,
+            log: RaftLog::open(Arc::new(config)).map_err(io_error)?,
             path: path.to_owned(),
         };
-        log.sync().map_err(refused)?;
+        log.sync().map_err(io_error)?;
         Ok(log)
     }
 
@@ -65,7 +65,7 @@ impl DiskLog {
         self.log.on_disk_size()
     }
 
-    /// Serves the intake until it is closed or something fails.
+    /// Executes batches from `intake` until the store is closed or fails.
     pub(super) fn run(mut self, intake: &Intake) {
         loop {
             match intake.work_blocking() {
@@ -74,14 +74,14 @@ impl DiskLog {
                     if let Err(fault) = self.flush(committed) {
                         intake.fail(fault);
                     }
-                    // Joins raft-log's thread before the closing is told.
+                    // Join raft-log's thread before reporting the store as closed.
                     drop(self);
                     return intake.closed();
                 }
                 Work::Batch(mut batch) => {
                     let began = Instant::now();
                     match self.execute(&mut batch) {
-                        Ok(()) => intake.settle(batch, began.elapsed(), self.bytes()),
+                        Ok(()) => intake.complete_batch(batch, began.elapsed(), self.bytes()),
                         Err(fault) => return intake.fail_batch(batch, fault),
                     }
                 }
@@ -99,14 +99,14 @@ impl DiskLog {
                 }
                 Job::Read(request) => {
                     let entries = self.read(request.from, request.to, request.bytes_max)?;
-                    if let Some(answer) = request.answer.take() {
-                        // A reader that went away needs no answer.
-                        let _ = answer.send(Ok(entries));
+                    if let Some(respond) = request.respond.take() {
+                        // The reader may have stopped waiting.
+                        let _ = respond.send(Ok(entries));
                     }
                 }
             }
         }
-        match batch.writes() {
+        match batch.has_writes() {
             true => self.flush(batch.committed),
             false => Ok(()),
         }
@@ -116,29 +116,30 @@ impl DiskLog {
         let written = match write {
             Write::Append(entries) => self.log.append(entries.iter().map(from_entry)),
             Write::Vote(vote) => self.log.save_vote(LogVote(*vote)),
-            Write::Truncate { keep, is_seen } => {
-                self.check_held(keep.filter(|_| !is_seen))?;
+            Write::Truncate { keep, is_verified } => {
+                self.check_position(keep.filter(|_| !is_verified))?;
                 self.log.truncate(next_index(*keep))
             }
-            Write::Purge { upto, is_seen } => {
-                self.check_held(Some(*upto).filter(|_| !is_seen))?;
+            Write::Purge { upto, is_verified } => {
+                self.check_position(Some(*upto).filter(|_| !is_verified))?;
                 self.log.purge(LogPosition(*upto))
             }
             Write::Restart { at, keep } => {
-                // raft-log keeps the greater of its last position and the purged one. A tail of a later term that was
-                // never committed would stay its "last", at an index that no append continues.
+                // raft-log keeps the greater of its last position and the purged one. An uncommitted tail
+                // from a later term would remain its last position, at an index that the next append does not
+                // follow.
                 let last = self.log.log_state().last().map(|last| last.0);
-                let cut = match last > Some(*at) {
+                let truncated = match last > Some(*at) {
                     true => self.log.truncate(next_index(*keep)).map(drop),
                     false => Ok(()),
                 };
-                cut.and_then(|()| self.log.purge(LogPosition(*at)))
+                truncated.and_then(|()| self.log.purge(LogPosition(*at)))
             }
         };
         written.map(drop).map_err(|error| self.failed(error))
     }
 
-    /// Makes everything durable that was applied, and how far it is committed.
+    /// Writes the commit position, and makes all applied writes durable.
     fn flush(&mut self, committed: Option<Position>) -> Result<(), Fault> {
         if let Some(committed) = committed.map(LogPosition) {
             let written = self.log.commit(committed);
@@ -161,7 +162,7 @@ impl DiskLog {
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, Fault> {
         let (mut entries, mut bytes) = (Vec::new(), 0_usize);
-        // An empty range is none that a map takes.
+        // raft-log's map does not accept a reversed range.
         for read in self.log.read(from, to.max(from)) {
             let (position, payload) = read.map_err(|error| self.unreadable(from, Some(error)))?;
             let entry = to_entry(position, payload).map_err(|UnknownKind(_)| self.unreadable(from, None))?;
@@ -174,9 +175,9 @@ impl DiskLog {
         Ok(entries)
     }
 
-    /// An entry that the log holds at this index has this very position. Not asked for what the tail has seen, which
-    /// may stand in the open chunk.
-    fn check_held(&self, position: Option<Position>) -> Result<(), Fault> {
+    /// Checks that the entry at this index, if there is one, has exactly this position. Not called for
+    /// entries that the tail has verified, which may be in the open chunk.
+    fn check_position(&self, position: Option<Position>) -> Result<(), Fault> {
         let Some(position) = position else {
             return Ok(());
         };
@@ -194,18 +195,18 @@ impl DiskLog {
         Fault::disk("writing the log", &self.path, self.first_error(error))
     }
 
-    /// What ended raft-log's thread, when that is why it takes nothing any more.
+    /// The error that ended raft-log's thread, if it has ended; otherwise `error`.
     fn first_error(&self, error: io::Error) -> io::Error {
         self.log.wait_worker_idle().err().unwrap_or(error)
     }
 
     fn unreadable(&self, index: u64, cause: Option<io::Error>) -> Fault {
-        let sentence = format!(
+        let message = format!(
             "the log in {} cannot be read near index {index}: the disk is damaged; wipe the data directory \
              and let the replica join again, or restore it from a copy",
             self.path.display()
         );
-        Fault::damage(sentence, cause)
+        Fault::damage(message, cause)
     }
 }
 

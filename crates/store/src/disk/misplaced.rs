@@ -1,7 +1,9 @@
-//! Detects replica data above or directly below a directory that has none, as after a restore into the root of a volume
-//! instead of its `data` directory. Starting empty there would look to clients like the loss of all data.
+//! Detects replica data above or directly below a directory that has none, as after a restore into the root
+//! of a volume instead of its `data` directory. Starting empty there would look to clients like the loss of
+//! all data.
 //!
-//! Siblings do not count: that is where other replicas, and directories that were moved away on purpose, are kept.
+//! Siblings do not count: that is where other replicas, and directories that were moved away on purpose, are
+//! kept.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -12,7 +14,8 @@ use crate::error::OpenError;
 
 /// Fails if `root` holds no replica data and a directory around it does. Changes nothing.
 pub(super) fn reject(root: &Path) -> Result<(), OpenError> {
-    if holds_data(root) {
+    // An empty replacement is prepared inside the directory that it replaces.
+    if holds_data(root) || root.ends_with(UNFINISHED) {
         return Ok(());
     }
     let Some(found) = data_directory_around(root) else {
@@ -60,7 +63,8 @@ fn holds_data(root: &Path) -> bool {
         let directory = Directory::at(root);
         match directory.read_identity() {
             Ok(Some(file)) => file.identity.is_some(),
-            // A lost IDENTITY is rebuilt from facts.sled. Other programs, such as RocksDB, have a file of that name too.
+            // A lost IDENTITY is rebuilt from facts.sled. Other programs, such as RocksDB, have a file of
+            // that name too.
             Ok(None) | Err(_) => directory.facts.exists(),
         }
     };
@@ -105,12 +109,12 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let (data, configured) = (dir.path().join(data), dir.path().join(configured));
             restore(&data);
-            let refused = open(&configured).await.unwrap_err();
-            assert!(refused.contains("holds no replica data, but"), "{refused}");
-            let refused = OfflineDirectory::open(&configured).unwrap_err();
+            let error = open(&configured).await.unwrap_err();
+            assert!(error.contains("holds no replica data, but"), "{error}");
+            let error = OfflineDirectory::open(&configured).unwrap_err();
             assert!(
-                format!("{refused:?}").contains("holds no replica data, but"),
-                "{refused:?}"
+                format!("{error:?}").contains("holds no replica data, but"),
+                "{error:?}"
             );
             assert!(!configured.join("LOCK").exists(), "nothing was created");
             assert_eq!(open(&data).await, Ok(true));

@@ -1,6 +1,6 @@
-//! A store on files: a log of raft-log's, snapshots, and facts in sled and in a text file.
+//! The store on disk: a raft-log log, snapshot files, and metadata in sled and in a text file.
 //!
-//! Two threads: one owns the log, one the snapshots and facts. Opening happens on the first of them, so that nothing
+//! One thread owns the log, and another the snapshots and facts. Opening runs on the log thread, so nothing
 //! here blocks its caller.
 
 mod boot;
@@ -55,10 +55,10 @@ pub fn catches_panics() -> bool {
         .is_some_and(|name| [LOG_THREAD, FILES_THREAD].contains(&name))
 }
 
-/// Sizes that tests make small.
+/// Size settings. Tests use small values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskOptions {
-    /// A chunk of the log is closed when it has so many bytes. Space is freed in chunks.
+    /// A log chunk is closed when it reaches this size. Disk space is freed in whole chunks.
     pub chunk_bytes: usize,
     /// Bytes of the newest entries that stay in memory; at least a chunk.
     pub tail_bytes: usize,
@@ -73,29 +73,30 @@ impl Default for DiskOptions {
     }
 }
 
-/// See the module. Dropping it without [`Store::close`] does the same, and blocks while it does.
+/// A [`Store`] in a data directory. Dropping it without [`Store::close`] also closes it, and blocks until
+/// that is done.
 pub struct DiskStore {
     intake: Arc<Intake>,
     files: Files,
     shared: Arc<Shared>,
-    /// Taken when they are joined.
+    /// Empty once the threads have been joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Never changes; closed when both threads have ended.
+    /// Never changes. It closes when both threads have exited.
     ended: watch::Receiver<()>,
 }
 
 impl DiskStore {
-    /// Opens the data directory at `path`, or makes it.
+    /// Opens the data directory at `path`, or creates it.
     ///
     /// # Errors
     /// [`OpenError`] says what is wrong and what to do; nothing was changed then.
     pub async fn open(path: &Path, options: DiskOptions) -> Result<Self, OpenError> {
         let (sender, receiver) = oneshot::channel();
         let path = path.to_owned();
-        let on_thread = path.clone();
+        let thread_path = path.clone();
         let log_thread = thread::Builder::new()
             .name(LOG_THREAD.to_owned())
-            .spawn(move || match boot(&on_thread, options) {
+            .spawn(move || match boot(&thread_path, options) {
                 Err(error) => drop(sender.send(Err(error))),
                 Ok(booted) => serve(booted, |opened| sender.send(opened).is_ok()),
             })
@@ -114,15 +115,15 @@ impl DiskStore {
         }
     }
 
-    /// Joins the threads, which have been told to end.
+    /// Joins the threads, which must have been told to exit.
     fn join(&self) {
         let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         for thread in threads {
-            // A callback may own the store, and drop it on the very thread that called it.
+            // A callback may own the store, and drop it on the thread that runs the callback.
             if thread.thread().id() == thread::current().id() {
                 continue;
             }
-            // Their panics are caught inside and have become faults.
+            // The threads catch their own panics and turn them into faults.
             let _ = thread.join();
         }
     }
@@ -130,27 +131,27 @@ impl DiskStore {
 
 type Opened = Result<(DiskStore, JoinHandle<()>), OpenError>;
 
-/// Hands the store to its opener, then is its log thread.
+/// Starts the files thread, passes the store to the caller of `open`, and then runs as the log thread.
 fn serve(booted: Booted, hand_over: impl FnOnce(Opened) -> bool) {
     let Booted {
         lock,
         view,
         log,
-        owned,
-        tries,
+        files_state,
+        probe_times,
     } = booted;
     let lock = Arc::new(lock);
-    let intake = Arc::new(Intake::new(view, log.bytes(), Flushes::tried(tries)));
-    let shared = Arc::clone(&owned.shared);
+    let intake = Arc::new(Intake::new(view, log.bytes(), Flushes::from_probes(probe_times)));
+    let shared = Arc::clone(&files_state.shared);
     let (files, jobs) = Files::new(Arc::clone(&intake));
 
     let (running, ended) = watch::channel(());
-    let (for_files, theirs) = (Arc::clone(&intake), (Arc::clone(&lock), running.clone()));
+    let (files_intake, files_guards) = (Arc::clone(&intake), (Arc::clone(&lock), running.clone()));
     let spawned = thread::Builder::new()
         .name(FILES_THREAD.to_owned())
         .spawn(move || {
-            files::run(owned, jobs, &for_files);
-            drop(theirs);
+            files::run(files_state, jobs, &files_intake);
+            drop(files_guards);
         });
     let handed_over = match spawned {
         Ok(thread) => hand_over(Ok((
@@ -172,7 +173,7 @@ fn serve(booted: Booted, hand_over: impl FnOnce(Opened) -> bool) {
     if handed_over && catch_unwind(AssertUnwindSafe(|| log.run(&intake))).is_err() {
         intake.fail(Fault::invariant("the log's thread panicked"));
     }
-    // In this order: who waits for the end finds the directory free.
+    // Release the lock first, so that the directory is free when `close` returns.
     drop((lock, running));
 }
 
@@ -218,7 +219,7 @@ impl Store for DiskStore {
         Box::pin(async move {
             match self.intake.read(from, to, bytes_max)? {
                 Ok(entries) => Ok(entries),
-                Err(answer) => answer.await.unwrap_or(Err(StoreError::Closed)),
+                Err(response) => response.await.unwrap_or(Err(StoreError::Closed)),
             }
         })
     }
@@ -257,12 +258,12 @@ impl Store for DiskStore {
 
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>> {
         let files = self.files.clone();
-        Box::pin(self.files.run(move |owned| {
-            let mut facts = owned.facts.clone();
-            if facts.take_identity(identity)? {
-                boot::write_identity(&owned.identity_path, &owned.sled, &facts)
-                    .map_err(|error| files.fail("writing", &owned.identity_path, error))?;
-                owned.set_facts(facts);
+        Box::pin(self.files.run(move |files_state| {
+            let mut facts = files_state.facts.clone();
+            if facts.set_identity(identity)? {
+                boot::write_identity(&files_state.identity_path, &files_state.sled, &facts)
+                    .map_err(|error| files.fail("writing", &files_state.identity_path, error))?;
+                files_state.set_facts(facts);
             }
             Ok(())
         }))
@@ -274,13 +275,13 @@ impl Store for DiskStore {
         membership: Bytes,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         let files = self.files.clone();
-        Box::pin(self.files.run(move |owned| {
-            let mut facts = owned.facts.clone();
+        Box::pin(self.files.run(move |files_state| {
+            let mut facts = files_state.facts.clone();
             facts.add_membership(position, membership)?;
-            let batch = facts::encode_memberships(&owned.facts.memberships, &facts.memberships);
-            let written = owned.sled.write(batch);
-            written.map_err(|error| files.fail("writing facts", &owned.identity_path, error))?;
-            owned.set_facts(facts);
+            let batch = facts::encode_memberships(&files_state.facts.memberships, &facts.memberships);
+            let written = files_state.sled.write(batch);
+            written.map_err(|error| files.fail("writing facts", &files_state.identity_path, error))?;
+            files_state.set_facts(facts);
             Ok(())
         }))
     }

@@ -1,12 +1,12 @@
-//! A data directory on which no replica runs: what it holds, found and checked as its opening would, and a copy of it
-//! under another identity.
-//!
-//! Promises: the lock is held while this lives, so no replica starts meanwhile; what is there stays as it is. Left out on
-//! purpose: what the copy is for.
+//! Inspects a data directory while no replica runs on it, with the same checks as on opening, and prepares
+//! its replacement.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
+
+use quorate_host::entropy;
+use quorate_types::Incarnation;
 
 use super::boot::{Examined, examine};
 use super::directory::{Directory, Lock, sync_directory};
@@ -14,11 +14,12 @@ use super::staging::NewDirectory;
 use super::{DiskOptions, misplaced};
 use crate::error::OpenError;
 use crate::facts::MembershipFact;
-use crate::identity::Identity;
+use crate::identity::{Identity, IdentityFile};
 use crate::snapshot::Snapshot;
 use crate::store::LogState;
 
-/// See the module.
+/// A data directory that no replica is using. Holds its lock, so none can start, and leaves its data
+/// unchanged.
 #[derive(Debug)]
 pub struct OfflineDirectory {
     directory: Directory,
@@ -26,32 +27,33 @@ pub struct OfflineDirectory {
     contents: DirectoryContents,
 }
 
-/// What a data directory holds.
+/// The contents of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirectoryContents {
-    /// Whose it is; `None` while its replica was not part of any group.
+    /// The owning replica. `None` if it has not joined a cluster.
     pub identity: Option<Identity>,
-    /// How often it was opened.
+    /// How many times the directory has been opened.
     pub boots: u64,
-    /// Where its log stands.
+    /// The state of the log.
     pub log: LogState,
     /// The newest snapshot.
     pub snapshot: Option<Snapshot>,
-    /// The memberships that [`Facts::memberships`](crate::Facts::memberships) would have.
+    /// The membership history, as in [`Facts::memberships`](crate::Facts::memberships).
     pub memberships: Vec<MembershipFact>,
 }
 
 impl OfflineDirectory {
-    /// Locks the directory and reads all of it. Blocks.
+    /// Locks the directory, and reads and checks all of it. Blocks.
     ///
     /// # Errors
-    /// [`OpenError`]: there is no data, a replica runs on it, or it is damaged. Nothing is made where there is nothing.
+    /// [`OpenError`]: there is no data, a replica runs on it, or it is damaged. Nothing is made where there
+    /// is nothing.
     pub fn open(root: &Path) -> Result<Self, OpenError> {
         misplaced::reject(root)?;
         let at = Directory::at(root);
         let parts = [at.identity, at.facts, root.join("next")];
         if !parts.iter().any(|part| part.exists()) {
-            // A directory that may not be read says so.
+            // Report an unreadable directory as such, not as empty.
             return Err(match fs::read_dir(root) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     OpenError::io("reading", root, error)
@@ -84,26 +86,44 @@ impl OfflineDirectory {
         })
     }
 
-    /// What was found.
+    /// The directory's contents.
     #[must_use]
     pub fn contents(&self) -> &DirectoryContents {
         &self.contents
     }
 
-    /// Copies log and snapshots into a directory of `identity` that is to take this one's place. Blocks.
+    /// Starts a replacement for this directory, with a new `identity` and copies of the log and snapshots.
+    /// Blocks.
     ///
     /// # Errors
-    /// What the system refused, no space above all; what is there is untouched.
+    /// The operating system's error, such as a full disk. The existing data is unchanged.
     pub fn renew(self, identity: &Identity) -> Result<NewDirectory, OpenError> {
-        let (from, boots) = (self.directory, self.contents.boots);
-        NewDirectory::fill(&from.root, self.lock, identity, boots, |to| {
+        let file = IdentityFile {
+            incarnation: identity.incarnation,
+            identity: Some(identity.clone()),
+            boots: self.contents.boots,
+        };
+        let from = self.directory;
+        NewDirectory::fill(&from.root, self.lock, file, |to| {
             copy_all(&from.log, &to.log, |_| true, copy)?;
             let is_snapshot = |path: &Path| path.extension().is_some_and(|extension| extension == "snap");
             copy_all(&from.snapshots, &to.snapshots, is_snapshot, |from, to| {
-                // A snapshot's file is never written again, so that two names for it are as good as two files.
+                // Snapshot files are immutable, so a hard link is as good as a copy.
                 fs::hard_link(from, to).or_else(|_| copy(from, to))
             })
         })
+    }
+
+    /// Starts an empty replacement for this directory. Blocks.
+    ///
+    /// # Errors
+    /// The operating system's error; the existing data is unchanged.
+    pub fn clear(self) -> Result<NewDirectory, OpenError> {
+        let file = IdentityFile {
+            incarnation: Incarnation(entropy::random_u128()),
+            ..IdentityFile::default()
+        };
+        NewDirectory::fill(&self.directory.root, self.lock, file, |_| Ok(()))
     }
 }
 

@@ -1,7 +1,7 @@
-//! The records of the log as raft-log writes them, with our position, vote and payload in them.
+//! The encoding of positions, votes and payloads inside raft-log's records.
 //!
-//! A payload carries the checksum of its own length: raft-log takes a record that goes beyond the end of the file for
-//! an unfinished write and cuts it off, so a flipped bit in a length must never look like that.
+//! A payload's length has its own checksum. raft-log truncates a record that extends past the end of the file
+//! as an unfinished write, so a flipped bit in a length must never look like one.
 //!
 //! ```text
 //! position  term u64 | leader u64 | index u64
@@ -9,7 +9,7 @@
 //! payload   kind u8 | length u32 | crc u32 of these 5 bytes | bytes
 //! ```
 //!
-//! All numbers are big-endian. History: directory format 1 (2026-11): as above.
+//! All numbers are big-endian. This is the layout of directory format 1.
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc::SyncSender;
@@ -24,7 +24,7 @@ use crate::store::{Entry, EntryKind, Vote};
 /// One record of the log.
 pub(super) type Record = raft_log::RaftLogRecord<LogTypes>;
 
-/// The types that raft-log is used with.
+/// The type parameters of raft-log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct LogTypes;
 
@@ -48,12 +48,12 @@ impl raft_log::Types for LogTypes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogPosition(pub(super) Position);
 
-/// A vote in its total order, so that raft-log's check (it asks for a partial order) refuses none that Raft allows
-/// and allows none that Raft refuses.
+/// A totally ordered vote. raft-log needs only a partial order; with this one, its check accepts exactly the
+/// votes that Raft accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogVote(pub(super) Vote);
 
-/// What an entry carries. The kind is kept as a number here: what it means is asked after the checksum held.
+/// An entry's payload. The kind stays a raw number until the record's checksum has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Payload {
     kind: u8,
@@ -70,7 +70,7 @@ pub(super) fn from_entry(entry: &Entry) -> (LogPosition, Payload) {
     (LogPosition(entry.position), Payload { kind, bytes })
 }
 
-/// The number of a kind that a newer version wrote.
+/// An entry kind that a newer version wrote.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnknownKind(pub(super) u8);
 
@@ -193,7 +193,7 @@ mod tests {
             node: NodeId(5),
             committed: true,
         });
-        // Computed apart from this code, with Python's struct and zlib.
+        // Computed independently, with Python's struct and zlib.
         let cases = [
             (
                 "an entry",
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_takes_its_payload_and_the_overhead_that_the_tail_counts() {
+    fn encoded_entry_size_matches_the_tails_accounting() {
         let (position, payload) = from_entry(&entry(3, 7));
         let mut bytes = Vec::new();
         Record::Action(RaftLogAction::Append(position, payload))
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_length_is_refused_before_memory_is_taken() {
+    fn huge_length_is_rejected_before_allocating() {
         let head = [2, 0xff, 0xff, 0xff, 0xff];
         let bytes = [&head[..], &crc32fast::hash(&head).to_be_bytes()].concat();
         let error = Payload::decode(bytes.as_slice()).unwrap_err();
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_a_newer_version_is_told_apart() {
+    fn unknown_entry_kind_is_reported() {
         let payload = Payload {
             kind: 9,
             bytes: Bytes::new(),

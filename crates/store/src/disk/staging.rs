@@ -1,21 +1,20 @@
-//! A data directory that is put together inside another one and takes the place of what is there as a whole.
+//! Builds a replacement inside a data directory, and swaps it in atomically with respect to crashes.
 //!
 //! ```text
-//! next.tmp/          being put together; worth nothing
-//! next/              complete and durable: at the next opening at the latest its parts are the directory's
-//! before-<cluster>/  the parts that were replaced, kept for the operator; named after the cluster that came
+//! next.tmp/          being built; discarded after a crash
+//! next/              complete and durable; moved into place by the next opening at the latest
+//! before-<cluster>/  the replaced parts, kept for the operator; named after the new cluster, or after
+//!                    the incarnation of an empty replacement
 //! ```
 //!
-//! Promises: a crash at any moment leaves either what was there, untouched, or `next`, and moving its parts in goes on
-//! where it stopped. It happens within the directory, because a data directory is often a mount that cannot be renamed.
-//! A directory that was being restored from a backup never looks empty, so that no replica takes it for a fresh one. Left
-//! out on purpose: what is put together; its maker opens it as a store of its own.
+//! A crash leaves either the old contents untouched, or a complete `next`, whose move resumes where it
+//! stopped. Everything happens inside the directory, because a data directory is often a mount point, which
+//! cannot be renamed. An interrupted restore from a backup never looks empty, so no replica mistakes it for a
+//! new directory.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-
-use quorate_types::ClusterId;
 
 use super::directory::{Directory, Lock, make_directory, replace_file, sync_directory};
 use super::{DiskOptions, DiskStore, permissions};
@@ -25,44 +24,49 @@ use crate::identity::{Identity, IdentityFile};
 pub(super) const UNFINISHED: &str = "next.tmp";
 pub(super) const NEXT: &str = "next";
 pub(super) const REPLACED_PREFIX: &str = "before-";
-/// What a data directory consists of. The identity names where the replaced parts go, so it goes last.
+/// The parts of a data directory. `IDENTITY` determines where the replaced parts go, so it moves last.
 const PARTS: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
-/// What may stand in an empty directory: what an earlier try left, and what some file systems put there.
-const NO_CONTENT: [&str; 3] = ["LOCK", UNFINISHED, "lost+found"];
+/// Entries that an empty directory may have: leftovers of an earlier attempt, and what some file systems
+/// create.
+const IGNORED_ENTRIES: [&str; 3] = ["LOCK", UNFINISHED, "lost+found"];
 
-/// A data directory that is being put together. Dropped before [`finish`](Self::finish), it leaves nothing behind.
+/// A data directory that is being built. If it is dropped before [`finish`](Self::finish), it is removed.
 #[derive(Debug)]
 pub struct NewDirectory {
     root: PathBuf,
-    identity: Identity,
+    identity: IdentityFile,
     lock: Option<Lock>,
 }
 
 impl NewDirectory {
-    /// Begins in `root`, which must be empty or not there, for the replica `identity`.
+    /// Starts a directory for the replica `identity` in `root`, which must be empty or not exist.
     ///
     /// # Errors
-    /// [`OpenError::NotEmpty`], or what the system refused.
+    /// [`OpenError::NotEmpty`], or the operating system's error.
     pub fn begin(root: &Path, identity: &Identity) -> Result<Self, OpenError> {
         check_empty(root)?;
         make_directory(root)?;
         let lock = Lock::take(root)?;
-        // Somebody may have been faster.
+        // Another process may have filled it before the lock was taken.
         check_empty(root)?;
-        Self::fill(root, lock, identity, 0, |_| Ok(()))
+        let file = IdentityFile {
+            incarnation: identity.incarnation,
+            identity: Some(identity.clone()),
+            boots: 0,
+        };
+        Self::fill(root, lock, file, |_| Ok(()))
     }
 
-    /// Begins beside what `root` holds, with what `copy` puts there.
+    /// Starts a directory next to the current contents of `root`, and lets `copy` fill it.
     pub(super) fn fill(
         root: &Path,
         lock: Lock,
-        identity: &Identity,
-        boots: u64,
+        identity: IdentityFile,
         copy: impl FnOnce(&Directory) -> Result<(), OpenError>,
     ) -> Result<Self, OpenError> {
         let new = Self {
             root: root.to_owned(),
-            identity: identity.clone(),
+            identity,
             lock: Some(lock),
         };
         let directory = Directory::at(&new.path());
@@ -71,12 +75,7 @@ impl NewDirectory {
             make_directory(path)?;
         }
         copy(&directory)?;
-        let file = IdentityFile {
-            incarnation: identity.incarnation,
-            identity: Some(identity.clone()),
-            boots,
-        };
-        replace_file(&directory.identity, file.encode().as_bytes())
+        replace_file(&directory.identity, new.identity.encode().as_bytes())
             .map_err(|error| OpenError::io("writing", &directory.identity, error))?;
         Ok(new)
     }
@@ -85,7 +84,7 @@ impl NewDirectory {
         self.root.join(UNFINISHED)
     }
 
-    /// Opens it to be filled. Close the store before [`finish`](Self::finish).
+    /// Opens the new directory as a store, to fill it. Close the store before [`finish`](Self::finish).
     ///
     /// # Errors
     /// See [`DiskStore::open`].
@@ -93,17 +92,20 @@ impl NewDirectory {
         DiskStore::open(&self.path(), DiskOptions::default()).await
     }
 
-    /// Puts it in place, durably; gives where the replaced parts are kept.
+    /// Moves the new directory into place, durably. Returns where the replaced parts are kept, if there were
+    /// any.
     ///
     /// # Errors
-    /// What the system refused; with [`OpenError::HalfReplaced`] the next opening goes on, with another nothing has changed.
+    /// After [`OpenError::HalfReplaced`], the next opening completes the replacement. After any other error,
+    /// nothing has changed.
     pub fn finish(mut self) -> Result<Option<PathBuf>, OpenError> {
         let (from, next) = (self.path(), self.root.join(NEXT));
         sync_directory(&from)
             .and_then(|()| fs::rename(&from, &next))
-            .and_then(|()| sync_directory(&self.root))
             .map_err(|error| OpenError::io("renaming", &from, error))?;
-        let replaced = replace(&self.root, &next, self.identity.cluster);
+        let replaced = sync_directory(&self.root)
+            .map_err(|error| OpenError::io("syncing", &self.root, error))
+            .and_then(|()| replace(&self.root, &next, &self.identity));
         self.lock = None;
         replaced.map_err(|cause| OpenError::HalfReplaced {
             path: self.root.clone(),
@@ -114,24 +116,22 @@ impl NewDirectory {
 
 impl Drop for NewDirectory {
     fn drop(&mut self) {
-        // After a finish there is none; otherwise the next try removes it.
+        // Nothing is left after `finish`. If the removal fails, the next attempt repeats it.
         if self.lock.is_some() {
             let _ = remove(&self.path());
         }
     }
 }
 
-/// Called with the lock held, before anything in the directory is looked at.
-pub(super) fn settle(directory: &Directory) -> Result<(), OpenError> {
+/// Completes an interrupted replacement, and discards an unfinished one. Called with the lock held, before
+/// the directory is read.
+pub(super) fn recover(directory: &Directory) -> Result<(), OpenError> {
     let (next, unfinished) = (directory.root.join(NEXT), directory.root.join(UNFINISHED));
     if next.exists() {
         match Directory::at(&next).read_identity()? {
-            Some(IdentityFile {
-                identity: Some(identity),
-                ..
-            }) => _ = replace(&directory.root, &next, identity.cluster)?,
-            // The identity is the last part that moves.
-            _ => remove(&next)?,
+            Some(file) => _ = replace(&directory.root, &next, &file)?,
+            // `IDENTITY` moves last, so the replacement is already complete.
+            None => remove(&next)?,
         }
     }
     if !unfinished.exists() {
@@ -144,9 +144,12 @@ pub(super) fn settle(directory: &Directory) -> Result<(), OpenError> {
     remove(&unfinished)
 }
 
-/// Moves the parts of `next` to where they belong, and what is there aside. Does again only what is left to do.
-fn replace(root: &Path, next: &Path, cluster: ClusterId) -> Result<Option<PathBuf>, OpenError> {
-    let aside = root.join(format!("{REPLACED_PREFIX}{cluster}"));
+/// Moves the parts of `next` into place, and the existing ones aside. Skips parts that have already moved.
+fn replace(root: &Path, next: &Path, new: &IdentityFile) -> Result<Option<PathBuf>, OpenError> {
+    let aside = root.join(match &new.identity {
+        Some(identity) => format!("{REPLACED_PREFIX}{}", identity.cluster),
+        None => format!("{REPLACED_PREFIX}{}", new.incarnation),
+    });
     for part in PARTS {
         let (from, to) = (next.join(part), root.join(part));
         move_part(root, &from, &to, &aside).map_err(|error| OpenError::io("replacing", &to, error))?;
@@ -169,7 +172,7 @@ fn move_part(root: &Path, from: &Path, to: &Path, aside: &Path) -> io::Result<()
     sync_directory(root)
 }
 
-/// Removes a directory and what is in it, if there is one.
+/// Removes a directory and its contents, if it exists.
 fn remove(path: &Path) -> Result<(), OpenError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(OpenError::io("removing", path, error)),
@@ -178,15 +181,15 @@ fn remove(path: &Path) -> Result<(), OpenError> {
 }
 
 fn check_empty(root: &Path) -> Result<(), OpenError> {
-    let refused = |error| OpenError::io("reading", root, error);
+    let io_error = |error| OpenError::io("reading", root, error);
     let entries = match fs::read_dir(root) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(refused(error)),
+        Err(error) => return Err(io_error(error)),
     };
     for entry in entries {
-        let name = entry.map_err(refused)?.file_name();
-        if !NO_CONTENT.iter().any(|none| name == *none) {
+        let name = entry.map_err(io_error)?.file_name();
+        if !IGNORED_ENTRIES.iter().any(|ignored| name == *ignored) {
             return Err(OpenError::NotEmpty {
                 path: root.to_owned(),
                 found: format!("{name:?}"),
@@ -200,7 +203,7 @@ fn check_empty(root: &Path) -> Result<(), OpenError> {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use quorate_types::{Incarnation, MemberName, NodeId};
+    use quorate_types::{ClusterId, Incarnation, MemberName, NodeId};
 
     use super::*;
 
@@ -213,12 +216,12 @@ mod tests {
         }
     }
 
-    fn part(directory: &Path, name: &str, says: &str) {
+    fn part(directory: &Path, name: &str, marker: &str) {
         fs::create_dir_all(directory.join(name)).unwrap();
-        fs::write(directory.join(name).join("says"), says).unwrap();
+        fs::write(directory.join(name).join("says"), marker).unwrap();
     }
 
-    fn says(directory: &Path, name: &str) -> String {
+    fn marker(directory: &Path, name: &str) -> String {
         fs::read_to_string(directory.join(name).join("says")).unwrap_or_default()
     }
 
@@ -237,9 +240,9 @@ mod tests {
         fs::write(root.join(NEXT).join("IDENTITY"), file(identity(2)).encode()).unwrap();
     }
 
-    /// Every state that a crash between two renames leaves.
+    /// Covers every state that a crash between two renames can leave.
     #[test]
-    fn moving_in_goes_on_wherever_it_stopped() {
+    fn interrupted_replacement_resumes_at_any_step() {
         let moves = PARTS.len() * 2;
         for done in 0..=moves {
             let dir = tempfile::tempdir().unwrap();
@@ -256,10 +259,10 @@ mod tests {
             }
             let directory = Directory::at(root);
             for _ in 0..2 {
-                settle(&directory).unwrap();
+                recover(&directory).unwrap();
                 for name in &PARTS[..3] {
                     assert_eq!(
-                        (says(root, name), says(&aside, name)),
+                        (marker(root, name), marker(&aside, name)),
                         ("new".into(), "old".into()),
                         "{done}"
                     );
@@ -273,19 +276,38 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_finished_is_worth_nothing_and_never_looks_like_a_fresh_directory() {
+    fn an_interrupted_replacement_by_an_empty_directory_is_completed() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        with_next(root);
+        let empty = IdentityFile {
+            incarnation: Incarnation(7),
+            ..IdentityFile::default()
+        };
+        fs::write(root.join(NEXT).join("IDENTITY"), empty.encode()).unwrap();
+        recover(&Directory::at(root)).unwrap();
+        let aside = root.join(format!("before-{}", Incarnation(7)));
+        assert_eq!(
+            (marker(root, "log"), marker(&aside, "log")),
+            ("new".into(), "old".into())
+        );
+        assert_eq!(Directory::at(root).read_identity().unwrap(), Some(empty));
+    }
+
+    #[test]
+    fn unfinished_directory_is_discarded_and_never_looks_new() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("data");
         fs::create_dir_all(root.join(UNFINISHED)).unwrap();
-        let refused = Directory::prepare(&root).unwrap_err().to_string();
-        assert!(refused.contains("was interrupted"), "{refused}");
+        let error = Directory::prepare(&root).unwrap_err().to_string();
+        assert!(error.contains("was interrupted"), "{error}");
         let new = NewDirectory::begin(&root, &identity(1)).unwrap();
         assert!(NewDirectory::begin(&root, &identity(1)).is_err(), "it is locked");
         drop(new);
         assert!(!root.join(UNFINISHED).exists(), "dropped");
         fs::create_dir(root.join(UNFINISHED)).unwrap();
         with_next(&root);
-        settle(&Directory::at(&root)).unwrap();
+        recover(&Directory::at(&root)).unwrap();
         assert!(!root.join(UNFINISHED).exists(), "there is an identity again");
     }
 
@@ -315,7 +337,7 @@ mod tests {
         }
         let file = dir.path().join("file");
         fs::write(&file, b"mine").unwrap();
-        let refused = NewDirectory::begin(&file, &identity(1)).unwrap_err();
-        assert!(matches!(refused, OpenError::NotADirectory { .. }), "{refused}");
+        let error = NewDirectory::begin(&file, &identity(1)).unwrap_err();
+        assert!(matches!(error, OpenError::NotADirectory { .. }), "{error}");
     }
 }

@@ -1,7 +1,8 @@
-//! The simulated disk: what is durable, who uses it, and what can be done to it.
+//! The simulated disk: its durable contents, and fault injection.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_host::entropy;
@@ -23,10 +24,10 @@ pub struct MemoryDisk {
     changed: Arc<Notify>,
 }
 
-/// What errors call it.
+/// The disk's path in error messages.
 pub(super) const PATH: &str = "/simulated";
 
-/// What a crash leaves.
+/// The durable contents, which survive a crash.
 #[derive(Clone)]
 pub(super) struct Image {
     pub(super) log: LogView,
@@ -50,11 +51,12 @@ impl Default for Image {
 #[derive(Default)]
 pub(super) struct DiskState {
     pub(super) durable: Image,
-    /// The store that has it open.
+    /// The store that has the disk open.
     pub(super) user: Option<Arc<Intake>>,
-    /// What is being flushed right now.
-    pub(super) in_work: Option<Batch>,
+    /// The batch that is being flushed.
+    pub(super) in_flight: Option<Batch>,
     stalled: bool,
+    pub(super) slowdown: Duration,
     failing: bool,
     bytes_max: Option<u64>,
 }
@@ -75,14 +77,14 @@ impl MemoryDisk {
     /// Like [`crash`](Self::crash), but a random prefix of the writes in flight reaches the disk,
     /// unacknowledged.
     pub fn crash_in_flight(&self) {
-        self.crash_keeping(some_of, |_| 0);
+        self.crash_keeping(random_up_to, |_| 0);
     }
 
     /// Like [`crash_in_flight`](Self::crash_in_flight), but the interrupted write is torn: a random prefix of
     /// its entries reaches the disk. Each entry is either whole or absent, because the store on files
     /// truncates a partial one.
     pub fn crash_torn(&self) {
-        self.crash_keeping(some_of, some_of);
+        self.crash_keeping(random_up_to, random_up_to);
     }
 
     /// Simulates the loss of the volume: the store on it stops, and the disk is empty.
@@ -91,14 +93,23 @@ impl MemoryDisk {
         self.lock().durable = Image::default();
     }
 
-    /// Keeps so many of the writes that were on their way, and so many entries of the one after them.
+    /// Simulates restoring a volume snapshot: the store on this disk stops, and the disk gets what is durable
+    /// on `source`.
+    pub fn copy_from(&self, source: &Self) {
+        self.crash();
+        let image = source.lock().durable.clone();
+        self.lock().durable = image;
+    }
+
+    /// Simulates a crash. `choose` picks how many of the pending jobs reach the disk, and `tear` how many
+    /// entries of the next one.
     fn crash_keeping(&self, choose: impl Fn(usize) -> usize, tear: impl Fn(usize) -> usize) {
         let mut state = self.lock();
         if let Some(user) = state.user.take() {
-            let in_work = state.in_work.take();
+            let in_flight = state.in_flight.take();
             let (queued, committed) = user.abandon();
-            let committed = committed.or(in_work.as_ref().and_then(|batch| batch.committed));
-            let jobs: Vec<Job> = in_work
+            let committed = committed.or(in_flight.as_ref().and_then(|batch| batch.committed));
+            let jobs: Vec<Job> = in_flight
                 .into_iter()
                 .flat_map(|batch| batch.jobs)
                 .chain(queued)
@@ -111,8 +122,8 @@ impl MemoryDisk {
                 && let Some(Write::Append(entries)) = &request.write
             {
                 let torn = entries[..tear(entries.len())].to_vec();
-                let repeated = state.durable.log.append(torn, 0);
-                repeated.expect("what was legal as a whole is legal in part");
+                let replayed = state.durable.log.append(torn, 0);
+                replayed.expect("a prefix of a valid append is valid");
             }
             if kept == jobs.len() {
                 state.durable.log.save_committed(committed);
@@ -126,6 +137,11 @@ impl MemoryDisk {
     pub fn stall(&self, stalled: bool) {
         self.lock().stalled = stalled;
         self.changed.notify_waiters();
+    }
+
+    /// Makes each flush that starts from now on take this much longer. Zero ends it.
+    pub fn slow_down(&self, by: Duration) {
+        self.lock().slowdown = by;
     }
 
     /// While `failing` is set, every write fails with an I/O error.
@@ -156,9 +172,9 @@ impl MemoryDisk {
     #[must_use]
     pub fn durable_entries(&self, from: u64, to: u64) -> Vec<Entry> {
         match self.lock().durable.log.read(from, to, usize::MAX) {
-            Lookup::Here(entries) => entries,
+            Lookup::InMemory(entries) => entries,
             Lookup::OnDisk { .. } => {
-                unreachable!("the simulated disk holds its log as one tail without a bound")
+                unreachable!("the simulated disk keeps its whole log in the tail")
             }
         }
     }
@@ -167,7 +183,7 @@ impl MemoryDisk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Resolves when the disk is not stalled, or when `user` no longer has it.
+    /// Waits until the disk is not stalled, or `user` no longer has it open.
     pub(super) async fn ready(&self, user: &Arc<Intake>) {
         loop {
             let changed = self.changed.notified();
@@ -184,10 +200,10 @@ impl MemoryDisk {
     }
 }
 
-/// A number up to this one, drawn.
-fn some_of(all: usize) -> usize {
-    let all = u64::try_from(all).unwrap_or(u64::MAX);
-    usize::try_from(entropy::random_u64() % (all + 1)).unwrap_or(0)
+/// A random number from 0 to `max`, inclusive.
+fn random_up_to(max: usize) -> usize {
+    let max = u64::try_from(max).unwrap_or(u64::MAX);
+    usize::try_from(entropy::random_u64() % (max + 1)).unwrap_or(0)
 }
 
 impl DiskState {
@@ -197,8 +213,8 @@ impl DiskState {
             .is_some_and(|current| Arc::ptr_eq(current, user))
     }
 
-    /// Why `more` bytes cannot be written now.
-    pub(super) fn refusal(&self, more: usize) -> Option<std::io::Error> {
+    /// The error that writing `more` bytes would cause, if any.
+    pub(super) fn write_error(&self, more: usize) -> Option<std::io::Error> {
         if self.failing {
             return Some(std::io::Error::other("the simulated disk fails writes"));
         }
@@ -208,10 +224,10 @@ impl DiskState {
         (u64::try_from(used).unwrap_or(u64::MAX) > bytes_max).then(|| std::io::ErrorKind::StorageFull.into())
     }
 
-    /// Makes a batch durable as a whole.
+    /// Makes a whole batch durable.
     pub(super) fn write(&mut self, batch: &Batch) -> Result<(), Fault> {
         let bytes = batch.jobs.iter().map(job_bytes).sum();
-        if let Some(cause) = self.refusal(bytes) {
+        if let Some(cause) = self.write_error(bytes) {
             return Err(Fault::disk("writing the log", Path::new(PATH), cause));
         }
         for job in &batch.jobs {
@@ -223,10 +239,10 @@ impl DiskState {
 }
 
 impl LogView {
-    /// Repeats a write that another view found legal.
+    /// Replays a write that another view has validated.
     fn apply_job(&mut self, job: &Job) {
         let Job::Write(request) = job else { return };
-        let repeated = match &request.write {
+        let replayed = match &request.write {
             None => Ok(()),
             Some(Write::Append(entries)) => self.append(entries.clone(), 0).map(drop),
             Some(Write::Vote(vote)) => self.save_vote(*vote).map(drop),
@@ -235,7 +251,7 @@ impl LogView {
                 self.purge_upto(*upto).map(drop)
             }
         };
-        repeated.expect("what was legal in call order is legal when repeated in that order");
+        replayed.expect("validated writes replay in the same order");
     }
 }
 

@@ -1,9 +1,8 @@
-//! A store on a simulated disk, for simulation and tests.
+//! A store on a simulated disk, for simulations and tests.
 //!
-//! Promises: the same rules as the store on files, no threads, no real IO; writes become durable in call order after a
-//! time on tokio's clock that is drawn from [`quorate_host::entropy`], so that a run under a paused clock is a
-//! function of its seed. A crash loses what was not durable. Left out on purpose: damage (the store on files has the
-//! tests for that) and bounds on memory.
+//! Writes become durable in call order, after a delay on tokio's clock that is drawn from
+//! [`quorate_host::entropy`]. With a paused clock, a run therefore depends only on its seed. Damaged data is
+//! not simulated (the tests of the disk store cover it), and memory use is not bounded.
 
 mod disk;
 mod snapshots;
@@ -54,14 +53,14 @@ impl Default for MemoryLatency {
 /// It follows the same rules as the store on files, but uses no threads and no real I/O. A crash loses the
 /// writes that were not yet durable.
 pub struct MemoryStore {
-    machine: Machine,
+    host: Host,
     inboxes: Inboxes,
     flusher: JoinHandle<()>,
 }
 
-/// What the store and its handles share.
+/// The simulated host, shared by the store and its snapshot handles.
 #[derive(Clone)]
-struct Machine {
+struct Host {
     disk: MemoryDisk,
     intake: Arc<Intake>,
     latency: MemoryLatency,
@@ -86,14 +85,14 @@ impl MemoryStore {
         state.user = Some(Arc::clone(&intake));
         drop(state);
 
-        let machine = Machine {
+        let host = Host {
             disk: disk.clone(),
             intake,
             latency,
         };
-        let flusher = tokio::spawn(flush(machine.clone()));
+        let flusher = tokio::spawn(flush(host.clone()));
         Ok(Self {
-            machine,
+            host,
             inboxes: Inboxes::default(),
             flusher,
         })
@@ -103,14 +102,14 @@ impl MemoryStore {
 impl Drop for MemoryStore {
     fn drop(&mut self) {
         self.flusher.abort();
-        if self.machine.disk.lock().is_used_by(&self.machine.intake) {
-            self.machine.disk.crash();
+        if self.host.disk.lock().is_used_by(&self.host.intake) {
+            self.host.disk.crash();
         }
     }
 }
 
-impl Machine {
-    /// Takes the time of one flush; then `write` makes something durable.
+impl Host {
+    /// Waits for the duration of one flush, and then lets `write` change the durable state.
     ///
     /// # Errors
     /// [`StoreError::Closed`] when the machine crashed meanwhile, or was closed; or the first fault.
@@ -119,7 +118,7 @@ impl Machine {
         write: impl FnOnce(&mut disk::DiskState) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         self.intake.check_open()?;
-        self.pass_time().await;
+        self.wait_for_latency().await;
         self.intake.check_open()?;
         let mut state = self.disk.lock();
         if !state.is_used_by(&self.intake) {
@@ -132,7 +131,7 @@ impl Machine {
         &self,
         save: impl FnOnce(&mut Facts) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.flush(|state| match state.refusal(0) {
+        self.flush(|state| match state.write_error(0) {
             None => save(&mut state.durable.facts),
             Some(cause) => {
                 let fault = Fault::disk("writing facts", Path::new(disk::PATH), cause);
@@ -142,16 +141,17 @@ impl Machine {
         .await
     }
 
-    async fn pass_time(&self) {
+    async fn wait_for_latency(&self) {
         let span = self.latency.max.saturating_sub(self.latency.min);
-        sleep(self.latency.min + span.mul_f64(entropy::random_fraction())).await;
+        let slowdown = self.disk.lock().slowdown;
+        sleep(slowdown + self.latency.min + span.mul_f64(entropy::random_fraction())).await;
         self.disk.ready(&self.intake).await;
     }
 }
 
-/// Makes batch after batch durable until the store is closed, fails or crashes.
-async fn flush(machine: Machine) {
-    let Machine { disk, intake, .. } = &machine;
+/// Flushes batches until the store is closed, fails or crashes.
+async fn flush(host: Host) {
+    let Host { disk, intake, .. } = &host;
     loop {
         match intake.work().await {
             Work::Stop => return,
@@ -166,11 +166,11 @@ async fn flush(machine: Machine) {
             }
             Work::Batch(batch) => {
                 let began = Instant::now();
-                disk.lock().in_work = Some(batch);
-                machine.pass_time().await;
+                disk.lock().in_flight = Some(batch);
+                host.wait_for_latency().await;
                 let mut state = disk.lock();
-                // A crash took it.
-                let Some(batch) = state.in_work.take() else {
+                // A crash has taken the batch.
+                let Some(batch) = state.in_flight.take() else {
                     return;
                 };
                 let written = state.write(&batch);
@@ -179,7 +179,7 @@ async fn flush(machine: Machine) {
                 match written {
                     Ok(()) => {
                         let log_bytes = u64::try_from(log_bytes).unwrap_or(u64::MAX);
-                        intake.settle(batch, began.elapsed(), log_bytes);
+                        intake.complete_batch(batch, began.elapsed(), log_bytes);
                     }
                     Err(fault) => intake.fail_batch(batch, fault),
                 }
@@ -190,44 +190,40 @@ async fn flush(machine: Machine) {
 
 impl Store for MemoryStore {
     fn append(&self, entries: Vec<Entry>, done: Done) {
-        self.machine
+        self.host
             .intake
             .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
     }
 
     fn room(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.machine.intake.room())
+        Box::pin(self.host.intake.room())
     }
 
     fn save_vote(&self, vote: Vote, done: Done) {
-        self.machine
+        self.host
             .intake
             .submit(done, |view, _| view.save_vote(vote).map(Some));
     }
 
     fn save_committed(&self, committed: Option<Position>) {
-        self.machine.intake.save_committed(committed);
+        self.host.intake.save_committed(committed);
     }
 
     fn truncate_after(&self, last: Option<Position>, done: Done) {
-        self.machine
-            .intake
-            .submit(done, |view, _| view.truncate_after(last));
+        self.host.intake.submit(done, |view, _| view.truncate_after(last));
     }
 
     fn purge_upto(&self, position: Position, done: Done) {
-        self.machine
-            .intake
-            .submit(done, |view, _| view.purge_upto(position));
+        self.host.intake.submit(done, |view, _| view.purge_upto(position));
     }
 
     fn log_state(&self) -> LogState {
-        self.machine.intake.log_state()
+        self.host.intake.log_state()
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
         Box::pin(async move {
-            match self.machine.intake.read(from, to, bytes_max)? {
+            match self.host.intake.read(from, to, bytes_max)? {
                 Ok(entries) => Ok(entries),
                 Err(_) => unreachable!("the simulated disk's tail holds every entry"),
             }
@@ -235,7 +231,7 @@ impl Store for MemoryStore {
     }
 
     fn snapshot(&self) -> Option<Snapshot> {
-        let state = self.machine.disk.lock();
+        let state = self.host.disk.lock();
         state
             .durable
             .snapshot
@@ -248,34 +244,34 @@ impl Store for MemoryStore {
         meta: SnapshotMeta,
     ) -> BoxFuture<'_, Result<Box<dyn SnapshotWriter>, StoreError>> {
         Box::pin(async move {
-            self.machine.intake.check_open()?;
-            Ok(snapshots::writer(self.machine.clone(), meta))
+            self.host.intake.check_open()?;
+            Ok(snapshots::writer(self.host.clone(), meta))
         })
     }
 
     fn open_snapshot(&self) -> BoxFuture<'_, Result<Option<Box<dyn SnapshotReader>>, StoreError>> {
         Box::pin(async move {
-            self.machine.intake.check_open()?;
-            let newest = self.machine.disk.lock().durable.snapshot.clone();
-            Ok(newest.map(|(snapshot, bytes)| snapshots::reader(self.machine.clone(), snapshot, bytes)))
+            self.host.intake.check_open()?;
+            let newest = self.host.disk.lock().durable.snapshot.clone();
+            Ok(newest.map(|(snapshot, bytes)| snapshots::reader(self.host.clone(), snapshot, bytes)))
         })
     }
 
     fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>> {
         Box::pin(async move {
-            self.machine.intake.check_open()?;
-            Ok(self.inboxes.open(self.machine.clone(), id))
+            self.host.intake.check_open()?;
+            Ok(self.inboxes.open(self.host.clone(), id))
         })
     }
 
     fn facts(&self) -> Facts {
-        self.machine.disk.lock().durable.facts.clone()
+        self.host.disk.lock().durable.facts.clone()
     }
 
     fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
-            self.machine
-                .save_fact(move |facts| facts.take_identity(identity).map(drop)),
+            self.host
+                .save_fact(move |facts| facts.set_identity(identity).map(drop)),
         )
     }
 
@@ -285,7 +281,7 @@ impl Store for MemoryStore {
         membership: Bytes,
     ) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(
-            self.machine
+            self.host
                 .save_fact(move |facts| facts.add_membership(position, membership)),
         )
     }
@@ -293,18 +289,18 @@ impl Store for MemoryStore {
     fn stats(&self) -> StoreStats {
         StoreStats {
             snapshot_bytes: self.snapshot().map_or(0, |snapshot| snapshot.id.bytes),
-            ..self.machine.intake.stats()
+            ..self.host.intake.stats()
         }
     }
 
     fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
-        self.machine.intake.fault()
+        self.host.intake.fault()
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            self.machine.intake.begin_closing();
-            self.machine.intake.closed_or_failed().await;
+            self.host.intake.begin_closing();
+            self.host.intake.closed_or_failed().await;
         })
     }
 }

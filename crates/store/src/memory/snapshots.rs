@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use quorate_host::BoxFuture;
 
-use super::Machine;
+use super::Host;
 use super::disk::{DiskState, PATH};
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{
@@ -14,19 +14,15 @@ use crate::snapshot::{
     SnapshotReader, SnapshotRecords, SnapshotWriter, check_chunk, check_received,
 };
 
-pub(super) fn writer(machine: Machine, meta: SnapshotMeta) -> Box<dyn SnapshotWriter> {
+pub(super) fn writer(host: Host, meta: SnapshotMeta) -> Box<dyn SnapshotWriter> {
     let mut bytes = Vec::new();
     let encoder = Encoder::new(meta, &mut bytes);
-    Box::new(Writer {
-        machine,
-        encoder,
-        bytes,
-    })
+    Box::new(Writer { host, encoder, bytes })
 }
 
-pub(super) fn reader(machine: Machine, snapshot: Snapshot, bytes: Bytes) -> Box<dyn SnapshotReader> {
+pub(super) fn reader(host: Host, snapshot: Snapshot, bytes: Bytes) -> Box<dyn SnapshotReader> {
     Box::new(Reader {
-        machine,
+        host,
         snapshot,
         frames: FrameReader::new(io::Cursor::new(bytes.clone())),
         bytes,
@@ -35,7 +31,7 @@ pub(super) fn reader(machine: Machine, snapshot: Snapshot, bytes: Bytes) -> Box<
 }
 
 struct Writer {
-    machine: Machine,
+    host: Host,
     encoder: Encoder,
     bytes: Vec<u8>,
 }
@@ -47,7 +43,7 @@ impl SnapshotWriter for Writer {
             while more {
                 more = self.encoder.push_some(&mut records, &mut self.bytes)?;
                 let size = self.bytes.len();
-                self.machine.flush(|state| state.check_room(size)).await?;
+                self.host.flush(|state| state.check_writable(size)).await?;
             }
             Ok(())
         })
@@ -56,18 +52,18 @@ impl SnapshotWriter for Writer {
     fn finish(self: Box<Self>, digest: Option<u64>) -> BoxFuture<'static, Result<Snapshot, StoreError>> {
         Box::pin(async move {
             let Self {
-                machine,
+                host,
                 encoder,
                 mut bytes,
             } = *self;
             let snapshot = encoder.finish(digest, &mut bytes);
-            machine.flush(|state| state.install(snapshot, bytes.into())).await
+            host.flush(|state| state.install(snapshot, bytes.into())).await
         })
     }
 }
 
 struct Reader {
-    machine: Machine,
+    host: Host,
     snapshot: Snapshot,
     frames: Result<FrameReader<io::Cursor<Bytes>>, ReadError>,
     bytes: Bytes,
@@ -81,7 +77,7 @@ impl SnapshotReader for Reader {
 
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>> {
         Box::pin(async move {
-            self.machine.intake.check_open()?;
+            self.host.intake.check_open()?;
             if self.at_end {
                 return Ok(None);
             }
@@ -98,7 +94,7 @@ impl SnapshotReader for Reader {
 
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         Box::pin(async move {
-            self.machine.intake.check_open()?;
+            self.host.intake.check_open()?;
             let from = usize::try_from(offset)
                 .unwrap_or(usize::MAX)
                 .min(self.bytes.len());
@@ -108,22 +104,22 @@ impl SnapshotReader for Reader {
     }
 }
 
-/// The one inbox of a store: what has arrived outlives the handle, but not a crash.
+/// A store's single incoming transfer. Received bytes outlive the handle, but not a crash.
 #[derive(Clone, Default)]
 pub(super) struct Inboxes {
-    current: Arc<Mutex<Arrived>>,
+    current: Arc<Mutex<Transfer>>,
 }
 
 #[derive(Default)]
-struct Arrived {
+struct Transfer {
     id: Option<SnapshotId>,
     bytes: Vec<u8>,
-    /// Raised with each handle: an older one is superseded.
+    /// Incremented for each new handle, which supersedes the older ones.
     handle: u64,
 }
 
 impl Inboxes {
-    pub(super) fn open(&self, machine: Machine, id: SnapshotId) -> Box<dyn SnapshotInbox> {
+    pub(super) fn open(&self, host: Host, id: SnapshotId) -> Box<dyn SnapshotInbox> {
         let mut current = self.lock();
         if current.id != Some(id) {
             current.id = Some(id);
@@ -131,27 +127,27 @@ impl Inboxes {
         }
         current.handle += 1;
         Box::new(Inbox {
-            machine,
+            host,
             inboxes: self.clone(),
             id,
             handle: current.handle,
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Arrived> {
+    fn lock(&self) -> MutexGuard<'_, Transfer> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 struct Inbox {
-    machine: Machine,
+    host: Host,
     inboxes: Inboxes,
     id: SnapshotId,
     handle: u64,
 }
 
 impl Inbox {
-    fn lock(&self) -> Result<MutexGuard<'_, Arrived>, SnapshotError> {
+    fn lock(&self) -> Result<MutexGuard<'_, Transfer>, SnapshotError> {
         let current = self.inboxes.lock();
         match current.handle == self.handle {
             true => Ok(current),
@@ -168,7 +164,7 @@ impl SnapshotInbox for Inbox {
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
             let size = chunk.len();
-            self.machine.flush(|state| state.check_room(size)).await?;
+            self.host.flush(|state| state.check_writable(size)).await?;
             let mut arrived = self.lock()?;
             check_chunk(self.id, len(&arrived.bytes), offset, len(&chunk))?;
             arrived.bytes.extend_from_slice(&chunk);
@@ -194,16 +190,16 @@ impl SnapshotInbox for Inbox {
             let snapshot = match check_received(self.id, bytes.as_ref()) {
                 Ok(snapshot) => snapshot,
                 Err(ReadError::Bad(bad)) => return Err(bad.into()),
-                Err(ReadError::Io(_)) => unreachable!("memory reads"),
+                Err(ReadError::Io(_)) => unreachable!("reading from memory cannot fail"),
             };
-            self.machine.flush(|state| state.install(snapshot, bytes)).await
+            self.host.flush(|state| state.install(snapshot, bytes)).await
         })
     }
 }
 
 impl DiskState {
-    fn check_room(&self, bytes: usize) -> Result<(), StoreError> {
-        match self.refusal(bytes) {
+    fn check_writable(&self, bytes: usize) -> Result<(), StoreError> {
+        match self.write_error(bytes) {
             None => Ok(()),
             Some(cause) => Err(SnapshotError::Io {
                 path: PATH.into(),
@@ -214,7 +210,7 @@ impl DiskState {
     }
 
     fn install(&mut self, snapshot: Snapshot, bytes: Bytes) -> Result<Snapshot, StoreError> {
-        self.check_room(bytes.len())?;
+        self.check_writable(bytes.len())?;
         let newest = self.durable.snapshot.as_ref().map(|(newest, _)| newest.id.last);
         if newest.is_some_and(|newest| newest > snapshot.id.last) {
             return Err(SnapshotError::Superseded.into());

@@ -1,8 +1,6 @@
-//! A snapshot file that stands by itself, outside of any data directory: read record by record, checked on the way.
+//! Reads and verifies a standalone snapshot file, outside any data directory.
 //!
-//! Promises: a record is handed out only after the checksum of its block held, and `None` comes only after the end of
-//! the file and the checksum of the whole; after an error nothing comes any more. Behind its end the file may have what
-//! etcd's tools put there ([`super::trailer`]), which must fit, too. Left out on purpose: what the records mean.
+//! The file may end with the trailer that etcd's tools expect ([`super::trailer`]), which is verified too.
 
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -18,7 +16,10 @@ use crate::error::SnapshotError;
 /// For sequential reads.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// See the module.
+/// An iterator over the records of a snapshot file.
+///
+/// A record is returned only after its block's checksum has been verified. The iterator ends either after
+/// verifying the checksum of the whole file, or after returning an error.
 #[derive(Debug)]
 pub struct SnapshotFile {
     path: PathBuf,
@@ -31,7 +32,7 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Opens a file and reads its header. This and reading it block.
+    /// Opens a file and reads its header. Opening and iterating both block.
     ///
     /// # Errors
     /// [`SnapshotError::Io`] when it cannot be read, another when it is no snapshot that this version reads.
@@ -49,7 +50,7 @@ impl SnapshotFile {
             true => FrameReader::with_trailer(input),
             false => FrameReader::new(input),
         };
-        let frames = frames.map_err(|error| refused(path, error))?;
+        let frames = frames.map_err(|error| snapshot_error(path, error))?;
         Ok(Self {
             path: path.to_owned(),
             format: frames.format(),
@@ -60,19 +61,19 @@ impl SnapshotFile {
         })
     }
 
-    /// The version of its format.
+    /// The file's format version.
     #[must_use]
     pub fn format(&self) -> u16 {
         self.format
     }
 
-    /// Its header.
+    /// The file's header.
     #[must_use]
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
     }
 
-    /// The whole, once all of it was read and found sound.
+    /// The snapshot's description, once the whole file has been read and verified.
     #[must_use]
     pub fn end(&self) -> Option<&Snapshot> {
         self.end.as_ref()
@@ -94,13 +95,13 @@ impl Iterator for SnapshotFile {
                     self.frames = Some(frames);
                 }
                 Ok(Frame::End(end)) => self.end = Some(end),
-                Err(error) => return Some(Err(refused(&self.path, error))),
+                Err(error) => return Some(Err(snapshot_error(&self.path, error))),
             }
         }
     }
 }
 
-fn refused(path: &Path, error: ReadError) -> SnapshotError {
+fn snapshot_error(path: &Path, error: ReadError) -> SnapshotError {
     match error {
         ReadError::Bad(error) => error,
         ReadError::Io(error) => failed(path, error),
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_comes_only_after_everything_was_sound() {
+    fn end_is_reported_only_after_the_whole_file_is_verified() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let whole = written(&[b"one", b"two"]);
@@ -181,7 +182,7 @@ mod tests {
             assert!(read(&path, &flipped).is_err(), "a bit of byte {at}");
         }
         for cut in 0..whole.len() {
-            // All of the trailer may be missing, and nothing else.
+            // The only valid truncation removes exactly the trailer.
             assert_eq!(
                 read(&path, &whole[..cut]).is_ok(),
                 cut == snapshot.len(),
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_only_looks_like_a_trailers_does_no_harm() {
+    fn file_without_a_trailer_may_have_a_trailers_length() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let bare = written(&[b""]).len();
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_names_its_path() {
+    fn read_error_names_the_path() {
         let dir = tempfile::tempdir().unwrap();
         for path in [dir.path().to_owned(), dir.path().join("none")] {
             let error = SnapshotFile::open(&path).unwrap_err().to_string();

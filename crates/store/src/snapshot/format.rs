@@ -1,4 +1,4 @@
-//! The bytes of a snapshot file: a header, blocks of records, an end. All numbers are big-endian.
+//! The snapshot file format: a header, blocks of records, and an end frame. All numbers are big-endian.
 //!
 //! ```text
 //! header  magic "QRTESNAP" | format u16 | 0 u16 | meta length u32 | crc u32 of these 16 bytes | meta | crc u32 of meta
@@ -9,10 +9,8 @@
 //!         a position: 0 u8, or 1 u8 | term u64 | leader u64 | index u64
 //! ```
 //!
-//! Promises: no flipped bit and no cut goes unnoticed, and no length is believed before its checksum held. Left out on
-//! purpose: files; this works on anything that reads.
-//!
-//! History: 1 (2026-11): as above.
+//! This is format 1. Every flipped bit and every truncation is detected, and no length is used before its
+//! checksum has been verified. The code works on any reader, not only on files.
 
 use std::io::{self, Read};
 
@@ -29,13 +27,13 @@ pub(crate) const FORMAT: u16 = 1;
 const MAGIC: &[u8; 8] = b"QRTESNAP";
 const BLOCK: u8 = 1;
 const END: u8 = 2;
-/// A block is closed when it has this many bytes: large enough for the disk, small enough for a peer's message.
+/// A block is closed at this size: large enough for efficient disk writes, small enough for a peer message.
 const BLOCK_BYTES: usize = 256 * 1024;
 const BODY_BYTES_MAX: usize = BLOCK_BYTES + RECORD_BYTES_MAX + 4;
 const META_BYTES_MAX: usize = MEMBERSHIP_BYTES_MAX + 64;
 const END_BYTES: u64 = 1 + 8 + 8 + 1 + 8 + 4;
 
-/// Turns records into the bytes of a snapshot file, piece by piece, so that a caller can send them anywhere.
+/// Encodes records into a snapshot file incrementally, so that the caller can stream the bytes anywhere.
 #[derive(Debug)]
 pub struct Encoder {
     meta: SnapshotMeta,
@@ -47,7 +45,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Starts a file: the header goes to `out`.
+    /// Starts a file, and writes its header to `out`.
     pub fn new(meta: SnapshotMeta, out: &mut Vec<u8>) -> Self {
         let mut encoder = Self {
             meta,
@@ -70,7 +68,7 @@ impl Encoder {
         encoder
     }
 
-    /// Adds a record; whole blocks go to `out`.
+    /// Adds a record. Writes each completed block to `out`.
     ///
     /// # Errors
     /// [`SnapshotError::RecordTooLarge`] beyond [`RECORD_BYTES_MAX`].
@@ -88,7 +86,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Adds the next [`RECORDS_PER_WRITE`] records; whether there may be more.
+    /// Adds up to [`RECORDS_PER_WRITE`] records. Returns whether there may be more.
     pub(crate) fn push_some(
         &mut self,
         records: &mut SnapshotRecords,
@@ -101,7 +99,7 @@ impl Encoder {
         Ok(self.records - before == RECORDS_PER_WRITE as u64)
     }
 
-    /// Ends the file.
+    /// Writes the last block and the end frame to `out`.
     pub fn finish(mut self, digest: Option<u64>, out: &mut Vec<u8>) -> Snapshot {
         if self.body_records > 0 {
             self.close_block(out);
@@ -139,7 +137,7 @@ impl Encoder {
         self.emit(&head, out);
         self.emit(&body, out);
         self.emit(&crc32fast::hash(&body).to_be_bytes(), out);
-        // Its memory serves for the next one.
+        // Reuse the buffer for the next block.
         body.clear();
         self.body = body;
     }
@@ -158,12 +156,12 @@ pub(crate) enum Frame {
     End(Snapshot),
 }
 
-/// Why a file does not read.
+/// Why a snapshot cannot be read.
 #[derive(Debug)]
 pub(crate) enum ReadError {
-    /// The file itself did not read.
+    /// The underlying reader failed.
     Io(io::Error),
-    /// Its bytes are wrong.
+    /// The bytes are not a valid snapshot.
     Bad(SnapshotError),
 }
 
@@ -173,7 +171,7 @@ impl From<SnapshotError> for ReadError {
     }
 }
 
-/// Reads a file frame by frame and checks everything on the way.
+/// Reads and verifies a file frame by frame.
 #[derive(Debug)]
 pub(crate) struct FrameReader<R> {
     input: R,
@@ -182,17 +180,18 @@ pub(crate) struct FrameReader<R> {
     records: u64,
     format: u16,
     meta: SnapshotMeta,
-    /// Of what was read, when the file may end with one.
+    /// The expected trailer of the bytes read so far, if the file may have one.
     trailer: Option<Box<Trailer>>,
 }
 
 impl<R: Read> FrameReader<R> {
-    /// Reads the header of a file that ends where it says.
+    /// Reads the header of a file that must have no trailer.
     pub(crate) fn new(input: R) -> Result<Self, ReadError> {
         Self::begin(input, None)
     }
 
-    /// Reads the header of a file that may have a trailer. All bytes are summed up for it, so only where one is likely.
+    /// Reads the header of a file that may have a trailer. This hashes every byte, so use it only if a
+    /// trailer is likely.
     pub(crate) fn with_trailer(input: R) -> Result<Self, ReadError> {
         Self::begin(input, Some(Box::default()))
     }
@@ -223,7 +222,7 @@ impl<R: Read> FrameReader<R> {
         reader.format = found;
         let length = u32::from_be_bytes([head[12], head[13], head[14], head[15]]);
         let at = reader.offset;
-        let meta = reader.checked(length, META_BYTES_MAX)?;
+        let meta = reader.read_checked(length, META_BYTES_MAX)?;
         reader.meta = decode_meta(&meta).ok_or_else(|| damaged(at, "its header cannot be decoded"))?;
         Ok(reader)
     }
@@ -238,12 +237,13 @@ impl<R: Read> FrameReader<R> {
         &self.meta
     }
 
-    /// Where the next frame starts: everything before is checked, except for the end's checksum of the whole.
+    /// The offset of the next frame. All earlier frames have been verified, though not yet the checksum of
+    /// the whole file.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// The next frame; after the end there is none.
+    /// Reads the next frame. Must not be called after [`Frame::End`].
     pub(crate) fn next(&mut self) -> Result<Frame, ReadError> {
         let at = self.offset;
         match self.take::<1>()? {
@@ -259,7 +259,7 @@ impl<R: Read> FrameReader<R> {
         if self.take::<4>()? != crc32fast::hash(&head).to_be_bytes() {
             return Err(damaged(at, "the checksum of a block's length does not match").into());
         }
-        let body = self.checked(u32::from_be_bytes([l0, l1, l2, l3]), BODY_BYTES_MAX)?;
+        let body = self.read_checked(u32::from_be_bytes([l0, l1, l2, l3]), BODY_BYTES_MAX)?;
         let records = split_records(&body)
             .filter(|records| length(records.len()) == u32::from_be_bytes([n0, n1, n2, n3]))
             .ok_or_else(|| damaged(at, "a block does not hold the records it announces"))?;
@@ -302,8 +302,8 @@ impl<R: Read> FrameReader<R> {
         })
     }
 
-    /// `length` bytes that are followed by their checksum.
-    fn checked(&mut self, length: u32, max: usize) -> Result<Bytes, ReadError> {
+    /// Reads `length` bytes and verifies the checksum that follows them.
+    fn read_checked(&mut self, length: u32, max: usize) -> Result<Bytes, ReadError> {
         let at = self.offset;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > max {
@@ -337,7 +337,7 @@ impl<R: Read> FrameReader<R> {
     }
 }
 
-/// Reads a whole file for its checks alone.
+/// Reads a whole file only to verify it.
 pub(crate) fn verify(input: impl Read) -> Result<Snapshot, ReadError> {
     let mut reader = FrameReader::new(input)?;
     loop {
@@ -358,13 +358,13 @@ fn split_records(body: &Bytes) -> Option<Vec<Bytes>> {
     let mut records = Vec::new();
     let mut rest = body.clone();
     while !rest.is_empty() {
-        records.push(split_counted(&mut rest)?);
+        records.push(split_length_prefixed(&mut rest)?);
     }
     Some(records)
 }
 
-/// Takes a length and that many bytes from the front.
-fn split_counted(rest: &mut Bytes) -> Option<Bytes> {
+/// Splits a length-prefixed byte string off the front.
+fn split_length_prefixed(rest: &mut Bytes) -> Option<Bytes> {
     if rest.len() < 4 {
         return None;
     }
@@ -386,7 +386,7 @@ fn decode_meta(bytes: &Bytes) -> Option<SnapshotMeta> {
     let mut rest = bytes.clone();
     let last = decode_position(&mut rest)?;
     let membership_position = decode_position(&mut rest)?;
-    let membership = split_counted(&mut rest)?;
+    let membership = split_length_prefixed(&mut rest)?;
     rest.is_empty().then_some(SnapshotMeta {
         last,
         membership_position,
@@ -403,10 +403,10 @@ pub(crate) fn encode_position(position: Option<Position>, out: &mut Vec<u8>) {
     }
 }
 
-/// The outer `None` when the bytes are no position.
+/// The outer `None` means that the bytes are not a valid position.
 #[expect(
     clippy::option_option,
-    reason = "an absent position and no position at all are two answers"
+    reason = "an absent position differs from invalid bytes"
 )]
 pub(crate) fn decode_position(rest: &mut Bytes) -> Option<Option<Position>> {
     if rest.is_empty() {
@@ -428,7 +428,7 @@ pub(crate) fn decode_position(rest: &mut Bytes) -> Option<Option<Position>> {
     }))
 }
 
-/// Every length written here is bounded far below 4 GiB by the limits above.
+/// The limits above keep every length far below 4 GiB.
 fn length(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("lengths are bounded before they are written")
 }
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn records_round_trip() {
         let large = vec![7; BLOCK_BYTES + 1];
         let cases: [(&str, Vec<&[u8]>); 4] = [
             ("no records", vec![]),
@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn the_bytes_are_pinned() {
         let (bytes, _) = file(&[b"one"], None);
-        // Computed apart from this code, with Python's struct and zlib.
+        // Computed independently, with Python's struct and zlib.
         let want = "51525445534e4150000100000000003d007ef165\
                     01000000000000000200000000000000010000000000000009\
                     01000000000000000100000000000000010000000000000000\
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_and_no_cut_goes_unnoticed() {
+    fn every_flipped_bit_and_truncation_is_detected() {
         let (bytes, _) = file(&[b"one", b"two"], Some(77));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_bytes_are_refused_without_great_allocations() {
+    fn invalid_bytes_are_rejected_without_large_allocations() {
         let mut huge = Vec::new();
         huge.put_slice(MAGIC);
         huge.put_u16(FORMAT);

@@ -1,4 +1,4 @@
-//! Snapshots: what is in one, how it is named, and the handles through which it is written, read and received.
+//! Snapshot metadata, and the traits for writing, reading and receiving snapshots.
 
 mod file;
 mod format;
@@ -18,19 +18,19 @@ pub use format::Encoder;
 pub(crate) use format::{Frame, FrameReader, ReadError, damaged, decode_position, encode_position, verify};
 pub use trailer::Trailer;
 
-/// What a snapshot says about itself, in its checksummed header.
+/// The metadata in a snapshot's checksummed header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The last entry it covers; `None` for the state before any entry.
     pub last: Option<Position>,
-    /// The entry that brought the membership.
+    /// The position of the membership entry.
     pub membership_position: Option<Position>,
     /// The membership that is in force at `last`; opaque to the store.
     pub membership: Bytes,
 }
 
-/// Names the bytes of one snapshot file: two snapshots at the same position need not be equal byte for byte, and a
-/// transfer must not continue one with the other.
+/// Identifies the exact bytes of a snapshot file. Two snapshots at the same position may differ, and a
+/// transfer must not resume one with the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SnapshotId {
     /// The last entry it covers.
@@ -53,85 +53,89 @@ impl fmt::Display for SnapshotId {
 /// A complete snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Names it.
+    /// Its id.
     pub id: SnapshotId,
     /// Its header.
     pub meta: SnapshotMeta,
     /// How many records it holds.
     pub records: u64,
-    /// The digest of the state, when its writer gave one.
+    /// The digest of the state, if the writer provided one.
     pub digest: Option<u64>,
 }
 
-/// Records that are made one after the other, as they are written.
+/// Records that are produced lazily, as they are written.
 pub type SnapshotRecords = Box<dyn Iterator<Item = Bytes> + Send>;
 
-/// Records that are written at once: a megabyte, unless rows are large. All of them are in memory two or three times meanwhile, and a
-/// process does not get smaller afterwards.
+/// Records per write: about a megabyte, unless rows are large. Two or three copies of them are in memory
+/// during the write, and the process does not shrink afterwards.
 pub const RECORDS_PER_WRITE: usize = 16;
 
-/// Writes one snapshot. Dropped before `finish`, it leaves nothing behind.
+/// Writes one snapshot. If it is dropped before `finish`, it leaves nothing behind.
 pub trait SnapshotWriter: Send {
-    /// Adds records in order; resolves when they have reached the file. A store on disk makes them on the thread that writes them: a
-    /// large state takes seconds, for which no thread of the caller's is missing.
+    /// Adds records in order, and resolves when they are in the file. The disk store runs the iterator on its
+    /// own thread, so a large state, which takes seconds, does not occupy one of the caller's.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`]; the snapshot is then lost, the store goes on.
+    /// [`StoreError::Snapshot`]; the snapshot is lost, but the store keeps running.
     fn write_all(&mut self, records: SnapshotRecords) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Adds some records; as [`Self::write_all`].
+    /// Adds a list of records, like [`Self::write_all`].
     ///
     /// # Errors
-    /// See there.
+    /// As [`Self::write_all`].
     fn write(&mut self, records: Vec<Bytes>) -> BoxFuture<'_, Result<(), StoreError>> {
         self.write_all(Box::new(records.into_iter()))
     }
 
-    /// Ends the snapshot: durable and the newest one when this resolves.
+    /// Completes the snapshot. When this resolves, it is durable and is the store's newest snapshot.
     ///
     /// # Errors
-    /// [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) when a newer one was installed meanwhile.
+    /// [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) when a newer one was installed
+    /// meanwhile.
     fn finish(self: Box<Self>, digest: Option<u64>) -> BoxFuture<'static, Result<Snapshot, StoreError>>;
 }
 
-/// Reads one snapshot, as records or as raw bytes. It stays readable when a newer snapshot takes its place.
+/// Reads one snapshot, as records or as raw bytes. It stays readable when a newer snapshot replaces it.
 pub trait SnapshotReader: Send {
     /// The snapshot.
     fn snapshot(&self) -> &Snapshot;
 
-    /// The next records, oldest first; `None` after the last one, when everything has been checked.
+    /// Reads the next records. Returns `None` after the last one, once the whole file has been verified.
     ///
     /// # Errors
     /// [`StoreError::Fault`] when the file is damaged.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>>;
 
-    /// The raw bytes at `offset`, at most `bytes_max`; empty at the end. Unchecked: the receiver checks.
+    /// Reads up to `bytes_max` raw bytes at `offset`; the result is empty at the end. The receiver verifies
+    /// them.
     ///
     /// # Errors
     /// [`StoreError::Fault`] when the file cannot be read.
     fn read_range(&mut self, offset: u64, bytes_max: usize) -> BoxFuture<'_, Result<Bytes, StoreError>>;
 }
 
-/// Receives one snapshot. Dropped before `finish`, it keeps what arrived, for the next try with the same id.
+/// Receives one snapshot. If it is dropped before `finish`, a later transfer of the same id can resume.
 pub trait SnapshotInbox: Send {
     /// Where the next chunk has to start.
     fn offset(&self) -> u64;
 
-    /// Takes a chunk; gives the offset where the next one has to start.
+    /// Writes a chunk. Returns the offset at which the next one must start.
     ///
     /// # Errors
     /// [`StoreError::Snapshot`]: [`WrongOffset`](crate::SnapshotError::WrongOffset) leaves the inbox usable.
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>>;
 
-    /// Checks the whole and installs it: durable and the newest one when this resolves.
+    /// Verifies and installs the snapshot. When this resolves, it is durable and is the store's newest
+    /// snapshot.
     ///
     /// # Errors
-    /// [`SnapshotError::Damaged`](crate::SnapshotError::Damaged) when it is not what its id says; what arrived is
-    /// dropped then. [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) when the store has a newer one.
+    /// [`SnapshotError::Damaged`](crate::SnapshotError::Damaged) when it is not what its id says; what
+    /// arrived is dropped then. [`SnapshotError::Superseded`](crate::SnapshotError::Superseded) when the
+    /// store has a newer one.
     fn finish(self: Box<Self>) -> BoxFuture<'static, Result<Snapshot, StoreError>>;
 }
 
-/// Whether a chunk of so many bytes at `offset` continues what has arrived.
+/// Checks that a chunk starts where the received bytes end, and does not exceed the announced size.
 pub(crate) fn check_chunk(
     id: SnapshotId,
     arrived: u64,
@@ -154,7 +158,7 @@ pub(crate) fn check_chunk(
     Ok(())
 }
 
-/// Checks everything that has arrived against its id.
+/// Verifies a received snapshot against its id.
 pub(crate) fn check_received(id: SnapshotId, input: impl Read) -> Result<Snapshot, ReadError> {
     let snapshot = verify(input)?;
     match snapshot.id == id {

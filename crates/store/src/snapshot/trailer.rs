@@ -1,20 +1,20 @@
-//! What may follow the end of a snapshot file that etcd's tools have saved: zeros up to a whole sector, and a SHA-256.
+//! The trailer of a snapshot file that etcd's tools saved: zeros up to a sector boundary, and a SHA-256.
 //!
-//! `etcdctl snapshot save` writes what a server sends, byte for byte, and keeps the file only if its length is 32 more than
-//! a multiple of 512: it takes that for the SHA-256 of everything before, which etcd's servers send last. So a server that
-//! speaks to etcdctl sends one, too, and whoever reads snapshot files accepts it. Promises: the trailer is a function of the
-//! bytes before it, and is checked as a whole, the zeros too. Left out on purpose: files in a data directory and snapshots
-//! between replicas, which never have one.
+//! `etcdctl snapshot save` writes exactly what the server sends, and keeps the file only if its length is 32
+//! more than a multiple of 512, because etcd ends a snapshot with the SHA-256 of everything before. Quorate
+//! therefore sends etcdctl the same trailer, and accepts it in snapshot files. The trailer is determined by
+//! the preceding bytes and is verified in full, including the zeros. Snapshots in a data directory or sent
+//! between replicas never have one.
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 const SECTOR_BYTES: u64 = 512;
 const SUM_BYTES: u64 = 32;
-/// The longest trailer: all of a sector but one byte, and the sum.
+/// The longest trailer: one byte less than a sector, plus the checksum.
 pub(crate) const TRAILER_BYTES_MAX: u64 = SECTOR_BYTES - 1 + SUM_BYTES;
 
-/// The trailer of bytes that go by.
+/// Computes the trailer for a stream of bytes.
 #[derive(Debug, Clone, Default)]
 pub struct Trailer {
     sum: Sha256,
@@ -22,19 +22,19 @@ pub struct Trailer {
 }
 
 impl Trailer {
-    /// Of nothing yet.
+    /// Starts with no bytes.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// These bytes go by.
+    /// Adds the next bytes of the file.
     pub fn update(&mut self, bytes: &[u8]) {
         self.sum.update(bytes);
         self.bytes += u64::try_from(bytes.len()).unwrap_or(u64::MAX);
     }
 
-    /// What belongs behind them.
+    /// Returns the trailer to append.
     #[must_use]
     pub fn finish(mut self) -> Bytes {
         // Less than a sector.
@@ -45,14 +45,15 @@ impl Trailer {
         trailer.into()
     }
 
-    /// How long the trailer of `bytes` bytes is.
+    /// The length of the trailer for a snapshot of this size.
     #[must_use]
     pub fn length(bytes: u64) -> u64 {
         zeros(bytes) + SUM_BYTES
     }
 }
 
-/// Whether a file of this length can have a trailer. One in 512 of those without has such a length by chance.
+/// Whether a file of this length can have a trailer. One in 512 files without one has such a length by
+/// chance.
 pub(crate) fn is_possible(length: u64) -> bool {
     length % SECTOR_BYTES == SUM_BYTES
 }
@@ -89,7 +90,7 @@ mod tests {
         let (zeros, sum) = trailer.split_at(504);
         assert!(zeros.iter().all(|byte| *byte == 0));
         let hex: String = sum.iter().map(|byte| format!("{byte:02x}")).collect();
-        // Computed apart from this code, with Python's hashlib, of "snapshot" and 504 zeros.
+        // The SHA-256 of "snapshot" and 504 zeros, computed independently with Python's hashlib.
         assert_eq!(
             hex,
             "84e6ec2bfb8ec2b9b17758cbaf259d35c15aefddf6afd25fc52708102d0c53df"

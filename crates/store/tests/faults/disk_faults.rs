@@ -1,4 +1,4 @@
-//! Disks that are full, read-only, or fail: a sentence for the operator, a store that has stopped, nothing lost.
+//! Full, read-only and failing disks. The store must stop with a clear error and lose no acknowledged write.
 
 use std::fs::{self, File, OpenOptions};
 use std::future::Future;
@@ -21,7 +21,7 @@ pub(crate) const TESTS: &[Test] = &[
     }),
     ("a_failing_disk_stops_the_store_once", || run(failing_disk())),
     ("a_failing_disk_stops_the_facts_too", || run(failing_facts())),
-    ("a_failing_disk_stops_whoever_receives_a_snapshot", || {
+    ("a_failing_disk_stops_a_store_that_receives_a_snapshot", || {
         run(failing_while_receiving())
     }),
     ("a_read_only_disk_is_refused", || run(read_only_disk())),
@@ -43,7 +43,7 @@ async fn open(path: &Path, options: DiskOptions) -> Result<Arc<dyn Store>, Strin
     }
 }
 
-/// Takes all space but so many bytes.
+/// Fills the device until only `left` bytes are free.
 fn fill(device: &Device, left: u64) -> std::path::PathBuf {
     let path = device.path().join("filler");
     let free = || {
@@ -86,12 +86,12 @@ async fn full_disk() {
     );
     assert!(
         save_vote(&store, vote(1, false)).await.is_err(),
-        "nothing is tried again"
+        "nothing is retried"
     );
     assert_eq!(store.fault().borrow().as_ref().unwrap().to_string(), error);
     store.close().await;
 
-    // Without space it may open or be refused, but never with less than what was acknowledged.
+    // On a full disk, opening may fail, but it must not succeed with fewer entries than were acknowledged.
     match open(&path, small()).await {
         Ok(store) => {
             assert!(read_all(&store).await.len() as u64 >= next);
@@ -133,7 +133,7 @@ async fn full_for_a_snapshot() {
     append(&store, entries(1, 10..20)).await.unwrap();
     assert!(store.fault().borrow().is_none());
     let snapshots = fs::read_dir(path.join("snapshots")).unwrap().count();
-    assert_eq!(snapshots, 1, "what was begun is removed");
+    assert_eq!(snapshots, 1, "the partial snapshot is removed");
     fs::remove_file(filler).unwrap();
     let written = write_snapshot(&store, Some(at(1, 9)), &records(40_000))
         .await
@@ -166,7 +166,7 @@ async fn failing_disk() {
     assert_eq!(
         second.unwrap_err().to_string(),
         error.to_string(),
-        "the first fault is told to all"
+        "every caller gets the first fault"
     );
     assert!(store.read(0, 1, 1).await.is_err());
     store.close().await;
@@ -177,7 +177,7 @@ async fn failing_disk() {
     store.close().await;
 }
 
-/// It is sent nothing else: if it went on, it would wait for the snapshot for ever.
+/// A replica that needs a snapshot is sent nothing else, so if its store kept running, it would wait forever.
 async fn failing_while_receiving() {
     let device = Device::new(64).unwrap();
     let path = device.path().join("data");
@@ -219,7 +219,7 @@ async fn failing_facts() {
     assert!(error.to_string().contains("while writing facts"), "{error}");
     assert!(
         append(&store, entries(1, 0..1)).await.is_err(),
-        "all of the store has stopped"
+        "the whole store has stopped"
     );
     store.close().await;
     drop(store);
@@ -269,7 +269,7 @@ async fn disk_with_holes() {
     purge(&store, at(1, 50)).await.unwrap();
     store.close().await;
     drop(store);
-    // Nothing of it is in memory after this, and then half of the device is gone.
+    // Remount to empty the page cache, and then cut off most of the device.
     device.power_on();
     let image = OpenOptions::new().write(true).open(device.image()).unwrap();
     image.set_len(24 << 20).unwrap();

@@ -1,7 +1,7 @@
-//! `kill -9` at random moments: what was acknowledged is there when the directory is opened again.
+//! Every acknowledged write must survive `kill -9` at a random time.
 //!
-//! The writing process is this very program, started again with an environment variable; it tells its acknowledgements
-//! through a pipe. (The page cache survives a kill, so this says nothing about flushes: see `power_cut`.)
+//! The writer is this program, restarted with an environment variable. It reports its acknowledgements
+//! through a pipe. The page cache survives a kill, so this does not test flushes; `power_cut` does.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::small;
-use crate::support::workload::{Acknowledged, KINDS, Kind, verify, work};
+use crate::support::workload::{Acknowledged, KINDS, Kind, run_workload, verify};
 use crate::trials::Test;
 use quorate_store::{DiskOptions, DiskStore, Store};
 
 const DIRECTORY: &str = "QUORATE_TEST_KILL_DIRECTORY";
 const ROUNDS: usize = 25;
-/// How long a disk may take for one acknowledgement.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The longest wait for one acknowledgement.
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const TESTS: &[Test] = &[("nothing_acknowledged_is_lost_by_kill_9", kill_rounds)];
 
-/// Never returns in the process that the test starts in order to kill it.
+/// In the child process, writes until it is killed. In the parent, does nothing.
 pub(crate) fn write_if_child() {
     if let Some(directory) = std::env::var_os(DIRECTORY) {
         write_until_killed(Path::new(&directory));
@@ -47,18 +47,19 @@ fn runtime() -> tokio::runtime::Runtime {
 fn write_until_killed(directory: &Path) -> ! {
     let error = runtime().block_on(async {
         let store: Arc<dyn Store> = Arc::new(DiskStore::open(directory, options()).await.unwrap());
-        let tell = |kind, number| {
-            // One write call for each line, so that a kill cuts none.
+        let report_ack = |kind, number| {
+            // One write call per line, so that a kill cannot leave a partial line.
             let line = format!("{kind:?} {number}\n");
             std::io::stdout().write_all(line.as_bytes()).unwrap();
         };
-        work(&store, tell).await.unwrap_err()
+        run_workload(&store, report_ack).await.unwrap_err()
     });
     panic!("the store stopped by itself: {error}");
 }
 
-/// How many acknowledgements a round waits for, however slow the disk is; every fifth is killed while it opens its directory.
-fn first_of(round: usize) -> u64 {
+/// How many acknowledgements a round waits for before the kill. Every fifth round waits for none, to kill the
+/// child while it opens the directory.
+fn acks_before_kill(round: usize) -> u64 {
     match round % 5 {
         0 => 0,
         _ => 30 + quorate_host::entropy::random_u64() % 60,
@@ -68,7 +69,7 @@ fn first_of(round: usize) -> u64 {
 fn kill_rounds() {
     let dir = tempfile::tempdir().unwrap();
     let acknowledged = Acknowledged::default();
-    let mut told = 0;
+    let mut ack_count = 0;
     for round in 1..=ROUNDS {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .env(DIRECTORY, dir.path())
@@ -76,33 +77,34 @@ fn kill_rounds() {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (tell, told_now) = std::sync::mpsc::channel();
+        let (ack_sender, acks) = std::sync::mpsc::channel();
         let reader = std::thread::spawn(move || {
             let lines = lines.map_while(Result::ok);
-            lines.inspect(|_| tell.send(()).unwrap()).collect::<Vec<_>>()
+            lines
+                .inspect(|_| ack_sender.send(()).unwrap())
+                .collect::<Vec<_>>()
         });
-        let first = first_of(round);
-        for _ in 0..first {
-            told_now
-                .recv_timeout(PATIENCE)
-                .expect("the store acknowledges nothing");
+        let awaited = acks_before_kill(round);
+        for _ in 0..awaited {
+            acks.recv_timeout(ACK_TIMEOUT)
+                .expect("the store acknowledges writes");
         }
-        let moment = quorate_host::entropy::random_u64() % 40;
-        std::thread::sleep(Duration::from_millis(moment));
+        let delay_ms = quorate_host::entropy::random_u64() % 40;
+        std::thread::sleep(Duration::from_millis(delay_ms));
         child.kill().unwrap();
         let status = child.wait().unwrap();
         assert!(!status.success(), "round {round}");
         for line in reader.join().unwrap() {
             let (kind, number) = line.split_once(' ').unwrap();
             let kind: Kind = *KINDS.iter().find(|known| format!("{known:?}") == kind).unwrap();
-            acknowledged.note(kind, number.parse().unwrap());
-            told += 1;
+            acknowledged.record(kind, number.parse().unwrap());
+            ack_count += 1;
         }
         runtime().block_on(async {
             let store: Arc<dyn Store> = Arc::new(DiskStore::open(dir.path(), small()).await.unwrap());
             let verified = verify(&store, &acknowledged).await;
             verified.unwrap_or_else(|lost| {
-                panic!("round {round}, killed {moment} ms after {first} were told: {lost}")
+                panic!("round {round}, killed {delay_ms} ms after {awaited} acknowledgements: {lost}")
             });
             store.close().await;
         });
@@ -113,6 +115,9 @@ fn kill_rounds() {
             "no {kind:?} was ever acknowledged"
         );
     }
-    println!("{ROUNDS} kills, {told} acknowledgements, all there: {acknowledged:?}");
-    assert!(told > 500, "only {told} acknowledgements: nothing was tested");
+    println!("{ROUNDS} kills, {ack_count} acknowledgements, all there: {acknowledged:?}");
+    assert!(
+        ack_count > 500,
+        "only {ack_count} acknowledgements: nothing was tested"
+    );
 }

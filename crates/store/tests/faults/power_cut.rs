@@ -1,9 +1,9 @@
-//! Power cuts: an ext4 file system loses what it had not handed to its device, at random moments, and what was
-//! acknowledged must be there after the journal was replayed. Two controls show that the method does lose writes:
-//! sled as it is, and a log that is not flushed.
+//! Power cuts. At a random time, an ext4 file system loses everything that it has not sent to its device, and
+//! every acknowledged write must be present after the journal is replayed. Two controls show that the method
+//! does lose writes: plain sled, and a log that is not flushed.
 //!
-//! The simulated device keeps everything that it received, so this is the lenient case: a real disk may also lose its
-//! own cache, against which the flush commands help that `fdatasync` sends and plain sled does not.
+//! The simulated device keeps everything that it has received, so this is the lenient case. A real disk may
+//! also lose its cache, which the flush commands of `fdatasync` prevent and plain sled does not.
 //!
 //! `QUORATE_POWER_CUTS` sets the number of rounds.
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::device::Device;
-use crate::support::workload::{Acknowledged, KINDS, verify, work};
+use crate::support::workload::{Acknowledged, KINDS, run_workload, verify};
 use crate::support::{at, small};
 use crate::trials::Test;
 use bytes::Bytes;
@@ -66,20 +66,20 @@ fn power_cuts() {
             let verified = verify(&store, &acknowledged).await;
             verified.unwrap_or_else(|lost| panic!("round {round}: {lost}"));
 
-            let noting = acknowledged.clone();
+            let recorder = acknowledged.clone();
             let working = tokio::spawn({
                 let store = Arc::clone(&store);
-                async move { work(&store, move |kind, number| noting.note(kind, number)).await }
+                async move { run_workload(&store, move |kind, number| recorder.record(kind, number)).await }
             });
             tokio::time::sleep(random_ms(50, 900)).await;
-            // The machine is dead from here on: what it tells afterwards nobody hears. (The file system may still
-            // finish a flush that had begun, without its effect.)
-            let heard = acknowledged.until_now();
+            // The machine is dead from here on, so later acknowledgements do not count. The file system may
+            // still complete a flush that had begun, without effect.
+            let before_cut = acknowledged.copy();
             device.shut_down();
             let stopped = working.await.unwrap().unwrap_err();
-            acknowledged = heard;
-            let told = acknowledged.get(KINDS[0]).unwrap_or(0);
-            println!("round {round}: cut after entry {told}, then: {stopped}");
+            acknowledged = before_cut;
+            let last_entry = acknowledged.get(KINDS[0]).unwrap_or(0);
+            println!("round {round}: cut after entry {last_entry}, then: {stopped}");
             store.close().await;
         });
         device.power_on();
@@ -101,7 +101,7 @@ fn power_cuts() {
     assert!(acknowledged.get(KINDS[0]) > Some(1000), "too little was written");
 }
 
-/// Without the log's flushes, which make the file system's journal durable on the way.
+/// Writes only facts, because log flushes would also make the file system's journal durable.
 fn facts_alone() {
     let mut device = Device::new(64).unwrap();
     let path = device.path().join("data");
@@ -137,8 +137,8 @@ fn facts_alone() {
     }
 }
 
-/// A directory whose first opening was cut is opened again as if it were new, and one that was opened is never
-/// forgotten.
+/// A directory whose first opening was interrupted opens again as a new one, and a completed opening is never
+/// lost.
 fn first_boots() {
     let mut device = Device::new(64).unwrap();
     let mut completed = 0;
@@ -150,7 +150,7 @@ fn first_boots() {
                 async move { DiskStore::open(&path, small()).await }
             });
             tokio::time::sleep(random_ms(0, 120)).await;
-            // What was acknowledged before the cut counts, what comes after it does not.
+            // Only an opening that completed before the cut counts.
             let is_open = opening.is_finished();
             device.shut_down();
             if let Ok(store) = opening.await.unwrap() {
@@ -188,13 +188,16 @@ fn plain_sled_loses() {
             sled.flush().unwrap();
         }
         device.shut_down();
-        // Its drop flushes what can no longer be flushed; some of that panics.
+        // Dropping sled flushes it, which may panic on the dead device.
         let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| drop(sled)));
         device.power_on();
         let found = std::panic::catch_unwind(|| sled::open(&path).map_or(0, |sled| sled.len()));
         losses += usize::from(found.unwrap_or(0) < 200);
     }
-    assert!(losses > 0, "sled kept everything, so the power cuts are none");
+    assert!(
+        losses > 0,
+        "sled kept everything, so the power cuts have no effect"
+    );
     println!("plain sled lost acknowledged writes in {losses} of 4 rounds");
 }
 
@@ -211,6 +214,9 @@ fn unflushed_log_loses() {
     drop(file);
     device.power_on();
     let left = std::fs::metadata(&path).unwrap().len();
-    assert!(left < 80_000, "nothing was lost, so the power cuts are none");
+    assert!(
+        left < 80_000,
+        "nothing was lost, so the power cuts have no effect"
+    );
     println!("{left} of 80000 bytes were left");
 }

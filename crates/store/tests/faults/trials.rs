@@ -1,18 +1,18 @@
-//! Tests that need something of the machine: skipped with the reason where it is missing, unless
-//! `QUORATE_REQUIRE_PRIVILEGED=1` says that a skip is a failure.
+//! Runs tests that need privileges. Without them, a test is skipped with the reason, or fails if
+//! `QUORATE_REQUIRE_PRIVILEGED=1`.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use libtest_mimic::{Failed, Trial};
 
-/// They take seconds.
-const LONGEST: Duration = Duration::from_secs(300);
+/// Far longer than any of these tests, which take seconds.
+const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A test's name and body.
 pub(crate) type Test = (&'static str, fn());
 
-/// The tests as trials; ignored when something that they need is `unavailable`.
+/// Converts the tests to trials. They are ignored if `unavailable` gives a reason.
 pub(crate) fn trials(tests: &[Test], unavailable: Option<String>) -> Vec<Trial> {
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
     if let Some(reason) = &unavailable {
@@ -24,7 +24,7 @@ pub(crate) fn trials(tests: &[Test], unavailable: Option<String>) -> Vec<Trial> 
             Trial::test(name, move || Err(Failed::from(failure)))
         }
         other => Trial::test(name, move || {
-            bounded(test);
+            run_with_timeout(test);
             Ok(())
         })
         .with_ignored_flag(other.is_some()),
@@ -32,12 +32,12 @@ pub(crate) fn trials(tests: &[Test], unavailable: Option<String>) -> Vec<Trial> 
     trials.collect()
 }
 
-/// A trial that waits for ever ends the program, under its name, and not the whole gate without one.
-fn bounded(test: fn()) {
+/// Exits the program if the test hangs, so that the failure names the test instead of stalling the whole run.
+fn run_with_timeout(test: fn()) {
     let (running, ended) = mpsc::channel::<()>();
     std::thread::spawn(move || {
-        if ended.recv_timeout(LONGEST) == Err(RecvTimeoutError::Timeout) {
-            eprintln!("it has not ended after {} s", LONGEST.as_secs());
+        if ended.recv_timeout(TEST_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+            eprintln!("it has not ended after {} s", TEST_TIMEOUT.as_secs());
             std::process::exit(101);
         }
     });

@@ -1,10 +1,10 @@
-//! What every store does, shown on both of them.
+//! The behaviour that both stores share, tested on each.
 
 use std::sync::{Arc, Mutex};
 
 use crate::support::{
-    Place, append, at, entries, entry_of, purge, raw_snapshot, read_all, read_snapshot, records, save_vote,
-    told, truncate, vote, write_snapshot,
+    Storage, append, at, callback, entries, entry_of, purge, raw_snapshot, read_all, read_snapshot, records,
+    save_vote, truncate, vote, write_snapshot,
 };
 use bytes::Bytes;
 use quorate_store::{Entry, Identity, LogState, SnapshotError, Store, StoreError, limits};
@@ -15,13 +15,13 @@ macro_rules! behaviours {
         mod memory {
             $(#[tokio::test(start_paused = true)]
             async fn $name() {
-                super::$name(super::Place::memory()).await;
+                super::$name(super::Storage::memory()).await;
             })*
         }
         mod disk {
             $(#[tokio::test]
             async fn $name() {
-                super::$name(super::Place::disk()).await;
+                super::$name(super::Storage::disk()).await;
             })*
         }
     };
@@ -31,32 +31,32 @@ behaviours! {
     a_new_store_is_empty
     entries_are_readable_at_once_and_there_after_reopening
     callbacks_come_in_the_order_of_the_calls
-    older_entries_are_read_back_in_pieces
+    older_entries_are_read_in_batches
     every_kind_of_write_survives_reopening
     a_truncated_tail_can_be_written_again
     a_snapshot_from_a_leader_replaces_a_contradicting_log
     entries_of_a_lower_term_after_a_truncation_stay_readable
-    a_purge_can_take_the_chunks_of_a_truncated_tail
-    the_commit_position_rides_with_the_next_flush
-    a_broken_rule_stops_the_store_with_a_sentence
-    a_closed_store_takes_nothing
+    a_purge_can_remove_the_chunks_of_a_truncated_tail
+    the_commit_position_is_written_with_the_next_flush
+    a_broken_invariant_stops_the_store
+    a_closed_store_rejects_every_call
     a_snapshot_is_read_as_it_was_written
-    an_empty_snapshot_is_one
-    the_newest_snapshot_counts_and_readers_keep_theirs
+    an_empty_snapshot_survives_reopening
+    a_newer_snapshot_does_not_disturb_open_readers
     an_older_snapshot_never_replaces_a_newer_one
     an_unfinished_snapshot_leaves_nothing
     a_record_beyond_the_limit_is_refused
-    a_snapshot_travels_in_chunks_and_resumes
-    an_inbox_refuses_what_does_not_fit
+    a_snapshot_transfer_resumes
+    an_inbox_rejects_misplaced_chunks
     a_damaged_transfer_is_dropped_and_can_begin_again
     a_second_inbox_supersedes_the_first
     boots_are_counted_and_an_identity_is_given_once
     memberships_are_remembered
-    stats_tell_of_flushes
+    stats_count_flushes
 }
 
-async fn a_new_store_is_empty(place: Place) {
-    let store = place.open().await;
+async fn a_new_store_is_empty(storage: Storage) {
+    let store = storage.open().await;
     assert_eq!(store.log_state(), LogState::default());
     assert_eq!(read_all(&store).await, []);
     assert_eq!(store.snapshot(), None);
@@ -65,22 +65,22 @@ async fn a_new_store_is_empty(place: Place) {
     assert!(store.fault().borrow().is_none());
 }
 
-async fn entries_are_readable_at_once_and_there_after_reopening(place: Place) {
-    let store = place.open().await;
-    let (done, told) = told();
+async fn entries_are_readable_at_once_and_there_after_reopening(storage: Storage) {
+    let store = storage.open().await;
+    let (done, result) = callback();
     store.append(entries(1, 0..5), done);
     assert_eq!(store.read(1, 3, usize::MAX).await.unwrap(), entries(1, 1..3));
     assert_eq!(store.log_state().last, Some(at(1, 4)));
-    told.await.unwrap().unwrap();
+    result.await.unwrap().unwrap();
     store.close().await;
     drop(store);
-    assert_eq!(read_all(&place.open().await).await, entries(1, 0..5));
+    assert_eq!(read_all(&storage.open().await).await, entries(1, 0..5));
 }
 
-async fn callbacks_come_in_the_order_of_the_calls(place: Place) {
-    let store = place.open().await;
+async fn callbacks_come_in_the_order_of_the_calls(storage: Storage) {
+    let store = storage.open().await;
     let order = Arc::new(Mutex::new(Vec::new()));
-    let note = |name: String| -> quorate_store::Done {
+    let callback_named = |name: String| -> quorate_store::Done {
         let order = Arc::clone(&order);
         Box::new(move |result| {
             result.unwrap();
@@ -89,9 +89,12 @@ async fn callbacks_come_in_the_order_of_the_calls(place: Place) {
     };
     let mut want = Vec::new();
     for round in 0..50 {
-        store.append(entries(1, round..round + 1), note(format!("append {round}")));
-        store.save_vote(vote(round, false), note(format!("vote {round}")));
-        store.truncate_after(Some(at(1, round + 7)), note(format!("nothing {round}")));
+        store.append(
+            entries(1, round..round + 1),
+            callback_named(format!("append {round}")),
+        );
+        store.save_vote(vote(round, false), callback_named(format!("vote {round}")));
+        store.truncate_after(Some(at(1, round + 7)), callback_named(format!("nothing {round}")));
         want.extend([
             format!("append {round}"),
             format!("vote {round}"),
@@ -102,8 +105,8 @@ async fn callbacks_come_in_the_order_of_the_calls(place: Place) {
     assert_eq!(*order.lock().unwrap(), want);
 }
 
-async fn older_entries_are_read_back_in_pieces(place: Place) {
-    let store = place.open().await;
+async fn older_entries_are_read_in_batches(storage: Storage) {
+    let store = storage.open().await;
     let all: Vec<Entry> = (0..200).map(|index| entry_of(1, index, 100)).collect();
     for batch in all.chunks(7) {
         append(&store, batch.to_vec()).await.unwrap();
@@ -115,12 +118,12 @@ async fn older_entries_are_read_back_in_pieces(place: Place) {
     assert_eq!(store.read(500, 900, 10).await.unwrap(), []);
     store.close().await;
     drop(store);
-    let store = place.open().await;
+    let store = storage.open().await;
     assert_eq!(read_all(&store).await, all);
 }
 
-async fn every_kind_of_write_survives_reopening(place: Place) {
-    let store = place.open().await;
+async fn every_kind_of_write_survives_reopening(storage: Storage) {
+    let store = storage.open().await;
     write_snapshot(&store, Some(at(1, 10)), &records(1))
         .await
         .unwrap();
@@ -139,15 +142,15 @@ async fn every_kind_of_write_survives_reopening(place: Place) {
     assert_eq!(store.log_state(), want);
     for _ in 0..3 {
         store.close().await;
-        let store = place.open().await;
+        let store = storage.open().await;
         assert_eq!(store.log_state(), want);
         assert_eq!(read_all(&store).await, entries(1, 5..16));
         store.close().await;
     }
 }
 
-async fn a_truncated_tail_can_be_written_again(place: Place) {
-    let store = place.open().await;
+async fn a_truncated_tail_can_be_written_again(storage: Storage) {
+    let store = storage.open().await;
     append(&store, entries(1, 0..10)).await.unwrap();
     truncate(&store, Some(at(1, 3))).await.unwrap();
     append(&store, entries(2, 4..6)).await.unwrap();
@@ -158,12 +161,13 @@ async fn a_truncated_tail_can_be_written_again(place: Place) {
     append(&store, entries(3, 0..2)).await.unwrap();
     store.close().await;
     drop(store);
-    assert_eq!(read_all(&place.open().await).await, entries(3, 0..2));
+    assert_eq!(read_all(&storage.open().await).await, entries(3, 0..2));
 }
 
-async fn a_snapshot_from_a_leader_replaces_a_contradicting_log(place: Place) {
-    let store = place.open().await;
-    // Terms 3 and 5: entries 0..6 are committed, 7 and 8 of term 5 never were. The group went on in term 3's entries.
+async fn a_snapshot_from_a_leader_replaces_a_contradicting_log(storage: Storage) {
+    let store = storage.open().await;
+    // Entries 0 to 6 of term 3 are committed; 7 and 8 of term 5 never were. The cluster kept term 3's entries
+    // instead.
     append(&store, entries(3, 0..7)).await.unwrap();
     append(&store, entries(5, 7..9)).await.unwrap();
     store.save_committed(Some(at(3, 6)));
@@ -176,17 +180,17 @@ async fn a_snapshot_from_a_leader_replaces_a_contradicting_log(place: Place) {
     assert_eq!(read_all(&store).await, entries(6, 11..13));
     store.close().await;
     drop(store);
-    let store = place.open().await;
+    let store = storage.open().await;
     assert_eq!(store.log_state().purged, Some(at(3, 10)));
     assert_eq!(store.log_state().last, Some(at(6, 12)));
     assert_eq!(read_all(&store).await, entries(6, 11..13));
 }
 
-async fn entries_of_a_lower_term_after_a_truncation_stay_readable(place: Place) {
-    // A deposed leader's entries of term 5 are replaced by older ones of term 3 that a later leader still had. The
-    // log library orders its cache by position, so this is where it could lose sight of them.
-    // Few of them stay in one chunk with the truncation, many go on into the next.
-    let mut store = place.open().await;
+async fn entries_of_a_lower_term_after_a_truncation_stay_readable(storage: Storage) {
+    // A deposed leader's entries of term 5 are replaced by older ones of term 3 that a later leader still
+    // had. raft-log orders its cache by position, so it could lose track of them. With few entries, they
+    // share a chunk with the truncation; with many, they continue into the next.
+    let mut store = storage.open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     for (term, count) in [(5, 5), (15, 60)] {
         let deposed = (3..80).map(|index| entry_of(term, index, 100)).collect();
@@ -199,15 +203,15 @@ async fn entries_of_a_lower_term_after_a_truncation_stay_readable(place: Place) 
         let want = [entries(1, 0..3), older].concat();
         assert_eq!(read_all(&store).await, want);
         store.close().await;
-        store = place.open().await;
+        store = storage.open().await;
         assert_eq!(read_all(&store).await, want, "after reopening");
         truncate(&store, Some(at(1, 2))).await.unwrap();
     }
 }
 
-async fn a_purge_can_take_the_chunks_of_a_truncated_tail(place: Place) {
-    // The chunks that go held entries with higher indexes than those that stay.
-    let store = place.open().await;
+async fn a_purge_can_remove_the_chunks_of_a_truncated_tail(storage: Storage) {
+    // The removed chunks held entries with higher indexes than the remaining ones.
+    let store = storage.open().await;
     let deposed = (0..60).map(|index| entry_of(2, index, 100)).collect();
     append(&store, deposed).await.unwrap();
     truncate(&store, Some(at(2, 40))).await.unwrap();
@@ -218,11 +222,11 @@ async fn a_purge_can_take_the_chunks_of_a_truncated_tail(place: Place) {
     purge(&store, at(4, 43)).await.unwrap();
     store.close().await;
     drop(store);
-    assert_eq!(read_all(&place.open().await).await, entries(4, 44..46));
+    assert_eq!(read_all(&storage.open().await).await, entries(4, 44..46));
 }
 
-async fn the_commit_position_rides_with_the_next_flush(place: Place) {
-    let store = place.open().await;
+async fn the_commit_position_is_written_with_the_next_flush(storage: Storage) {
+    let store = storage.open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     let before = store.stats().flushes;
     store.save_committed(Some(at(1, 0)));
@@ -236,7 +240,7 @@ async fn the_commit_position_rides_with_the_next_flush(place: Place) {
     store.save_committed(Some(at(1, 3)));
     store.close().await;
     drop(store);
-    let store = place.open().await;
+    let store = storage.open().await;
     assert_eq!(
         store.log_state().committed,
         Some(at(1, 3)),
@@ -244,8 +248,8 @@ async fn the_commit_position_rides_with_the_next_flush(place: Place) {
     );
 }
 
-async fn a_broken_rule_stops_the_store_with_a_sentence(place: Place) {
-    let store = place.open().await;
+async fn a_broken_invariant_stops_the_store(storage: Storage) {
+    let store = storage.open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     let mut fault = store.fault();
     assert!(!fault.has_changed().unwrap());
@@ -266,14 +270,14 @@ async fn a_broken_rule_stops_the_store_with_a_sentence(place: Place) {
     store.close().await;
     drop(store);
     assert_eq!(
-        read_all(&place.open().await).await,
+        read_all(&storage.open().await).await,
         entries(1, 0..3),
-        "nothing was harmed"
+        "the log is intact"
     );
 }
 
-async fn a_closed_store_takes_nothing(place: Place) {
-    let store = place.open().await;
+async fn a_closed_store_rejects_every_call(storage: Storage) {
+    let store = storage.open().await;
     let mut writer = store.create_snapshot(crate::support::meta(None)).await.unwrap();
     store.close().await;
     store.close().await;
@@ -293,8 +297,8 @@ async fn a_closed_store_takes_nothing(place: Place) {
     store.room().await;
 }
 
-async fn a_snapshot_is_read_as_it_was_written(place: Place) {
-    let store = place.open().await;
+async fn a_snapshot_is_read_as_it_was_written(storage: Storage) {
+    let store = storage.open().await;
     let records = records(3000);
     let written = write_snapshot(&store, Some(at(2, 9)), &records).await.unwrap();
     assert_eq!((written.records, written.digest), (3000, Some(42)));
@@ -306,21 +310,24 @@ async fn a_snapshot_is_read_as_it_was_written(place: Place) {
     );
     store.close().await;
     drop(store);
-    let store = place.open().await;
+    let store = storage.open().await;
     assert_eq!(read_snapshot(&store).await, Some((written.clone(), records)));
     assert_eq!(store.stats().snapshot_bytes, written.id.bytes);
 }
 
-async fn an_empty_snapshot_is_one(place: Place) {
-    let store = place.open().await;
+async fn an_empty_snapshot_survives_reopening(storage: Storage) {
+    let store = storage.open().await;
     let written = write_snapshot(&store, None, &[]).await.unwrap();
     store.close().await;
     drop(store);
-    assert_eq!(read_snapshot(&place.open().await).await, Some((written, vec![])));
+    assert_eq!(
+        read_snapshot(&storage.open().await).await,
+        Some((written, vec![]))
+    );
 }
 
-async fn the_newest_snapshot_counts_and_readers_keep_theirs(place: Place) {
-    let store = place.open().await;
+async fn a_newer_snapshot_does_not_disturb_open_readers(storage: Storage) {
+    let store = storage.open().await;
     let first = records(2000);
     write_snapshot(&store, Some(at(1, 5)), &first).await.unwrap();
     let mut reader = store.open_snapshot().await.unwrap().unwrap();
@@ -335,8 +342,8 @@ async fn the_newest_snapshot_counts_and_readers_keep_theirs(place: Place) {
     assert_eq!(read_snapshot(&store).await, Some((second, records(2))));
 }
 
-async fn an_older_snapshot_never_replaces_a_newer_one(place: Place) {
-    let store = place.open().await;
+async fn an_older_snapshot_never_replaces_a_newer_one(storage: Storage) {
+    let store = storage.open().await;
     let older = store
         .create_snapshot(crate::support::meta(Some(at(1, 5))))
         .await
@@ -350,11 +357,11 @@ async fn an_older_snapshot_never_replaces_a_newer_one(place: Place) {
     assert_eq!(store.snapshot(), Some(newer.clone()));
     store.close().await;
     drop(store);
-    assert_eq!(place.open().await.snapshot(), Some(newer));
+    assert_eq!(storage.open().await.snapshot(), Some(newer));
 }
 
-async fn an_unfinished_snapshot_leaves_nothing(place: Place) {
-    let store = place.open().await;
+async fn an_unfinished_snapshot_leaves_nothing(storage: Storage) {
+    let store = storage.open().await;
     let mut writer = store
         .create_snapshot(crate::support::meta(Some(at(1, 5))))
         .await
@@ -363,15 +370,15 @@ async fn an_unfinished_snapshot_leaves_nothing(place: Place) {
     drop(writer);
     assert_eq!(store.snapshot(), None);
     store.close().await;
-    if let Place::Disk(dir, _) = &place {
+    if let Storage::Disk(dir, _) = &storage {
         let left: Vec<_> = std::fs::read_dir(dir.path().join("snapshots")).unwrap().collect();
         assert!(left.is_empty(), "{left:?}");
     }
-    assert_eq!(place.open().await.snapshot(), None);
+    assert_eq!(storage.open().await.snapshot(), None);
 }
 
-async fn a_record_beyond_the_limit_is_refused(place: Place) {
-    let store = place.open().await;
+async fn a_record_beyond_the_limit_is_refused(storage: Storage) {
+    let store = storage.open().await;
     let mut writer = store.create_snapshot(crate::support::meta(None)).await.unwrap();
     let huge = Bytes::from(vec![0; limits::RECORD_BYTES_MAX + 1]);
     let error = writer.write(vec![huge]).await.unwrap_err();
@@ -379,19 +386,19 @@ async fn a_record_beyond_the_limit_is_refused(place: Place) {
     append(&store, entries(1, 0..1)).await.unwrap();
 }
 
-async fn a_snapshot_travels_in_chunks_and_resumes(place: Place) {
-    let source = place.open().await;
+async fn a_snapshot_transfer_resumes(storage: Storage) {
+    let source = storage.open().await;
     let records = records(5000);
     let sent = write_snapshot(&source, Some(at(3, 30)), &records).await.unwrap();
     let (id, raw) = raw_snapshot(&source).await;
     assert_eq!((id, id.bytes), (sent.id, raw.len() as u64));
     source.close().await;
 
-    let target_place = match place {
-        Place::Memory(_) => Place::memory(),
-        Place::Disk(..) => Place::disk(),
+    let target_storage = match storage {
+        Storage::Memory(_) => Storage::memory(),
+        Storage::Disk(..) => Storage::disk(),
     };
-    let target = target_place.open().await;
+    let target = target_storage.open().await;
     let mut inbox = target.receive_snapshot(id).await.unwrap();
     assert_eq!(inbox.offset(), 0);
     let mut offset = 0;
@@ -401,10 +408,10 @@ async fn a_snapshot_travels_in_chunks_and_resumes(place: Place) {
     }
     drop(inbox);
     let mut target = target;
-    if matches!(target_place, Place::Disk(..)) {
+    if matches!(target_storage, Storage::Disk(..)) {
         target.close().await;
         drop(target);
-        target = target_place.open().await;
+        target = target_storage.open().await;
     }
     let mut inbox = target.receive_snapshot(id).await.unwrap();
     let resumed = inbox.offset();
@@ -416,13 +423,13 @@ async fn a_snapshot_travels_in_chunks_and_resumes(place: Place) {
     while offset < id.bytes {
         offset = inbox.write(offset, piece(&raw, offset)).await.unwrap();
     }
-    assert_eq!(target.snapshot(), None, "nothing counts before the end");
+    assert_eq!(target.snapshot(), None, "nothing is installed before finish");
     let installed = inbox.finish().await.unwrap();
     assert_eq!(installed, sent);
     target.close().await;
     drop(target);
     assert_eq!(
-        read_snapshot(&target_place.open().await).await,
+        read_snapshot(&target_storage.open().await).await,
         Some((sent, records))
     );
 }
@@ -432,8 +439,8 @@ fn piece(raw: &Bytes, offset: u64) -> Bytes {
     raw.slice(from..raw.len().min(from + 9_999))
 }
 
-async fn an_inbox_refuses_what_does_not_fit(place: Place) {
-    let store = place.open().await;
+async fn an_inbox_rejects_misplaced_chunks(storage: Storage) {
+    let store = storage.open().await;
     write_snapshot(&store, Some(at(1, 1)), &records(10))
         .await
         .unwrap();
@@ -454,8 +461,8 @@ async fn an_inbox_refuses_what_does_not_fit(place: Place) {
     append(&store, entries(1, 0..1)).await.unwrap();
 }
 
-async fn a_damaged_transfer_is_dropped_and_can_begin_again(place: Place) {
-    let store = place.open().await;
+async fn a_damaged_transfer_is_dropped_and_can_begin_again(storage: Storage) {
+    let store = storage.open().await;
     write_snapshot(&store, Some(at(1, 1)), &records(10))
         .await
         .unwrap();
@@ -482,8 +489,8 @@ async fn a_damaged_transfer_is_dropped_and_can_begin_again(place: Place) {
     assert_eq!(inbox.finish().await.unwrap().id, id);
 }
 
-async fn a_second_inbox_supersedes_the_first(place: Place) {
-    let store = place.open().await;
+async fn a_second_inbox_supersedes_the_first(storage: Storage) {
+    let store = storage.open().await;
     write_snapshot(&store, Some(at(1, 1)), &records(10))
         .await
         .unwrap();
@@ -511,16 +518,16 @@ fn identity(store: &dyn Store, node: u64) -> Identity {
     }
 }
 
-async fn boots_are_counted_and_an_identity_is_given_once(place: Place) {
+async fn boots_are_counted_and_an_identity_is_given_once(storage: Storage) {
     let mut incarnation = None;
     for boot in 1..=3 {
-        let store = place.open().await;
+        let store = storage.open().await;
         let (one, two) = (identity(&*store, 1), identity(&*store, 2));
         assert_eq!(store.facts().boots, boot);
         assert_eq!(
             *incarnation.get_or_insert(one.incarnation),
             one.incarnation,
-            "a directory keeps its name"
+            "a directory keeps its incarnation"
         );
         assert_eq!(store.facts().identity, (boot > 1).then(|| one.clone()));
         store.save_identity(one.clone()).await.unwrap();
@@ -534,8 +541,8 @@ async fn boots_are_counted_and_an_identity_is_given_once(place: Place) {
     }
 }
 
-async fn memberships_are_remembered(place: Place) {
-    let store = place.open().await;
+async fn memberships_are_remembered(storage: Storage) {
+    let store = storage.open().await;
     let membership = |n: u64| Bytes::from(vec![u8::try_from(n).unwrap(); 5000]);
     for n in 0..40 {
         store.save_membership(at(1, n), membership(n)).await.unwrap();
@@ -545,7 +552,7 @@ async fn memberships_are_remembered(place: Place) {
     assert!(store.save_membership(at(2, 41), huge).await.is_err());
     for _ in 0..2 {
         store.close().await;
-        let store = place.open().await;
+        let store = storage.open().await;
         let facts = store.facts().memberships;
         let positions: Vec<Position> = facts.iter().map(|fact| fact.position).collect();
         let want: Vec<Position> = (8..39).map(|n| at(1, n)).chain([at(2, 39)]).collect();
@@ -556,8 +563,8 @@ async fn memberships_are_remembered(place: Place) {
     }
 }
 
-async fn stats_tell_of_flushes(place: Place) {
-    let store = place.open().await;
+async fn stats_count_flushes(storage: Storage) {
+    let store = storage.open().await;
     for index in 0..10 {
         append(&store, entries(1, index..index + 1)).await.unwrap();
     }

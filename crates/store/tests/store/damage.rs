@@ -1,4 +1,5 @@
-//! Damaged, missing and mixed-up files: refused with a sentence, or survived; never believed, never made worse.
+//! Damaged, missing and mixed-up files. The store must either recover or fail with a clear error, and must
+//! never use damaged data or make the damage worse.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -48,7 +49,7 @@ async fn sample(purged: Option<u64>) -> tempfile::TempDir {
     dir
 }
 
-/// Every file but the ones that opening may touch: the lock, and what sled writes for itself.
+/// The contents of all files, except those that opening may modify: the lock and sled's files.
 fn content(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
     let mut left = vec![dir.to_owned()];
@@ -69,8 +70,8 @@ fn flip(path: &Path, offset: u64) {
     file.write_all_at(&[byte[0] ^ 4], offset).unwrap();
 }
 
-/// Opening is refused with a line that has all of `want` in it, and changes nothing.
-async fn refused(dir: &Path, want: &[&str]) {
+/// Asserts that opening fails with a one-line error that contains all of `want`, and modifies nothing.
+async fn assert_open_fails(dir: &Path, want: &[&str]) {
     let before = content(dir);
     let line = open(dir).await.map(drop).unwrap_err();
     for part in want {
@@ -98,7 +99,7 @@ async fn a_damaged_log_is_refused() {
         for offset in [2, 70, 400] {
             flip(chunk, offset);
             let name = chunk.to_string_lossy();
-            refused(
+            assert_open_fails(
                 dir.path(),
                 &["the log is damaged in", &name, "let the replica join again"],
             )
@@ -110,7 +111,7 @@ async fn a_damaged_log_is_refused() {
 }
 
 #[tokio::test]
-async fn a_write_that_a_crash_left_unfinished_is_cut_off_and_the_log_goes_on() {
+async fn torn_write_is_truncated_and_the_log_continues() {
     let dir = sample(None).await;
     let last = files(&dir.path().join("log"), ".wal").pop().unwrap();
     let file = fs::OpenOptions::new().write(true).open(&last).unwrap();
@@ -125,7 +126,7 @@ async fn a_write_that_a_crash_left_unfinished_is_cut_off_and_the_log_goes_on() {
 }
 
 #[tokio::test]
-async fn an_entry_that_decays_while_the_store_runs_is_a_fault() {
+async fn entry_damaged_while_the_store_runs_is_a_fault() {
     let dir = sample(None).await;
     let store = open(dir.path()).await.unwrap();
     let first = &files(&dir.path().join("log"), ".wal")[0];
@@ -144,7 +145,7 @@ async fn a_damaged_snapshot_is_refused_when_the_log_needs_it() {
     let bytes = fs::metadata(&snapshot).unwrap().len();
     for offset in [0, 8, 40, bytes / 2, bytes - 1] {
         flip(&snapshot, offset);
-        refused(
+        assert_open_fails(
             dir.path(),
             &[
                 "1-1-9.snap: the snapshot is damaged",
@@ -156,7 +157,7 @@ async fn a_damaged_snapshot_is_refused_when_the_log_needs_it() {
         flip(&snapshot, offset);
     }
     fs::rename(&snapshot, dir.path().join("aside")).unwrap();
-    refused(
+    assert_open_fails(
         dir.path(),
         &[
             "the snapshot 1-1-9-",
@@ -170,7 +171,7 @@ async fn a_damaged_snapshot_is_refused_when_the_log_needs_it() {
 }
 
 #[tokio::test]
-async fn a_damaged_snapshot_is_set_aside_when_the_log_reaches_back() {
+async fn damaged_snapshot_is_set_aside_when_the_log_covers_it() {
     let dir = sample(None).await;
     let snapshots = dir.path().join("snapshots");
     flip(&files(&snapshots, ".snap")[0], 100);
@@ -190,7 +191,7 @@ async fn a_damaged_snapshot_is_set_aside_when_the_log_reaches_back() {
 
 #[tokio::test]
 async fn a_damaged_snapshot_is_refused_when_the_log_ends_before_it() {
-    // A leader's snapshot was installed, and the power went before the log was emptied.
+    // A leader's snapshot was installed, and the power failed before the log was purged.
     let dir = sample(None).await;
     let store = open(dir.path()).await.unwrap();
     write_snapshot(&store, Some(at(1, 90)), &records(5))
@@ -199,13 +200,13 @@ async fn a_damaged_snapshot_is_refused_when_the_log_ends_before_it() {
     store.close().await;
     let snapshot = files(&dir.path().join("snapshots"), "1-1-90.snap").pop().unwrap();
     flip(&snapshot, 50);
-    refused(
+    assert_open_fails(
         dir.path(),
         &["1-1-90.snap: the snapshot is damaged", "all entries up to 1-1-90"],
     )
     .await;
     fs::remove_file(&snapshot).unwrap();
-    refused(
+    assert_open_fails(
         dir.path(),
         &["the snapshot 1-1-90-", "is missing", "all entries up to 1-1-90"],
     )
@@ -213,7 +214,7 @@ async fn a_damaged_snapshot_is_refused_when_the_log_ends_before_it() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_decays_while_the_store_runs_is_a_fault() {
+async fn snapshot_damaged_while_the_store_runs_is_a_fault() {
     let dir = sample(Some(9)).await;
     let store = open(dir.path()).await.unwrap();
     let mut reader = store.open_snapshot().await.unwrap().unwrap();
@@ -225,17 +226,20 @@ async fn a_snapshot_that_decays_while_the_store_runs_is_a_fault() {
             .contains("1-1-9.snap: the snapshot is damaged at byte"),
         "{error}"
     );
-    assert!(reader.next().await.is_err(), "never taken for the end");
+    assert!(
+        reader.next().await.is_err(),
+        "an error is never mistaken for the end"
+    );
     assert!(store.fault().borrow().is_some());
 }
 
 #[tokio::test]
-async fn what_a_crash_left_of_snapshots_is_removed() {
+async fn snapshot_files_left_by_a_crash_are_removed() {
     let dir = sample(None).await;
     let snapshots = dir.path().join("snapshots");
     let newest = &files(&snapshots, ".snap")[0];
     fs::write(snapshots.join("7.tmp"), b"half").unwrap();
-    // A crash between the rename of the newer and the removal of the older.
+    // Simulate a crash between renaming the newer snapshot and removing the older one.
     let older = {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path()).await.unwrap();
@@ -256,12 +260,12 @@ async fn a_damaged_identity_is_refused_and_a_missing_one_is_written_again() {
     let text = fs::read(&path).unwrap();
     for offset in 0..text.len() as u64 {
         flip(&path, offset);
-        refused(dir.path(), &["IDENTITY is damaged", "move it away"]).await;
+        assert_open_fails(dir.path(), &["IDENTITY is damaged", "move it away"]).await;
         flip(&path, offset);
     }
     for cut in [0, 1, text.len() / 2, text.len() - 1] {
         fs::write(&path, &text[..cut]).unwrap();
-        refused(dir.path(), &["IDENTITY is damaged"]).await;
+        assert_open_fails(dir.path(), &["IDENTITY is damaged"]).await;
     }
     fs::remove_file(&path).unwrap();
     let store = open(dir.path()).await.unwrap();
@@ -279,7 +283,7 @@ async fn directories_that_were_mixed_up_are_refused() {
     store.save_identity(identity(&*store, 2)).await.unwrap();
     store.close().await;
     fs::copy(other.path().join("IDENTITY"), one.path().join("IDENTITY")).unwrap();
-    refused(
+    assert_open_fails(
         one.path(),
         &["mixes two data directories", "(node 2 of", "(node 1 of"],
     )
@@ -313,7 +317,7 @@ async fn data_without_any_identity_are_refused() {
     let dir = sample(None).await;
     fs::remove_file(dir.path().join("IDENTITY")).unwrap();
     fs::remove_dir_all(dir.path().join("facts.sled")).unwrap();
-    refused(
+    assert_open_fails(
         dir.path(),
         &["neither IDENTITY nor facts.sled identifies its replica"],
     )
@@ -321,7 +325,7 @@ async fn data_without_any_identity_are_refused() {
 }
 
 #[tokio::test]
-async fn newer_formats_are_told_apart_from_damage() {
+async fn newer_formats_are_distinguished_from_damage() {
     let dir = sample(Some(9)).await;
     let path = dir.path().join("IDENTITY");
     let text = fs::read_to_string(&path).unwrap();
@@ -329,7 +333,7 @@ async fn newer_formats_are_told_apart_from_damage() {
     let body = &newer[..newer.rfind("crc32").unwrap()];
     let crc = crc32fast::hash(body.as_bytes());
     fs::write(&path, format!("{body}crc32 {crc:08x}\n")).unwrap();
-    refused(
+    assert_open_fails(
         dir.path(),
         &["IDENTITY has format 2, but this version reads up to 1; start the newer version"],
     )
@@ -342,12 +346,12 @@ async fn newer_formats_are_told_apart_from_damage() {
     let crc = crc32fast::hash(&bytes[..16]);
     bytes[16..20].copy_from_slice(&crc.to_be_bytes());
     fs::write(&snapshot, bytes).unwrap();
-    refused(dir.path(), &["1-1-9.snap has format 2"]).await;
+    assert_open_fails(dir.path(), &["1-1-9.snap has format 2"]).await;
 }
 
 #[tokio::test]
-async fn a_first_opening_that_a_crash_cut_short_is_repeated() {
-    // Everything up to the first chunk was made, and nothing was flushed.
+async fn interrupted_first_opening_is_repeated() {
+    // Everything up to the first chunk was created, but nothing was flushed.
     let dir = tempfile::tempdir().unwrap();
     for (name, chunk) in [
         ("empty", &b""[..]),

@@ -1,4 +1,4 @@
-//! Both stores, on disk and in memory: the same behaviour, beside a model, and with damaged files.
+//! Tests both stores, on disk and in memory: shared behaviour, comparison with a model, and damaged files.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod behaviour;

@@ -1,37 +1,37 @@
-//! Random histories against a naive model, with reopening and crashes at random points.
+//! Compares random histories with a naive model, with reopening and crashes at random points.
 //!
-//! A crash may lose what was not acknowledged and nothing else: what is found afterwards is the state after some
-//! prefix of the calls, at least up to the last one that was acknowledged.
+//! A crash may lose only unacknowledged writes. The state afterwards must be the result of some prefix of the
+//! calls that includes the last acknowledged one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::support::{Place, at, entry_of, read_all, records, vote, write_snapshot};
+use crate::support::{Storage, at, entry_of, read_all, records, vote, write_snapshot};
 use proptest::prelude::*;
 use quorate_store::{Done, Entry, LogState, Store};
 use quorate_types::Position;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// So many entries, in a new term or not.
+    /// Append `count` entries, optionally in a new term.
     Append {
         count: u64,
         new_term: bool,
     },
-    /// Give up so many entries at the end, as far as they are not committed.
+    /// Truncate up to `back` uncommitted entries from the end.
     Truncate {
         back: u64,
     },
     Vote {
         committed: bool,
     },
-    /// Commit all but so many.
+    /// Commit all but the last `back` entries.
     Commit {
         back: u64,
     },
-    /// A snapshot and a purge up to the committed position.
+    /// Take a snapshot, and purge up to the commit position.
     Purge,
-    /// A leader's snapshot, so far beyond the end.
+    /// Install a leader's snapshot that ends `beyond` entries after the log.
     Install {
         beyond: u64,
         older_term: bool,
@@ -60,7 +60,7 @@ fn steps(with_crashes: bool) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..40)
 }
 
-/// The log as anyone would write it down.
+/// A naive model of the log.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Model {
     state: LogState,
@@ -83,7 +83,7 @@ impl Model {
         self.state.purged = Some(upto);
     }
 
-    /// The last position that is `back` entries before the end, but not before what is committed or purged.
+    /// The position `back` entries before the end, but not before the committed or purged position.
     fn before_end(&self, back: u64) -> Option<Position> {
         let floor = self.state.committed.max(self.state.purged);
         let keep = self.entries.len().saturating_sub(usize::try_from(back).unwrap());
@@ -94,7 +94,7 @@ impl Model {
 
 /// One run: the store, the model after every call, and how many calls were acknowledged.
 struct Run {
-    place: Place,
+    storage: Storage,
     store: Arc<dyn Store>,
     history: Vec<Model>,
     acknowledged: Arc<AtomicUsize>,
@@ -102,10 +102,10 @@ struct Run {
 }
 
 impl Run {
-    async fn start(place: Place) -> Self {
-        let store = place.open().await;
+    async fn start(storage: Storage) -> Self {
+        let store = storage.open().await;
         Self {
-            place,
+            storage,
             store,
             history: vec![Model::default()],
             acknowledged: Arc::default(),
@@ -117,7 +117,7 @@ impl Run {
         self.history.last().unwrap().clone()
     }
 
-    /// Notes the model after a call; its callback must come in turn.
+    /// Makes a call, and records the model after it. Its callback must run in call order.
     fn call(&mut self, model: Model, call: impl FnOnce(&dyn Store, Done)) {
         self.history.push(model);
         let (number, acknowledged) = (self.history.len() - 1, Arc::clone(&self.acknowledged));
@@ -128,13 +128,13 @@ impl Run {
         call(self.store.as_ref(), done);
     }
 
-    /// Begins again after the store was reopened in the state `found`.
+    /// Restarts the history after the store was reopened in the state `found`.
     fn restart(&mut self, found: Model) {
         self.history = vec![found];
         self.acknowledged = Arc::default();
     }
 
-    async fn settle(&self) {
+    async fn wait_until_durable(&self) {
         while self.acknowledged.load(Ordering::SeqCst) + 1 < self.history.len() {
             tokio::time::sleep(std::time::Duration::from_micros(100)).await;
         }
@@ -151,7 +151,7 @@ impl Run {
         }
     }
 
-    async fn take(&mut self, step: Step) {
+    async fn execute(&mut self, step: Step) {
         let mut model = self.model();
         match step {
             Step::Append { count, new_term } => {
@@ -167,7 +167,7 @@ impl Run {
             Step::Truncate { back } => {
                 let keep = model.before_end(back);
                 model.truncate_after(keep);
-                // Whoever replaces a tail does it in a later term.
+                // A tail is always replaced in a later term.
                 self.term += 1;
                 self.call(model, |store, done| store.truncate_after(keep, done));
             }
@@ -186,7 +186,7 @@ impl Run {
             }
             Step::Purge => {
                 if let Some(upto) = model.state.committed.filter(|c| model.state.purged < Some(*c)) {
-                    self.settle().await;
+                    self.wait_until_durable().await;
                     if self.snapshot() < Some(upto) {
                         write_snapshot(&self.store, Some(upto), &records(2))
                             .await
@@ -197,7 +197,7 @@ impl Run {
                 }
             }
             Step::Install { beyond, older_term } => {
-                // What is committed here, or in our snapshot, is committed there: its position is beyond that.
+                // The leader's snapshot covers everything that is committed here or in this store's snapshot.
                 let known = model.state.committed.max(model.state.purged).max(self.snapshot());
                 let term = if older_term {
                     known.map_or(1, |known| known.term.0)
@@ -210,7 +210,7 @@ impl Run {
                     .map(|last| last.index)
                     .max(known.map(|known| known.index));
                 let upto = at(term, end.map_or(0, |end| end.0) + beyond);
-                self.settle().await;
+                self.wait_until_durable().await;
                 write_snapshot(&self.store, Some(upto), &records(3))
                     .await
                     .unwrap();
@@ -219,13 +219,13 @@ impl Run {
                 self.call(model, |store, done| store.purge_upto(upto, done));
             }
             Step::Settle => {
-                self.settle().await;
+                self.wait_until_durable().await;
                 assert_eq!(self.found().await, self.model());
             }
             Step::Reopen => {
                 self.store.close().await;
                 assert_eq!(self.acknowledged.load(Ordering::SeqCst) + 1, self.history.len());
-                self.store = self.place.open().await;
+                self.store = self.storage.open().await;
                 let found = self.found().await;
                 assert_eq!(found, self.model());
                 self.restart(found);
@@ -236,7 +236,7 @@ impl Run {
     }
 
     async fn crash(&mut self, in_flight: bool) {
-        let Place::Memory(disk) = &self.place else {
+        let Storage::Memory(disk) = &self.storage else {
             unreachable!("only the simulated disk crashes here");
         };
         match in_flight {
@@ -244,10 +244,10 @@ impl Run {
             false => disk.crash(),
         }
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
-        self.store = self.place.open().await;
+        self.store = self.storage.open().await;
         let found = self.found().await;
-        // How far it knew to be committed may be older, so it is compared apart.
-        let alike = |model: &Model| {
+        // The recovered commit position may be older, so it is compared separately.
+        let matches_found = |model: &Model| {
             let committed = found.state.committed;
             let state = LogState {
                 committed,
@@ -255,38 +255,35 @@ impl Run {
             };
             state == found.state && model.entries == found.entries && committed <= model.state.committed
         };
-        let prefix = self.history[acknowledged..].iter().position(alike);
+        let prefix = self.history[acknowledged..].iter().position(matches_found);
         assert!(
             prefix.is_some(),
             "found {found:?} after {acknowledged} of {:#?}",
             self.history
         );
-        assert!(
-            in_flight || prefix == Some(0),
-            "more than the acknowledged survived"
-        );
+        assert!(in_flight || prefix == Some(0), "unacknowledged writes survived");
         self.restart(found);
     }
 }
 
-fn run(place: Place, steps: Vec<Step>, paused: bool) {
+fn run(storage: Storage, steps: Vec<Step>, paused: bool) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(paused)
         .build()
         .unwrap();
     runtime.block_on(async {
-        let mut run = Run::start(place).await;
+        let mut run = Run::start(storage).await;
         for step in steps {
-            run.take(step).await;
+            run.execute(step).await;
         }
-        run.take(Step::Reopen).await;
+        run.execute(Step::Reopen).await;
         assert!(run.store.fault().borrow().is_none());
     });
 }
 
-/// So many cases, unless `PROPTEST_CASES` asks for another number. Failures are told with their steps, not kept in
-/// files.
+/// Runs `cases` cases, unless `PROPTEST_CASES` overrides that. Failures print their steps and are not saved
+/// to files.
 fn config(cases: u32) -> ProptestConfig {
     let set = ProptestConfig::default();
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() {
@@ -307,7 +304,7 @@ proptest! {
     #[test]
     fn the_simulated_store_keeps_what_it_acknowledged(seed: u64, steps in steps(true)) {
         quorate_host::entropy::seed(seed);
-        run(Place::memory(), steps, true);
+        run(Storage::memory(), steps, true);
     }
 }
 
@@ -316,6 +313,6 @@ proptest! {
 
     #[test]
     fn the_store_on_files_keeps_everything(steps in steps(false)) {
-        run(Place::disk(), steps, false);
+        run(Storage::disk(), steps, false);
     }
 }

@@ -1,34 +1,34 @@
-//! What the simulated disk can do that a real one does only on bad days.
+//! Fault injection on the simulated disk.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{
-    Place, append, at, entries, raw_snapshot, read_all, read_snapshot, records, save_vote, told, vote,
+    Storage, append, at, callback, entries, raw_snapshot, read_all, read_snapshot, records, save_vote, vote,
     write_snapshot,
 };
 use quorate_store::{Done, MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store, StoreError};
 use tokio::time::{Instant, sleep, timeout};
 
-fn place(disk: &MemoryDisk) -> Place {
-    Place::Memory(disk.clone())
+fn storage(disk: &MemoryDisk) -> Storage {
+    Storage::Memory(disk.clone())
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_takes_what_was_not_acknowledged() {
+async fn crash_loses_unacknowledged_writes() {
     let disk = MemoryDisk::new();
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     append(&store, entries(1, 0..3)).await.unwrap();
     save_vote(&store, vote(1, false)).await.unwrap();
-    let (done, told) = told();
+    let (done, result) = callback();
     store.append(entries(1, 3..9), done);
     store.save_committed(Some(at(1, 2)));
     disk.crash();
-    assert!(told.await.is_err(), "nobody is told anything");
+    assert!(result.await.is_err(), "the callback is never called");
     let error = append(&store, entries(1, 9..10)).await.unwrap_err();
     assert!(matches!(error, StoreError::Closed), "the old store is dead");
 
-    let again = place(&disk).open().await;
+    let again = storage(&disk).open().await;
     assert_eq!(read_all(&again).await, entries(1, 0..3));
     assert_eq!(again.log_state().vote, Some(vote(1, false)));
     assert_eq!(again.log_state().committed, None);
@@ -38,9 +38,9 @@ async fn a_crash_takes_what_was_not_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_takes_partial_snapshots_and_unsaved_facts() {
+async fn crash_loses_partial_snapshots_and_unsaved_facts() {
     let disk = MemoryDisk::new();
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     write_snapshot(&store, Some(at(1, 1)), &records(500))
         .await
         .unwrap();
@@ -61,7 +61,7 @@ async fn a_crash_takes_partial_snapshots_and_unsaved_facts() {
     assert!(saving.await.unwrap().is_err());
     assert!(writer.finish(None).await.is_err());
 
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     assert_eq!(store.receive_snapshot(id).await.unwrap().offset(), 0);
     assert_eq!(
         read_snapshot(&store).await.unwrap().1,
@@ -80,34 +80,34 @@ async fn dropping_without_closing_is_a_crash_and_two_stores_never_share_a_disk()
     let ignore: Done = Box::new(drop);
     store.append(entries(1, 0..3), ignore);
     drop(store);
-    assert!(read_all(&place(&disk).open().await).await.is_empty());
+    assert!(read_all(&storage(&disk).open().await).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_disk_shows_its_age_and_goes_on() {
+async fn stalled_disk_reports_the_oldest_write_and_recovers() {
     let disk = MemoryDisk::new();
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     disk.stall(true);
-    let (done, mut told) = told();
+    let (done, mut result) = callback();
     store.append(entries(1, 0..3), done);
-    let (second, _) = crate::support::told();
+    let (second, _) = crate::support::callback();
     sleep(Duration::from_secs(2)).await;
     store.save_vote(vote(1, false), second);
     sleep(Duration::from_secs(1)).await;
-    assert!(told.try_recv().is_err());
+    assert!(result.try_recv().is_err());
     assert_eq!(store.stats().oldest_unfinished, Some(Duration::from_secs(3)));
-    assert_eq!(store.read(0, 9, 9999).await.unwrap().len(), 3, "reads go on");
+    assert_eq!(store.read(0, 9, 9999).await.unwrap().len(), 3, "reads still work");
     disk.stall(false);
-    told.await.unwrap().unwrap();
+    result.await.unwrap().unwrap();
     save_vote(&store, vote(2, false)).await.unwrap();
     assert_eq!(store.stats().oldest_unfinished, None);
     assert!(store.stats().flush_p99 >= Duration::from_secs(3));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_disk_holds_back_who_asks_for_room() {
+async fn stalled_disk_applies_backpressure() {
     let disk = MemoryDisk::new();
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     disk.stall(true);
     let mut index = 0;
     while timeout(Duration::from_millis(1), store.room()).await.is_ok() {
@@ -115,7 +115,7 @@ async fn a_stalled_disk_holds_back_who_asks_for_room() {
         store.append(vec![crate::support::entry_of(1, index, 1 << 20)], ignore);
         index += 1;
     }
-    assert_eq!(index, 64, "64 MiB wait");
+    assert_eq!(index, 64, "64 MiB are queued");
     disk.stall(false);
     store.room().await;
     append(&store, vec![crate::support::entry(1, index)])
@@ -124,7 +124,7 @@ async fn a_stalled_disk_holds_back_who_asks_for_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_and_a_full_disk_stop_the_store_with_a_sentence() {
+async fn failing_or_full_disk_stops_the_store() {
     type Break = fn(&MemoryDisk);
     let cases: [(&str, Break, &str); 2] = [
         (
@@ -138,11 +138,11 @@ async fn a_failing_and_a_full_disk_stop_the_store_with_a_sentence() {
             "the disk is full while writing the log: /simulated",
         ),
     ];
-    for (name, harm, want) in cases {
+    for (name, break_disk, want) in cases {
         let disk = MemoryDisk::new();
-        let store = place(&disk).open().await;
+        let store = storage(&disk).open().await;
         append(&store, entries(1, 0..1)).await.unwrap();
-        harm(&disk);
+        break_disk(&disk);
         let error = append(&store, entries(1, 1..9)).await.unwrap_err();
         assert!(error.to_string().contains(want), "{name}: {error}");
         let fault = store.fault().borrow().clone().unwrap();
@@ -151,12 +151,12 @@ async fn a_failing_and_a_full_disk_stop_the_store_with_a_sentence() {
         disk.limit_bytes(None);
         assert!(
             save_vote(&store, vote(1, false)).await.is_err(),
-            "{name}: nothing is tried again"
+            "{name}: nothing is retried"
         );
         store.close().await;
         drop(store);
         assert_eq!(
-            read_all(&place(&disk).open().await).await,
+            read_all(&storage(&disk).open().await).await,
             entries(1, 0..1),
             "{name}"
         );
@@ -166,7 +166,7 @@ async fn a_failing_and_a_full_disk_stop_the_store_with_a_sentence() {
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_fails_a_snapshot_and_the_log_goes_on() {
     let disk = MemoryDisk::new();
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     disk.limit_bytes(Some(10_000));
     let error = write_snapshot(&store, Some(at(1, 1)), &records(1000))
         .await
@@ -177,39 +177,39 @@ async fn a_full_disk_fails_a_snapshot_and_the_log_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_torn_write_leaves_entries_from_its_beginning() {
+async fn torn_write_keeps_a_prefix_of_its_entries() {
     quorate_host::entropy::seed(1);
     let mut lengths = std::collections::BTreeSet::new();
     for _ in 0..60 {
         let disk = MemoryDisk::new();
-        let store = place(&disk).open().await;
+        let store = storage(&disk).open().await;
         append(&store, entries(1, 0..2)).await.unwrap();
         store.append(entries(1, 2..6), Box::new(drop));
         disk.crash_torn();
-        let store = place(&disk).open().await;
+        let store = storage(&disk).open().await;
         let left = store.read(0, u64::MAX, usize::MAX).await.unwrap();
         assert!(left.len() >= 2 && entries(1, 0..6).starts_with(&left), "{left:?}");
         lengths.insert(left.len());
     }
-    assert_eq!(lengths, (2..=6).collect(), "everything that can be left was");
+    assert_eq!(lengths, (2..=6).collect(), "every prefix length occurred");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wiped_disk_is_another_one() {
+async fn wiped_disk_has_a_new_incarnation() {
     let disk = MemoryDisk::new();
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     append(&store, entries(1, 0..2)).await.unwrap();
     let before = store.facts();
     disk.wipe();
-    let store = place(&disk).open().await;
+    let store = storage(&disk).open().await;
     assert_eq!(store.log_state(), quorate_store::LogState::default());
     assert_ne!(store.facts().incarnation, before.incarnation);
     assert_eq!(store.facts().boots, 1);
 }
 
-/// Times and outcomes of a run are a function of the seed.
+/// The timing and outcome of a run depend only on the seed.
 #[test]
-fn a_seed_repeats_itself() {
+fn same_seed_gives_the_same_run() {
     let run = |seed| {
         std::thread::spawn(move || {
             quorate_host::entropy::seed(seed);
@@ -222,7 +222,7 @@ fn a_seed_repeats_itself() {
                 let disk = MemoryDisk::new();
                 let mut trace = Vec::new();
                 for round in 0..20 {
-                    let store = place(&disk).open().await;
+                    let store = storage(&disk).open().await;
                     let began = Instant::now();
                     let next = store.log_state().last.map_or(0, |last| last.index.0 + 1);
                     append(&store, entries(1, next..next + 3)).await.unwrap();
@@ -247,6 +247,6 @@ fn a_seed_repeats_itself() {
     let lengths: Vec<u64> = run(7).windows(2).map(|pair| pair[1].1 - pair[0].1).collect();
     assert!(
         lengths.iter().any(|length| *length > 3 && *length < 9),
-        "parts of it survive: {lengths:?}"
+        "some writes in flight survive: {lengths:?}"
     );
 }

@@ -1,4 +1,5 @@
-//! An ext4 file system in a file, mounted through a loop device: it can lose power, fail, and be full. Needs root.
+//! An ext4 file system in a file, mounted through a loop device: it can lose power, fail, and be full. Needs
+//! root.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 use std::fs::{self, File};
@@ -13,11 +14,11 @@ pub struct Device {
     mounted: bool,
 }
 
-/// Runs this program again in a mount namespace of its own, and gives its outcome; `None` when it runs in one already,
-/// or when there can be none.
+/// Reruns this program in its own mount namespace, and returns its exit code. Returns `None` if it already
+/// runs in one, or if none can be created.
 ///
-/// A process that makes its own namespace meanwhile (a container, `ip netns exec`) would copy our mounts into it, and
-/// the file system would live on after we unmounted it.
+/// Otherwise a process that creates a namespace meanwhile (a container, `ip netns exec`) would copy the
+/// test's mounts, and keep the file system alive after it is unmounted.
 pub fn in_own_namespace() -> Option<ExitCode> {
     const MARK: &str = "QUORATE_TEST_OWN_NAMESPACE";
     let unshare = || {
@@ -48,13 +49,13 @@ pub fn in_own_namespace() -> Option<ExitCode> {
     })
 }
 
-/// Why there can be no such device here.
+/// The reason that a device cannot be created on this machine, if any.
 pub fn unavailable() -> Option<String> {
     Device::new(16).map(drop).err()
 }
 
 impl Device {
-    /// Makes and mounts a file system of so many MiB.
+    /// Creates and mounts a file system of `mib` MiB.
     pub fn new(mib: u64) -> Result<Self, String> {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
         let image = dir.path().join("image");
@@ -80,7 +81,8 @@ impl Device {
     }
 
     pub fn mount(&mut self, how: &str) -> Result<(), String> {
-        // Only our own flushes reach the disk: the journal's timer and the kernel's write-back are far away.
+        // Only explicit flushes reach the disk: the journal's timer and the kernel's writeback are too slow
+        // to matter.
         let options = format!("loop,{how},commit=300");
         command(
             "mount",
@@ -98,16 +100,16 @@ impl Device {
             Err(error) if error.contains("target is busy") => None,
             outcome => Some(outcome),
         };
-        soon(unmounted).ok_or_else(|| "the file system is used by somebody else".to_owned())??;
-        // The loop device goes a little later. While it is there, the file system may be, too, and a new mount would
-        // be the old one.
+        poll(unmounted).ok_or_else(|| "the file system is used by somebody else".to_owned())??;
+        // The loop device is released a little later. Until then the file system may still exist, and a new
+        // mount would reuse it.
         let left = || Command::new("losetup").arg("-j").arg(self.image()).output();
         let gone = || left().is_ok_and(|output| output.status.success() && output.stdout.is_empty());
-        soon(|| gone().then_some(())).ok_or_else(|| "the loop device is held by somebody else".to_owned())
+        poll(|| gone().then_some(())).ok_or_else(|| "the loop device is held by somebody else".to_owned())
     }
 
-    /// From now on every write and flush fails, and what the device has not received is lost: the journal is aborted
-    /// without being written.
+    /// From now on every write and flush fails, and what the device has not received is lost: the journal is
+    /// aborted without being written.
     pub fn shut_down(&self) {
         const EXT4_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
         let no_log_flush: u32 = 2;
@@ -119,25 +121,26 @@ impl Device {
         assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
     }
 
-    /// Until the outcome is dropped, whoever writes waits, and cannot even be killed meanwhile.
+    /// Until the guard is dropped, every writer blocks, and cannot even be killed.
     pub fn freeze(&self) -> Frozen<'_> {
         command("fsfreeze", &["--freeze"], &[&self.path()]).unwrap();
         Frozen(self)
     }
 
-    /// What the kernel does when it finds the file system damaged: what is open for writing stays open, and every write fails.
+    /// Does what the kernel does when it detects a damaged file system: open files stay open, and every write
+    /// fails.
     pub fn turn_read_only(&self) {
         command("mount", &["-o", "remount,abort"], &[&self.path()]).unwrap();
     }
 
-    /// Power comes back: the journal is replayed.
+    /// Remounts the file system, as after a power cut, which replays the journal.
     pub fn power_on(&mut self) {
         self.unmount().unwrap();
         self.mount("rw").unwrap();
     }
 }
 
-/// A file system on which every write waits.
+/// A frozen file system, on which every write blocks.
 pub struct Frozen<'a>(&'a Device);
 
 impl Drop for Frozen<'_> {
@@ -149,20 +152,20 @@ impl Drop for Frozen<'_> {
 impl Drop for Device {
     fn drop(&mut self) {
         if self.mounted {
-            // The image goes with its directory either way.
+            // The image is removed with its directory either way.
             let _ = self.unmount();
         }
     }
 }
 
-/// Asks until there is an answer, for five seconds.
-fn soon<T>(ask: impl Fn() -> Option<T>) -> Option<T> {
+/// Polls until `check` returns a value, for up to five seconds.
+fn poll<T>(check: impl Fn() -> Option<T>) -> Option<T> {
     (0..500).find_map(|_| {
-        let answer = ask();
-        if answer.is_none() {
+        let value = check();
+        if value.is_none() {
             std::thread::sleep(Duration::from_millis(10));
         }
-        answer
+        value
     })
 }
 

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: both kinds of store behind one handle, and calls that wait.
+//! Shared test helpers: one handle for both kinds of store, and calls that wait until they are durable.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 pub mod device;
@@ -14,13 +14,13 @@ use quorate_store::{
 use quorate_types::{Index, NodeId, Position, Term};
 use tokio::sync::oneshot;
 
-/// A place that keeps a store, real or simulated, across reopening.
-pub enum Place {
+/// A real or simulated disk that keeps a store's data across reopening.
+pub enum Storage {
     Memory(MemoryDisk),
     Disk(tempfile::TempDir, DiskOptions),
 }
 
-impl Place {
+impl Storage {
     pub fn memory() -> Self {
         Self::Memory(MemoryDisk::new())
     }
@@ -41,7 +41,7 @@ impl Place {
     }
 }
 
-/// Chunks and a tail so small that tests meet rotation and reads from disk.
+/// Chunks and a tail small enough that tests exercise chunk rotation and reads from disk.
 pub fn small() -> DiskOptions {
     DiskOptions {
         chunk_bytes: 4096,
@@ -88,39 +88,39 @@ pub fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
     indexes.map(|index| entry(term, index)).collect()
 }
 
-/// A callback and what it will be called with.
-pub fn told() -> (Done, oneshot::Receiver<Result<(), StoreError>>) {
+/// A callback, and a receiver for its result.
+pub fn callback() -> (Done, oneshot::Receiver<Result<(), StoreError>>) {
     let (sender, receiver) = oneshot::channel();
     (Box::new(move |result| drop(sender.send(result))), receiver)
 }
 
-/// The calls, awaited until durable.
+/// Appends entries and waits until they are durable. The next three helpers do the same for other writes.
 pub async fn append(store: &Arc<dyn Store>, entries: Vec<Entry>) -> Result<(), StoreError> {
     store.room().await;
-    let (done, told) = told();
+    let (done, result) = callback();
     store.append(entries, done);
-    told.await.expect("the callback is called")
+    result.await.expect("the callback is called")
 }
 
 pub async fn save_vote(store: &Arc<dyn Store>, vote: Vote) -> Result<(), StoreError> {
-    let (done, told) = told();
+    let (done, result) = callback();
     store.save_vote(vote, done);
-    told.await.expect("the callback is called")
+    result.await.expect("the callback is called")
 }
 
 pub async fn truncate(store: &Arc<dyn Store>, last: Option<Position>) -> Result<(), StoreError> {
-    let (done, told) = told();
+    let (done, result) = callback();
     store.truncate_after(last, done);
-    told.await.expect("the callback is called")
+    result.await.expect("the callback is called")
 }
 
 pub async fn purge(store: &Arc<dyn Store>, upto: Position) -> Result<(), StoreError> {
-    let (done, told) = told();
+    let (done, result) = callback();
     store.purge_upto(upto, done);
-    told.await.expect("the callback is called")
+    result.await.expect("the callback is called")
 }
 
-/// Everything that the log holds, read in pieces.
+/// Reads the whole log, in batches.
 pub async fn read_all(store: &Arc<dyn Store>) -> Vec<Entry> {
     let mut all: Vec<Entry> = Vec::new();
     loop {
@@ -169,7 +169,7 @@ pub async fn read_snapshot(store: &Arc<dyn Store>) -> Option<(Snapshot, Vec<Byte
     Some((reader.snapshot().clone(), all))
 }
 
-/// The raw bytes of the newest snapshot, as they travel.
+/// The raw bytes of the newest snapshot, as they are sent to another replica.
 pub async fn raw_snapshot(store: &Arc<dyn Store>) -> (SnapshotId, Bytes) {
     let mut reader = store.open_snapshot().await.unwrap().unwrap();
     let mut raw = Vec::new();

@@ -1,4 +1,4 @@
-//! A replica's day in fast motion, and what must be left of it after the machine or the process died.
+//! A workload with every kind of write, and a check of what must survive a crash of the process or machine.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -10,14 +10,14 @@ use tokio::sync::Semaphore;
 
 use super::{at, entry_of, meta, read_all, read_snapshot, records, vote};
 
-/// What was acknowledged last, of each kind of write.
+/// A kind of write. Each variant documents the number that identifies its acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Index of the last entry.
     Append,
-    /// Term.
+    /// The term.
     Vote,
-    /// Index that it covers.
+    /// The index of the last entry that it covers.
     Snapshot,
     /// Index of its entry.
     Membership,
@@ -30,12 +30,12 @@ pub const KINDS: [Kind; 4] = [Kind::Append, Kind::Vote, Kind::Snapshot, Kind::Me
 pub struct Acknowledged(Arc<Mutex<BTreeMap<Kind, u64>>>);
 
 impl Acknowledged {
-    pub fn note(&self, kind: Kind, number: u64) {
+    pub fn record(&self, kind: Kind, number: u64) {
         self.0.lock().unwrap().insert(kind, number);
     }
 
-    /// What is acknowledged by now; later ones do not count in it.
-    pub fn until_now(&self) -> Self {
+    /// A copy that later acknowledgements do not change.
+    pub fn copy(&self) -> Self {
         Self(Arc::new(Mutex::new(self.0.lock().unwrap().clone())))
     }
 
@@ -44,14 +44,14 @@ impl Acknowledged {
     }
 }
 
-/// Works until the store fails; `acknowledge` is called when a write is durable.
-pub async fn work(
+/// Writes until the store fails. Calls `acknowledge` when a write is durable.
+pub async fn run_workload(
     store: &Arc<dyn Store>,
     acknowledge: impl Fn(Kind, u64) + Clone + Send + 'static,
 ) -> Result<(), StoreError> {
-    // So many writes are on their way at once, in groups of any size.
+    // Several writes are in flight at once, so batches vary in size.
     let in_flight = Arc::new(Semaphore::new(8));
-    let tell = |kind, number, permit| -> Done {
+    let callback = |kind, number, permit| -> Done {
         let acknowledge = acknowledge.clone();
         Box::new(move |result| {
             if result.is_ok() {
@@ -74,10 +74,10 @@ pub async fn work(
             .collect();
         next += count;
         let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
-        store.append(entries, tell(Kind::Append, next - 1, permit));
+        store.append(entries, callback(Kind::Append, next - 1, permit));
         if round % 3 == 0 {
             let permit = Arc::clone(&in_flight).acquire_owned().await.unwrap();
-            store.save_vote(vote(term, false), tell(Kind::Vote, term, permit));
+            store.save_vote(vote(term, false), callback(Kind::Vote, term, permit));
             term += 1;
         }
         if round % 17 == 0 {
@@ -88,7 +88,8 @@ pub async fn work(
         }
         if round % 40 == 0 {
             let last = at(1, next - 1);
-            // Its entries are durable first, as what was applied is committed.
+            // Wait for the entries to be durable first, because a real snapshot covers only committed
+            // entries.
             drop(in_flight.acquire_many(8).await.unwrap());
             let mut writer = store.create_snapshot(meta(Some(last))).await?;
             writer.write(records(record_count(next - 1))).await?;
@@ -109,7 +110,7 @@ fn record_count(index: u64) -> usize {
     usize::try_from(200 + index % 100).unwrap()
 }
 
-/// All that was acknowledged is there, whole and in order; what is there beyond it is whole, too.
+/// Checks that every acknowledged write is present, intact and in order, and that any later write is intact.
 pub async fn verify(store: &Arc<dyn Store>, acknowledged: &Acknowledged) -> Result<(), String> {
     let at_least = |kind, found: Option<u64>| match found >= acknowledged.get(kind) {
         true => Ok(()),

@@ -8,17 +8,23 @@ use std::{fs, io};
 use netlink_bindings::rt_addr::{IfaCacheinfo, IfaFlags, Ifaddrmsg, Request};
 use netlink_socket2::NetlinkSocket;
 
+use super::link;
 use crate::settings::{Service, Vip};
+
+/// The longest lifetime that any supervisor gives an address: a second more than the longest TTL.
+const VIP_LIFETIME_MAX: Duration = Duration::from_secs(31);
 
 /// An address that an interface has.
 struct Assigned {
     address: Vip,
     is_global: bool,
-    lifetime: Duration,
+    is_secondary: bool,
+    /// False for the address of any role, which has a short lifetime.
+    is_lasting: bool,
 }
 
 /// Checks that the interface can carry the addresses, and that removing them will not cut the host off.
-pub(super) fn validate(service: &Service, ttl: Duration) -> Result<(), String> {
+pub(super) fn validate(service: &Service) -> Result<(), String> {
     if service.vips.is_empty() {
         return Ok(());
     }
@@ -32,16 +38,10 @@ pub(super) fn validate(service: &Service, ttl: Duration) -> Result<(), String> {
         if vip.ip.is_ipv6() && ipv6_setting(name, "disable_ipv6") != Some(false) {
             return Err(format!("cannot use {vip}: IPv6 is disabled on {name}"));
         }
-        let same_family =
-            |other: &&Assigned| other.is_global && other.address.ip.is_ipv4() == vip.ip.is_ipv4();
-        // What an earlier run left has a short lifetime.
-        if let [only] = assigned.iter().filter(same_family).collect::<Vec<_>>()[..]
-            && only.address.ip == vip.ip
-            && only.lifetime > ttl + Duration::from_secs(1)
-        {
+        if seems_hosts_own(vip.ip, service, &assigned) {
             return Err(format!(
-                "{} is the only address of its family on {name}, so it seems to be this host's own; choose an unused \
-                 address for --vip, or remove it with `ip address del`",
+                "{} is the main address of {name}, so it seems to be this host's own; choose an unused address for \
+                 --vip, or remove it with `ip address del`",
                 vip.ip
             ));
         }
@@ -49,21 +49,48 @@ pub(super) fn validate(service: &Service, ttl: Duration) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds the addresses, or extends their lifetime. The kernel removes them some time after it ends.
-pub(super) fn add(service: &Service, lifetime: Duration) -> Result<(), String> {
+/// Whether a lasting address is the only one of its family, or the primary one in a network where the host has others.
+fn seems_hosts_own(ip: IpAddr, service: &Service, assigned: &[Assigned]) -> bool {
+    let is_comparable =
+        |one: &&Assigned| one.is_global && one.is_lasting && one.address.ip.is_ipv4() == ip.is_ipv4();
+    let (found, others): (Vec<&Assigned>, Vec<&Assigned>) = assigned
+        .iter()
+        .filter(is_comparable)
+        .partition(|one| one.address.ip == ip);
+    found.iter().any(|found| {
+        let depends_on_it = |other: &&Assigned| {
+            other.is_secondary
+                && other.address.prefix == found.address.prefix
+                && is_in_network(other.address.ip, found.address)
+                && !is_vip(service, other)
+        };
+        others.is_empty() || !found.is_secondary && others.iter().any(depends_on_it)
+    })
+}
+
+/// Adds the addresses, or extends their lifetime. The kernel removes them some time after it ends. Returns one that was
+/// missing, if any.
+pub(super) fn add(service: &Service, lifetime: Duration) -> Result<Option<Vip>, String> {
     if service.vips.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
     let seconds = u32::try_from(lifetime.as_secs() + 1).unwrap_or(u32::MAX);
     let added = Interface::open(&service.interface).and_then(|mut interface| {
-        let mut others = interface.list()?;
-        others.retain(|other| service.vips.iter().all(|vip| vip.ip != other.address.ip));
-        service.vips.iter().try_for_each(|&vip| {
-            let has_route = others
-                .iter()
-                .any(|other| is_in_ipv6_network(other.address.ip, vip));
-            interface.add(vip, seconds, has_route)
-        })
+        interface.protect_secondaries(service);
+        let assigned = interface.list()?;
+        for &vip in &service.vips {
+            // The route of another role's address leaves with that role, so it does not count.
+            let provides_route = |other: &Assigned| {
+                other.is_lasting && !is_vip(service, other) && is_in_network(other.address.ip, vip)
+            };
+            interface.add(
+                vip,
+                seconds,
+                vip.ip.is_ipv6() && assigned.iter().any(provides_route),
+            )?;
+        }
+        let is_missing = |vip: &Vip| assigned.iter().all(|one| one.address.ip != vip.ip);
+        Ok(service.vips.iter().copied().find(is_missing))
     });
     added.map_err(|error| describe("add an address to", service, &error))
 }
@@ -74,9 +101,10 @@ pub(super) fn remove(service: &Service) -> Result<(), String> {
         return Ok(());
     }
     let removed = Interface::open(&service.interface).and_then(|mut interface| {
+        interface.protect_secondaries(service);
         service.vips.iter().try_for_each(|&vip| interface.remove(vip))?;
         let mut left = interface.list()?;
-        left.retain(|left| service.vips.iter().any(|vip| vip.ip == left.address.ip));
+        left.retain(|left| is_vip(service, left));
         left.iter().try_for_each(|left| interface.remove(left.address))
     });
     match removed {
@@ -87,6 +115,21 @@ pub(super) fn remove(service: &Service) -> Result<(), String> {
     }
 }
 
+/// Removes the addresses from a standby, if another program has added any. Returns whether there was one.
+pub(super) fn remove_strays(service: &Service) -> Result<bool, String> {
+    let assigned = Interface::open(&service.interface).and_then(|mut interface| interface.list());
+    let assigned = assigned.map_err(|error| describe("list the addresses of", service, &error))?;
+    if !assigned.iter().any(|one| is_vip(service, one)) {
+        return Ok(false);
+    }
+    validate(service)?;
+    remove(service).map(|()| true)
+}
+
+fn is_vip(service: &Service, assigned: &Assigned) -> bool {
+    service.vips.iter().any(|vip| vip.ip == assigned.address.ip)
+}
+
 fn describe(action: &str, service: &Service, error: &io::Error) -> String {
     let advice = match error.raw_os_error() {
         Some(libc::EPERM) => "; --vip needs the capability CAP_NET_ADMIN",
@@ -95,13 +138,13 @@ fn describe(action: &str, service: &Service, error: &io::Error) -> String {
     format!("cannot {action} {}: {error}{advice}", service.interface)
 }
 
-fn is_in_ipv6_network(ip: IpAddr, network: Vip) -> bool {
-    match (ip, network.ip) {
-        (IpAddr::V6(a), IpAddr::V6(b)) => {
-            (a.to_bits() ^ b.to_bits()).leading_zeros() >= u32::from(network.prefix)
-        }
-        _ => false,
-    }
+fn is_in_network(ip: IpAddr, network: Vip) -> bool {
+    let common_bits = match (ip, network.ip) {
+        (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+        (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    common_bits >= u32::from(network.prefix)
 }
 
 /// A boolean under `net.ipv6.conf`, or `None` without IPv6.
@@ -131,6 +174,14 @@ impl Interface {
             index: interface_index(name)?,
             netlink: NetlinkSocket::new(),
         })
+    }
+
+    /// By default, removing the first IPv4 address of a network removes the later ones too, and so does its expiry.
+    fn protect_secondaries(&self, service: &Service) {
+        if service.vips.iter().any(|vip| vip.ip.is_ipv4()) {
+            // A failure must not keep the addresses from moving.
+            let _ = link::promote_secondaries(&service.interface, self.index);
+        }
     }
 
     fn header(&self, vip: Vip) -> Ifaddrmsg {
@@ -163,7 +214,8 @@ impl Interface {
                         prefix: header.ifa_prefixlen,
                     },
                     is_global: header.ifa_scope == libc::RT_SCOPE_UNIVERSE,
-                    lifetime: Duration::from_secs(seconds.into()),
+                    is_secondary: u32::from(header.ifa_flags) & IfaFlags::Secondary as u32 != 0,
+                    is_lasting: Duration::from_secs(seconds.into()) > VIP_LIFETIME_MAX,
                 });
             }
         }

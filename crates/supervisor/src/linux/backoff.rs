@@ -1,39 +1,49 @@
-//! The delays before a candidate that failed campaigns and preempts again.
+//! How a candidate that failed holds back, so that it does not keep the service from a healthy one.
 
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 /// A service that was healthy for this long starts over at the first delay.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 const PREEMPT_DELAY_MAX: Duration = Duration::from_secs(86_400);
+/// How long a candidate that does not preempt stays demoted after one failure.
+const FIRST_DEMOTION: Duration = Duration::from_secs(600);
+/// Assumed for a service that has never been healthy on this host.
+const START_TIME_DEFAULT: Duration = Duration::from_secs(5);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Backoff {
-    next: Duration,
-    max: Duration,
+    /// The latest delay.
+    delay: Option<Duration>,
     /// Since the service was last stable.
     failures: u32,
+    failed_at: Option<Instant>,
+    /// How long the service last took to become healthy.
+    start_time: Option<Duration>,
 }
 
 impl Backoff {
-    pub(super) fn new(max: Duration) -> Self {
-        Self {
-            next: FIRST_DELAY,
-            max,
-            failures: 0,
-        }
-    }
-
-    pub(super) fn record_health(&mut self, healthy_for: Duration) {
+    pub(super) fn record_health(&mut self, start_time: Option<Duration>, healthy_for: Duration) {
+        let start_time = start_time.or(self.start_time);
         if healthy_for >= STABLE_AFTER {
-            *self = Self::new(self.max);
+            *self = Self::default();
         }
+        self.start_time = start_time;
     }
 
-    pub(super) fn next_delay(&mut self) -> Duration {
-        let delay = self.next.min(self.max);
-        self.next = delay * 2;
+    /// Counts a failed check as an extra failure: a standby cannot run it, so nothing shows when the cause is gone.
+    pub(super) fn record_failed_check(&mut self) {
+        self.failures = self.failures.max(1);
+    }
+
+    /// Counts a failure, and returns how long to stay out of the election.
+    pub(super) fn next_delay(&mut self, max: Duration) -> Duration {
+        let delay = self.delay.map_or(FIRST_DELAY, |delay| delay * 2).min(max);
+        self.delay = Some(delay);
         self.failures = self.failures.saturating_add(1);
+        self.failed_at = Some(Instant::now());
         delay
     }
 
@@ -48,30 +58,59 @@ impl Backoff {
             .saturating_mul(factor)
             .min(PREEMPT_DELAY_MAX)
     }
+
+    /// Until when the candidate has the lowest priority, if it has now. Otherwise two broken candidates would pass the
+    /// role between them, and a healthy third one would never get it.
+    pub(super) fn demoted_until(&self, preempt_after: Option<Duration>) -> Option<Instant> {
+        let end = self.failed_at? + self.preempt_delay(preempt_after.unwrap_or(FIRST_DEMOTION));
+        (Instant::now() < end).then_some(end)
+    }
+
+    /// The longest start period for a candidate that has failed and now takes the role from a working holder. It grows, so
+    /// that a service which has become slower starts in the end.
+    pub(super) fn start_period_max(&self, preempt_after: Option<Duration>) -> Option<Duration> {
+        let has_preempted = preempt_after.is_some() && self.demoted_until(preempt_after).is_none();
+        let start_time = self.start_time.unwrap_or(START_TIME_DEFAULT);
+        let allowed = 2 * start_time.max(Duration::from_secs(1));
+        (has_preempted && self.failures > 0).then(|| allowed.saturating_mul(self.failures))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const MAX: Duration = Duration::from_millis(500);
+
     #[test]
     fn the_delay_doubles_up_to_the_limit_until_the_service_is_stable() {
-        let mut backoff = Backoff::new(Duration::from_millis(500));
+        let mut backoff = Backoff::default();
         let delays = [0, 0, 9, 0, 0, 10, 0].map(|healthy_seconds| {
-            backoff.record_health(Duration::from_secs(healthy_seconds));
-            backoff.next_delay().as_millis()
+            backoff.record_health(None, Duration::from_secs(healthy_seconds));
+            backoff.next_delay(MAX).as_millis()
         });
         assert_eq!(delays, [100, 200, 400, 500, 500, 100, 200]);
     }
 
     #[test]
     fn repeated_failures_delay_preemption_until_the_service_is_stable() {
-        let mut backoff = Backoff::new(Duration::from_millis(500));
+        let mut backoff = Backoff::default();
         let delays = [10, 0, 0, 0, 0, 0, 10].map(|healthy_seconds| {
-            backoff.record_health(Duration::from_secs(healthy_seconds));
-            backoff.next_delay();
+            backoff.record_health(None, Duration::from_secs(healthy_seconds));
+            backoff.next_delay(MAX);
             backoff.preempt_delay(Duration::from_secs(10)).as_secs()
         });
         assert_eq!(delays, [10, 100, 1_000, 10_000, 86_400, 86_400, 10]);
+    }
+
+    #[test]
+    fn only_a_failed_candidate_that_preempts_gets_a_short_start_period() {
+        let mut backoff = Backoff::default();
+        backoff.record_health(Some(Duration::from_secs(4)), STABLE_AFTER);
+        let (at_once, later) = (Some(Duration::ZERO), Some(PREEMPT_DELAY_MAX));
+        assert_eq!(backoff.start_period_max(at_once), None);
+        backoff.next_delay(MAX);
+        let limits = [at_once, later, None].map(|preempt_after| backoff.start_period_max(preempt_after));
+        assert_eq!(limits, [Some(Duration::from_secs(8)), None, None]);
     }
 }

@@ -24,6 +24,8 @@ pub(super) enum Order {
     Start { token: u64, deadline: BootTime },
     /// A renewal was confirmed.
     Extend { deadline: BootTime },
+    /// Replace the deadline, also by an earlier one.
+    Reset { deadline: BootTime },
     /// Pass a signal to the program.
     Forward { signal: i32 },
     /// Stop the service, beginning with this signal.
@@ -33,8 +35,8 @@ pub(super) enum Order {
 /// From the watchdog to the supervisor.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Report {
-    /// The watchdog waits for [`Order::Start`].
-    Ready,
+    /// The watchdog waits for [`Order::Start`]. It reports the reason if the program will have no cgroup.
+    Ready { cgroup_error: Option<String> },
     /// Acknowledges [`Order::Extend`].
     Extended { deadline: BootTime },
     /// Every part of the service was started.
@@ -58,6 +60,10 @@ pub(super) enum Cause {
     Expired,
     Exited(Status),
     Failed(String),
+    /// A check that runs only on the holder failed.
+    Unhealthy(String),
+    /// The host's network cannot carry the addresses. The service itself has not failed.
+    Network(String),
 }
 
 #[derive(Debug)]

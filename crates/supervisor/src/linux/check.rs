@@ -1,96 +1,172 @@
-//! Runs the health check.
+//! Runs health checks.
 
 use std::future::pending;
-use std::process::{Command, Stdio};
+use std::mem;
+use std::process::Stdio;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::select_all;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::command;
 use super::process::{Children, Group, Status};
-use crate::settings::{Check, Service, Settings};
+use crate::settings::{Check, Service};
 
 /// The longest pause during the start period, so that the probe passes soon after the service is up.
 const STARTING_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Health {
+    /// A check has neither passed nor failed often enough yet.
+    Unknown,
+    Passing,
+    Failing(String),
+}
+
+/// Checks that run at the same time, each at its own interval.
 #[derive(Debug)]
-pub(super) struct Checker<'a> {
-    check: &'a Check,
-    command: Command,
-    children: &'a Children,
+pub(super) struct Checks {
+    children: Children,
+    checkers: Vec<Checker>,
+}
+
+impl Checks {
+    pub(super) fn new(children: &Children) -> Self {
+        Self {
+            children: children.clone(),
+            checkers: Vec::new(),
+        }
+    }
+
+    /// Replaces the checks. One whose command stays the same keeps its health.
+    pub(super) fn set(&mut self, checks: impl IntoIterator<Item = Check>) {
+        let mut before = mem::take(&mut self.checkers);
+        for check in checks {
+            let known = before.iter().position(|old| old.check.command == check.command);
+            let mut checker = known.map_or_else(|| Checker::new(&check), |index| before.remove(index));
+            if checker.running.is_none() {
+                checker.due = checker.due.min(Instant::now() + check.interval);
+            }
+            checker.check = check;
+            self.checkers.push(checker);
+        }
+    }
+
+    /// The worst health. A failing check with a weight counts only towards [`Self::penalty`].
+    pub(super) fn health(&self) -> Health {
+        let mut health = Health::Passing;
+        for checker in &self.checkers {
+            match checker.health {
+                Health::Failing(_) if checker.check.weight.is_none() => return checker.health.clone(),
+                Health::Unknown => health = Health::Unknown,
+                Health::Passing | Health::Failing(_) => {}
+            }
+        }
+        health
+    }
+
+    /// The sum of the weights of the failing checks.
+    pub(super) fn penalty(&self) -> u32 {
+        let is_failing = |checker: &&Checker| matches!(checker.health, Health::Failing(_));
+        let weights = self
+            .checkers
+            .iter()
+            .filter(is_failing)
+            .filter_map(|checker| checker.check.weight);
+        weights.fold(0, u32::saturating_add)
+    }
+
+    /// Runs the checks until the health of one changes. Cancel-safe.
+    pub(super) async fn changed(&mut self, service: &Service, token: Option<u64>) {
+        if self.checkers.is_empty() {
+            return pending().await;
+        }
+        let children = &self.children;
+        let checkers = self.checkers.iter_mut();
+        select_all(checkers.map(|checker| checker.changed(children, service, token).boxed_local())).await;
+    }
+}
+
+#[derive(Debug)]
+struct Checker {
+    check: Check,
     running: Option<Group>,
     /// When the current run times out, or else when the next begins.
     due: Instant,
     starting_until: Instant,
-    failures: u32,
-    is_healthy: Option<bool>,
+    /// The number of consecutive results that contradict `health`.
+    streak: u32,
+    health: Health,
 }
 
-/// If nothing is started with the role, the check tests something that runs on every candidate.
-fn is_independent(service: &Service) -> bool {
-    service.program.is_empty() && service.on_active.is_none()
-}
-
-impl<'a> Checker<'a> {
-    /// The checker of a standby, if there is anything to check there.
-    pub(super) fn for_standby(settings: &'a Settings, children: &'a Children) -> Option<Self> {
-        Self::new(settings, children, None).filter(|_| is_independent(&settings.service))
-    }
-
-    pub(super) fn new(settings: &'a Settings, children: &'a Children, token: Option<u64>) -> Option<Self> {
-        let check = settings.check.as_ref()?;
-        let mut command = command::shell(&settings.service, &check.command, token);
-        command.stdout(Stdio::null());
+impl Checker {
+    fn new(check: &Check) -> Self {
         let now = Instant::now();
-        Some(Self {
-            check,
-            command,
-            children,
+        Self {
+            check: check.clone(),
             running: None,
             due: now,
-            starting_until: if is_independent(&settings.service) {
-                now
-            } else {
-                now + check.start_period
+            starting_until: match check.is_host_check {
+                true => now,
+                false => now + check.start_period,
             },
-            failures: 0,
-            is_healthy: None,
-        })
+            streak: 0,
+            health: Health::Unknown,
+        }
     }
 
-    /// Waits until the service becomes healthy or unhealthy, and forever without a checker. Cancel-safe.
-    pub(super) async fn changed(checker: &mut Option<Self>) -> Result<(), String> {
-        let Some(checker) = checker else {
-            return pending().await;
-        };
+    async fn changed(&mut self, children: &Children, service: &Service, token: Option<u64>) {
         loop {
-            let result = checker.run_once().await;
-            if checker.record(result.is_ok()) {
-                return result;
+            let result = self.run_once(children, service, token).await;
+            if self.record(result) {
+                break;
             }
+        }
+        let command = self.check.command.as_str();
+        match &self.health {
+            Health::Failing(error) => tracing::warn!(command, "{error}"),
+            _ => tracing::info!(command, "the check passes"),
         }
     }
 
     /// Schedules the next run, and returns whether the health has changed.
-    fn record(&mut self, passed: bool) -> bool {
+    fn record(&mut self, result: Result<(), String>) -> bool {
         let now = Instant::now();
         self.due = now + self.check.interval;
-        if passed {
-            self.starting_until = now;
-            self.failures = 0;
-        } else if now < self.starting_until {
-            self.due = self.due.min(now + STARTING_INTERVAL_MAX);
-        } else {
-            self.failures = self.failures.saturating_add(1);
+        let needed = match (&result, &self.health) {
+            (Ok(()), Health::Passing) | (Err(_), Health::Failing(_)) => {
+                self.streak = 0;
+                return false;
+            }
+            (Err(_), Health::Unknown) if now < self.starting_until => {
+                self.due = self.due.min(now + STARTING_INTERVAL_MAX);
+                return false;
+            }
+            (Err(_), _) => self.check.failures,
+            (Ok(()), Health::Unknown) => 1,
+            (Ok(()), Health::Failing(_)) => self.check.successes,
+        };
+        self.streak += 1;
+        if self.streak < needed {
+            return false;
         }
-        (passed || self.failures >= self.check.failures) && self.is_healthy.replace(passed) != Some(passed)
+        self.streak = 0;
+        self.health = result.map_or_else(Health::Failing, |()| Health::Passing);
+        true
     }
 
-    async fn run_once(&mut self) -> Result<(), String> {
+    async fn run_once(
+        &mut self,
+        children: &Children,
+        service: &Service,
+        token: Option<u64>,
+    ) -> Result<(), String> {
         if self.running.is_none() {
             sleep_until(self.due).await;
-            let spawned = self.children.spawn(&mut self.command);
+            let mut command = command::shell(service, &self.check.command, token);
+            let spawned = children.spawn(command.stdout(Stdio::null()));
             self.running = Some(spawned.map_err(|error| format!("cannot run --check: {error}"))?);
             self.due = Instant::now() + self.check.timeout;
         }
@@ -111,8 +187,36 @@ impl<'a> Checker<'a> {
     }
 }
 
-impl Drop for Checker<'_> {
+impl Drop for Checker {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_health_changes_after_enough_consecutive_results() {
+        let mut checker = Checker::new(&Check {
+            command: String::new(),
+            interval: Duration::ZERO,
+            timeout: Duration::ZERO,
+            failures: 2,
+            start_period: Duration::MAX,
+            successes: 3,
+            is_host_check: true,
+            weight: None,
+        });
+        let health = "-+-+--++-+++".chars().map(|result| {
+            checker.record((result == '+').then_some(()).ok_or_else(String::new));
+            match checker.health {
+                Health::Unknown => '?',
+                Health::Passing => '+',
+                Health::Failing(_) => '-',
+            }
+        });
+        assert_eq!(health.collect::<String>(), "?++++------+");
     }
 }

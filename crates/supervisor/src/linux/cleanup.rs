@@ -1,5 +1,6 @@
 //! The forced part of a stop. The watchdog runs it, and so does the supervisor at startup and if the watchdog fails.
 
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -37,19 +38,26 @@ pub(super) async fn run_standby_hook(
     let Some(script) = &service.on_standby else {
         return Ok(());
     };
+    let hook = command::shell(service, script, token);
+    run_hook("--on-standby", hook, service.hook_timeout, children).await
+}
+
+/// Runs the hook that the flag `name` sets, and kills it after `limit`.
+pub(super) async fn run_hook(
+    name: &str,
+    mut command: Command,
+    limit: Duration,
+    children: &Children,
+) -> Result<(), String> {
     let mut hook = children
-        .spawn(&mut command::shell(service, script, token))
-        .map_err(|error| format!("cannot run --on-standby: {error}"))?;
-    let ended = timeout(service.hook_timeout, hook.exited()).await;
-    match ended {
+        .spawn(&mut command)
+        .map_err(|error| format!("cannot run {name}: {error}"))?;
+    match timeout(limit, hook.exited()).await {
         Ok(Status::SUCCESS) => Ok(()),
-        Ok(status) => Err(format!("--on-standby {status}")),
+        Ok(status) => Err(format!("{name} {status}")),
         Err(_) => {
             hook.signal(Signal::KILL);
-            Err(format!(
-                "--on-standby did not finish in {:?}",
-                service.hook_timeout
-            ))
+            Err(format!("{name} did not finish in {limit:?}"))
         }
     }
 }

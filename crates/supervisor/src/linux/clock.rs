@@ -23,6 +23,10 @@ impl BootTime {
         Self(now.try_into().expect("the time since boot is not negative"))
     }
 
+    pub(super) fn as_nanos(self) -> u128 {
+        self.0.as_nanos()
+    }
+
     pub(super) fn has_passed(self) -> bool {
         self <= Self::now()
     }

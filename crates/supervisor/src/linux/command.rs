@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rustix::fs::{Access, access};
+use rustix::process::Signal;
 
 use super::process::own_group;
 use crate::settings::Service;
@@ -29,16 +30,23 @@ pub(super) fn program(service: &Service, token: u64) -> Option<Command> {
     Some(command)
 }
 
-/// A hook or the check.
+/// A hook or a check. The script is not in the command line, where its own `pgrep -f` or `pkill -f` would match it.
 pub(super) fn shell(service: &Service, script: &str, token: Option<u64>) -> Command {
     let mut command = for_service(service, "/bin/sh".as_ref(), token);
-    command.args(["-c", script]).stdin(Stdio::null());
+    command
+        .args(["-c", r#"eval "unset QUORATE_SCRIPT; $QUORATE_SCRIPT""#, "sh"])
+        .env("QUORATE_SCRIPT", script)
+        .stdin(Stdio::null());
     command
 }
 
 fn for_service(service: &Service, program: &OsStr, token: Option<u64>) -> Command {
     let vips: Vec<String> = service.vips.iter().map(|vip| vip.ip.to_string()).collect();
     let mut command = without_login(program);
+    own_group(&mut command, Signal::KILL);
+    if service.role.is_empty() {
+        return command;
+    }
     command
         .env("QUORATE_ROLE", &service.role)
         .env("QUORATE_CANDIDATE", &service.candidate)
@@ -48,7 +56,6 @@ fn for_service(service: &Service, program: &OsStr, token: Option<u64>) -> Comman
         Some(token) => command.env(TOKEN_VARIABLE, token.to_string()),
         None => command.env_remove(TOKEN_VARIABLE),
     };
-    own_group(&mut command);
     command
 }
 

@@ -6,30 +6,44 @@ use std::time::Duration;
 
 use quorate_client::{Candidate, Client, Grant, RoleState};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::check::Checker;
 use crate::settings::{Connect, Error, Settings};
 
 /// How often a standby retries its registration, or looks for failing heartbeats.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A client is bound to one cluster id. After this long without a heartbeat, the cluster may have been restored with another.
 const RECONNECT_AFTER: Duration = Duration::from_secs(10);
+/// How long a hand-over may wait to learn its reason.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How the candidate compares with the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Rank {
+    pub(super) priority: u32,
+    pub(super) preempt_after: Option<Duration>,
+}
 
 pub(super) struct Election<'a> {
     settings: &'a Settings,
-    connect: Connect,
-    preempt_after: Option<Duration>,
+    connect: &'a Connect,
+    rank: Rank,
     registered: Option<(Candidate, Client)>,
+    /// Since when the heartbeats of a standby have failed.
+    failing_since: Option<Instant>,
 }
 
 impl<'a> Election<'a> {
-    pub(super) fn new(settings: &'a Settings, connect: Connect) -> Self {
+    pub(super) fn new(settings: &'a Settings, connect: &'a Connect) -> Self {
         Self {
             settings,
             connect,
-            preempt_after: settings.preempt_after,
+            rank: Rank {
+                priority: settings.priority,
+                preempt_after: settings.preempt_after,
+            },
             registered: None,
+            failing_since: None,
         }
     }
 
@@ -37,76 +51,83 @@ impl<'a> Election<'a> {
         self.registered.as_ref().map(|(candidate, _)| candidate)
     }
 
-    /// Campaigns until the role is granted. With a checker, the candidate is eligible only while the check passes.
+    pub(super) fn set_rank(&mut self, rank: Rank) {
+        if std::mem::replace(&mut self.rank, rank) != rank
+            && let Some(candidate) = self.candidate()
+        {
+            candidate.set_preempt_after(rank.preempt_after);
+            candidate.set_priority(rank.priority);
+            self.log_rank("changed the priority or the preemption");
+        }
+    }
+
+    fn log_rank(&self, event: &str) {
+        let service = &self.settings.service;
+        tracing::info!(
+            role = %service.role,
+            candidate = %service.candidate,
+            priority = self.rank.priority,
+            preempt_after = self.rank.preempt_after.map(tracing::field::debug),
+            "{event}"
+        );
+    }
+
+    /// Campaigns until the role is granted, which is never unless the candidate is eligible. Cancel-safe.
     pub(super) async fn wait_for_grant(
         &mut self,
-        mut checker: Option<Checker<'_>>,
+        is_eligible: bool,
     ) -> Result<(Grant, watch::Receiver<RoleState>), Error> {
-        let mut is_eligible = checker.is_none();
         loop {
-            let Some(candidate) = self.candidate() else {
+            let Some((candidate, _)) = &self.registered else {
                 self.register().await?;
                 continue;
             };
             candidate.set_eligible(is_eligible);
-            let mut states = candidate.state();
-            let mut failing_since = None;
-            let mut next_look = Instant::now() + RETRY_INTERVAL;
-            while failing_since.is_none_or(|since: Instant| since.elapsed() < RECONNECT_AFTER) {
-                let state = *states.borrow_and_update();
-                match (state, state.grant()) {
-                    (RoleState::Active(grant), _) if is_eligible => return Ok((grant, states)),
-                    (_, Some(unused)) => candidate.release(unused.token),
-                    (_, None) => {}
+            match (candidate.last_error(), self.failing_since) {
+                (None, _) => self.failing_since = None,
+                (Some(error), None) => {
+                    tracing::warn!("heartbeats fail: {error}");
+                    self.failing_since = Some(Instant::now());
                 }
-                tokio::select! {
-                    Ok(()) = states.changed() => {}
-                    health = Checker::changed(&mut checker) => {
-                        is_eligible = health.is_ok();
-                        candidate.set_eligible(is_eligible);
-                        match health {
-                            Ok(()) => tracing::info!("the check passes"),
-                            Err(error) => tracing::warn!("not eligible for the role: {error}"),
-                        }
-                    }
-                    () = sleep_until(next_look) => {
-                        next_look = Instant::now() + RETRY_INTERVAL;
-                        match (candidate.last_error(), failing_since) {
-                            (None, _) => failing_since = None,
-                            (Some(error), None) => {
-                                tracing::warn!("heartbeats fail: {error}");
-                                failing_since = Some(Instant::now());
-                            }
-                            (Some(_), Some(_)) => {}
-                        }
-                    }
+                (Some(_), Some(since)) if since.elapsed() >= RECONNECT_AFTER => {
+                    self.abandon();
+                    continue;
                 }
+                (Some(_), Some(_)) => {}
             }
-            self.abandon();
+            let mut states = candidate.state();
+            let state = *states.borrow_and_update();
+            match (state, state.grant()) {
+                (RoleState::Active(grant), _) if is_eligible => {
+                    self.failing_since = None;
+                    return Ok((grant, states));
+                }
+                (_, Some(unused)) => candidate.release(unused.token),
+                (_, None) => {}
+            }
+            tokio::select! {
+                Ok(()) = states.changed() => {}
+                () = sleep(RETRY_INTERVAL) => {}
+            }
         }
     }
 
     /// Makes one attempt. The new candidate is not eligible, so cancelling this cannot leave a grant behind.
     async fn register(&mut self) -> Result<(), Error> {
-        let Settings {
-            service,
-            priority,
-            ttl,
-            ..
-        } = self.settings;
+        let Settings { service, ttl, .. } = self.settings;
         let client = (self.connect)().map_err(Error::Setup)?;
         let mut campaign = client
             .roles()
             .campaign(service.role.as_str(), service.candidate.as_str())
-            .priority(*priority)
+            .priority(self.rank.priority)
             .ttl(*ttl)
             .eligible(false);
-        if let Some(delay) = self.preempt_after {
+        if let Some(delay) = self.rank.preempt_after {
             campaign = campaign.preempt_after(delay);
         }
         match campaign.start().await {
             Ok(candidate) => {
-                tracing::info!(role = %service.role, candidate = %service.candidate, priority = *priority, preempt_after = self.preempt_after.map(tracing::field::debug), "registered as a candidate");
+                self.log_rank("registered as a candidate");
                 self.registered = Some((candidate, client));
             }
             Err(error @ quorate_client::Error::Unavailable { .. }) => {
@@ -129,6 +150,7 @@ impl<'a> Election<'a> {
     /// Stops renewing without confirming a stop, so that a successor waits out the deadline.
     pub(super) fn abandon(&mut self) {
         self.registered = None;
+        self.failing_since = None;
     }
 
     /// Stays ineligible, and returns any grant that was already on its way. No service may be running.
@@ -149,11 +171,19 @@ impl<'a> Election<'a> {
         pending().await
     }
 
-    /// A change takes a new registration. No service may be running.
-    pub(super) async fn set_preempt_after(&mut self, delay: Option<Duration>) {
-        if std::mem::replace(&mut self.preempt_after, delay) != delay {
-            self.resign().await;
-        }
+    /// Whether the holder was asked to stop in favour of a candidate that does not outrank `priority`. Only a transfer
+    /// does that.
+    pub(super) async fn is_transfer(&self, priority: u32) -> bool {
+        let Some((_, client)) = &self.registered else {
+            return false;
+        };
+        let roles = client.roles();
+        let Ok(Ok(Some(role))) = timeout(READ_TIMEOUT, roles.get(&self.settings.service.role)).await else {
+            return false;
+        };
+        let mut standbys = role.candidates.iter().filter(|one| !one.holds);
+        let successor = standbys.find(|one| one.name == role.successor);
+        successor.is_some_and(|successor| successor.priority <= priority)
     }
 
     /// Leaves the election. No service may be running.

@@ -8,23 +8,35 @@ use tokio::time::sleep;
 
 use super::address;
 use super::channel::{Cause, Order, Report};
-use super::check::Checker;
+use super::check::{Checks, Health};
 use super::cleanup::{self, KILL_TIMEOUT};
 use super::clock::{Anchor, BootTime, Timer};
+use super::election::{Election, Rank};
+use super::host::{Event, Host};
+use super::notifier::State;
 use super::probe::Probe;
 use super::process::{Children, Status};
-use super::signals::{Signals, is_terminating};
 use super::watchdog_handle::WatchdogHandle;
-use crate::settings::Settings;
+use crate::settings::{Check, Settings};
 
 /// What the supervisor keeps from one grant to the next.
-#[derive(Debug)]
 pub(super) struct Context<'a> {
+    /// As they were at the start. [`Host::settings`] has those that a reload can change.
     pub(super) settings: &'a Settings,
     pub(super) children: &'a Children,
-    pub(super) signals: Signals,
+    pub(super) election: Election<'a>,
     pub(super) timer: Timer,
     pub(super) probe: Probe,
+}
+
+/// One grant of the role.
+pub(super) struct Tenure {
+    pub(super) grant: Grant,
+    pub(super) states: watch::Receiver<RoleState>,
+    /// Taken before the grant was requested.
+    pub(super) anchor: Anchor,
+    /// Shortens the start period of the checks.
+    pub(super) start_period_max: Option<Duration>,
 }
 
 /// How holding the role ended.
@@ -33,7 +45,11 @@ pub(super) struct Outcome {
     pub(super) cause: Cause,
     /// Whether a signal asked the supervisor to exit.
     pub(super) is_terminated: bool,
+    /// How long the service took to become healthy, if it did.
+    pub(super) start_time: Option<Duration>,
     pub(super) healthy_for: Duration,
+    /// The candidate's lowest priority during the grant.
+    pub(super) priority_min: u32,
     pub(super) program: Option<Status>,
     /// Only `Ok` allows a release.
     pub(super) stopped: Result<(), String>,
@@ -42,18 +58,23 @@ pub(super) struct Outcome {
 /// Has the watchdog run the service until there is a reason to stop, and returns after the stop.
 pub(super) async fn hold(
     context: &mut Context<'_>,
+    host: &mut Host,
     watchdog: &mut WatchdogHandle,
-    anchor: Anchor,
-    grant: Grant,
-    mut states: watch::Receiver<RoleState>,
+    tenure: Tenure,
 ) -> Outcome {
     let Context {
         settings,
         children,
-        signals,
+        election,
         timer,
         probe,
     } = context;
+    let Tenure {
+        grant,
+        mut states,
+        anchor,
+        start_period_max,
+    } = tenure;
     let (token, deadline) = (grant.token, anchor.convert(grant.deadline));
     watchdog.channel.send(&Order::Start { token, deadline });
     tracing::info!(token, "acquired the role");
@@ -64,13 +85,18 @@ pub(super) async fn hold(
         token,
         deadline,
         fenced_at: None,
-        checker: None,
+        checks: Checks::new(children),
+        start_period_max,
+        started_at: None,
+        start_time: None,
         healthy_since: None,
         healthy_for: Duration::ZERO,
+        priority_min: u32::MAX,
         cause: None,
         is_terminated: false,
     };
     loop {
+        holder.review(host, election);
         probe.set_active_until(
             holder
                 .healthy_since
@@ -95,8 +121,8 @@ pub(super) async fn hold(
                 let state = *states.borrow_and_update();
                 holder.on_state(state, anchor);
             }
-            signal = signals.next() => holder.on_signal(signal),
-            health = Checker::changed(&mut holder.checker) => holder.on_health(health),
+            event = host.next_event(Some(token)) => holder.on_event(event),
+            () = holder.checks.changed(&settings.service, Some(token)) => {}
         }
     }
 }
@@ -109,10 +135,15 @@ struct Holder<'a> {
     /// The last deadline that the watchdog acknowledged.
     deadline: BootTime,
     fenced_at: Option<BootTime>,
-    checker: Option<Checker<'a>>,
+    /// The checks that run only on the holder, from the start of the service until its stop begins.
+    checks: Checks,
+    start_period_max: Option<Duration>,
+    started_at: Option<Instant>,
+    start_time: Option<Duration>,
     /// Set while the service is healthy and not stopping.
     healthy_since: Option<Instant>,
     healthy_for: Duration,
+    priority_min: u32,
     /// The first reason to stop.
     cause: Option<Cause>,
     is_terminated: bool,
@@ -138,15 +169,10 @@ impl Holder<'_> {
     fn on_report(&mut self, report: Report) {
         match report {
             Report::Extended { deadline } => self.deadline = self.deadline.max(deadline),
-            Report::Started if self.cause.is_none() => {
-                self.checker = Checker::new(self.settings, self.children, Some(self.token));
-                if self.checker.is_none() {
-                    self.on_health(Ok(()));
-                }
-            }
+            Report::Started => self.started_at = Some(Instant::now()),
             Report::Stopping(cause) => self.record_stop(cause),
             Report::Fenced => self.fenced_at = Some(BootTime::now()),
-            Report::Ready | Report::Started | Report::Stopped { .. } => {}
+            Report::Ready { .. } | Report::Stopped { .. } => {}
         }
     }
 
@@ -163,22 +189,48 @@ impl Holder<'_> {
         }
     }
 
-    fn on_signal(&mut self, signal: i32) {
-        if is_terminating(signal) {
-            self.is_terminated = true;
-            self.stop(Cause::Requested, signal);
-        } else {
-            self.send(Order::Forward { signal });
+    fn on_event(&mut self, event: Event) {
+        match event {
+            Event::Terminate(signal) => {
+                self.is_terminated = true;
+                self.stop(Cause::Requested, signal);
+            }
+            Event::Forward(signal) => self.send(Order::Forward { signal }),
+            Event::Changed => {}
         }
     }
 
-    fn on_health(&mut self, health: Result<(), String>) {
-        match health {
-            Ok(()) => {
+    /// Acts on the current settings and health.
+    fn review(&mut self, host: &mut Host, election: &mut Election<'_>) {
+        if self.cause.is_some() {
+            return;
+        }
+        self.priority_min = self.priority_min.min(host.priority());
+        election.set_rank(Rank {
+            priority: host.priority(),
+            preempt_after: host.settings.preempt_after,
+        });
+        if let Some(cause) = host.fault() {
+            return self.stop(cause, libc::SIGTERM);
+        }
+        let Some(started_at) = self.started_at else {
+            return;
+        };
+        let start_period_max = self.start_period_max.unwrap_or(Duration::MAX);
+        let checks = host.settings.checks.iter().filter(|check| !check.is_host_check);
+        self.checks.set(checks.map(|check| Check {
+            start_period: check.start_period.min(start_period_max),
+            ..check.clone()
+        }));
+        match self.checks.health() {
+            Health::Failing(error) => self.stop(Cause::Unhealthy(error), libc::SIGTERM),
+            Health::Passing if self.healthy_since.is_none() => {
                 self.healthy_since = Some(Instant::now());
+                self.start_time = Some(started_at.elapsed());
                 tracing::info!("active");
+                host.notify(State::Active, Some(self.token));
             }
-            Err(error) => self.stop(Cause::Failed(error), libc::SIGTERM),
+            Health::Passing | Health::Unknown => {}
         }
     }
 
@@ -193,7 +245,7 @@ impl Holder<'_> {
         if self.cause.is_some() {
             return;
         }
-        self.checker = None;
+        self.checks.set([]);
         self.healthy_for = self
             .healthy_since
             .take()
@@ -203,7 +255,9 @@ impl Holder<'_> {
             Cause::Requested => tracing::info!("stopping to hand over the role"),
             Cause::Expired => tracing::warn!("stopping: the role was not renewed in time"),
             Cause::Exited(status) => tracing::warn!("stopping: the program {status}"),
-            Cause::Failed(error) => tracing::warn!("stopping: {error}"),
+            Cause::Failed(error) | Cause::Unhealthy(error) | Cause::Network(error) => {
+                tracing::warn!("stopping: {error}");
+            }
         }
         self.cause = Some(cause);
     }
@@ -214,7 +268,6 @@ impl Holder<'_> {
         probe.set_active_until(None);
         self.watchdog.kill();
         let fenced = cleanup::fence(service, self.children);
-        // Nothing is logged before the program is killed, because logging can block.
         let finished = cleanup::finish(service, self.children, Some(self.token)).await;
         // A watchdog that was killed in a system call may have added an address since.
         let fenced = fenced.and_then(|()| address::remove(service));
@@ -226,7 +279,9 @@ impl Holder<'_> {
         Outcome {
             cause: self.cause.unwrap_or(Cause::Requested),
             is_terminated: self.is_terminated,
+            start_time: self.start_time,
             healthy_for: self.healthy_for,
+            priority_min: self.priority_min,
             program,
             stopped,
         }

@@ -4,7 +4,9 @@
 //! process is a subreaper: every living descendant is one of its children or below one, even after `setsid`.
 
 use std::cell::RefCell;
-use std::os::fd::{AsRawFd, RawFd};
+use std::convert::Infallible;
+use std::future::pending;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::rc::Rc;
@@ -19,8 +21,6 @@ use tokio::signal::unix::{self, SignalKind};
 
 /// The `fcntl` command, which the libc crate lacks.
 const F_SETSIG: libc::c_int = 10;
-/// Above the descriptors that shell scripts redirect.
-const LIFELINE_FD_MIN: libc::c_int = 64;
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,6 +116,17 @@ impl Children {
         }
     }
 
+    /// Reaps orphans as they exit. A hook that waits for a daemon to disappear would otherwise wait for a zombie.
+    pub(super) async fn reap(&self) -> Infallible {
+        if let Ok(mut exits) = unix::signal(SignalKind::child()) {
+            while exits.recv().await.is_some() {
+                // A stop lists them again, and reports an error.
+                let _ = self.running();
+            }
+        }
+        pending().await
+    }
+
     /// Sends SIGKILL to every child that is not spared, and to its process group. Returns whether any was running.
     pub(super) fn kill(&self) -> io::Result<bool> {
         // First, because it works even if /proc cannot be read.
@@ -202,12 +213,12 @@ impl Drop for Group {
     }
 }
 
-/// The command will lead a process group, and be killed if this process dies.
+/// The command will lead a process group, and get `death_signal` if this process dies.
 #[allow(unsafe_code, reason = "the standard library cannot set a parent-death signal")]
-pub(super) fn own_group(command: &mut Command) {
+pub(super) fn own_group(command: &mut Command, death_signal: Signal) {
     let parent = getpid();
     let die_with_parent = move || {
-        set_parent_process_death_signal(Some(Signal::KILL))?;
+        set_parent_process_death_signal(Some(death_signal))?;
         match getppid() == Some(parent) {
             true => Ok(()),
             false => Err(io::Error::from_raw_os_error(libc::ESRCH)),
@@ -228,22 +239,30 @@ pub(super) fn own_session(command: &mut Command, fds: Vec<RawFd>) {
     unsafe { command.pre_exec(detach) };
 }
 
-/// Makes the kernel kill the command's whole process group when the returned pipe closes, as it does when this process dies.
-/// The parent-death signal reaches only the leader, and is cleared when the leader changes its user.
+/// Both ends of a pipe. Whichever closes first makes the kernel kill a process group through the other.
+#[derive(Debug)]
+pub(super) struct Lifeline {
+    _ends: [OwnedFd; 2],
+}
+
+/// Makes the kernel kill the command's whole process group when the result is dropped or this process dies. The command
+/// inherits nothing that it could close. The parent-death signal reaches only the leader, and a change of user clears it.
 #[allow(unsafe_code, reason = "the standard library cannot configure a pipe's signal")]
-pub(super) fn kill_group_on_close(command: &mut Command) -> io::Result<io::PipeWriter> {
+pub(super) fn kill_group_on_close(command: &mut Command) -> io::Result<Lifeline> {
     let (reader, writer) = io::pipe()?;
+    let fds = [reader.as_raw_fd(), writer.as_raw_fd()];
     let arm = move || {
-        let fd = reader.as_raw_fd();
-        fcntl(fd, libc::F_SETOWN, -getpid().as_raw_pid())?;
-        fcntl(fd, F_SETSIG, libc::SIGKILL)?;
-        fcntl(fd, libc::F_SETFL, libc::O_ASYNC)?;
-        // The copy survives `exec`.
-        fcntl(fd, libc::F_DUPFD, LIFELINE_FD_MIN)
+        fds.iter().try_for_each(|&fd| {
+            fcntl(fd, libc::F_SETOWN, -getpid().as_raw_pid())?;
+            fcntl(fd, F_SETSIG, libc::SIGKILL)?;
+            fcntl(fd, libc::F_SETFL, libc::O_ASYNC)
+        })
     };
     // Safety: the closure only makes system calls.
     unsafe { command.pre_exec(arm) };
-    Ok(writer)
+    Ok(Lifeline {
+        _ends: [reader.into(), writer.into()],
+    })
 }
 
 /// `fcntl` for commands that take an integer.

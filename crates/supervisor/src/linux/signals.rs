@@ -26,19 +26,23 @@ impl Signals {
 
     /// Cancel-safe.
     pub(super) async fn next(&mut self) -> i32 {
+        self.next_of(|_| true).await
+    }
+
+    /// Waits for a terminating signal. The others stay pending. Cancel-safe.
+    pub(super) async fn terminated(&mut self) {
+        self.next_of(is_terminating).await;
+    }
+
+    async fn next_of(&mut self, is_wanted: fn(i32) -> bool) -> i32 {
         poll_fn(|context| {
             for (number, stream) in &mut self.0 {
-                if stream.poll_recv(context).is_ready() {
+                if is_wanted(*number) && stream.poll_recv(context).is_ready() {
                     return Poll::Ready(*number);
                 }
             }
             Poll::Pending
         })
         .await
-    }
-
-    /// Waits for a terminating signal, and discards the others. Cancel-safe.
-    pub(super) async fn terminated(&mut self) {
-        while !is_terminating(self.next().await) {}
     }
 }

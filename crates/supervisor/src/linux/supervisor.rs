@@ -2,42 +2,91 @@
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
+use std::rc::Rc;
 
 use futures_util::FutureExt;
-use futures_util::future::LocalBoxFuture;
-use tokio::time::sleep;
+use futures_util::future::{LocalBoxFuture, join};
+use tokio::time::{Instant, sleep_until};
+use tracing::{Instrument, Span};
 
-use super::announce::Announcer;
 use super::backoff::Backoff;
 use super::channel::{Cause, Report};
-use super::check::Checker;
 use super::clock::{Anchor, Timer};
-use super::election::Election;
-use super::holder::{self, Context, Outcome};
+use super::election::{Election, Rank};
+use super::holder::{self, Context, Outcome, Tenure};
+use super::host::{Event, Host};
+use super::notifier::{Notifier, State};
 use super::probe::Probe;
 use super::process::{Children, Status};
 use super::signals::Signals;
 use super::watchdog_handle::WatchdogHandle;
-use super::{address, cleanup, command, lock};
-use crate::settings::{Connect, Error, Restart, Settings};
+use super::{address, cleanup, lock, preflight, title};
+use crate::settings::{Connect, Error, Load, Restart, Settings};
 
-/// Campaigns for the role and runs the service while holding it. Returns the exit code for this process.
+/// Campaigns for the role and runs the service while holding it. Returns the exit code for this process. With `reload`,
+/// SIGHUP loads new settings.
 ///
-/// The future must be polled on the main thread, and owns all child processes and the signal handlers.
+/// The future owns all child processes and the signal handlers. Poll it on the main thread of a runtime that has no other
+/// thread: the renewals then stop whenever the supervisor does.
 ///
 /// # Errors
 /// If the settings do not work on this host, the cluster rejects the candidate, or the last stop was not clean.
-pub fn run(settings: Settings, connect: Connect) -> LocalBoxFuture<'static, Result<u8, Error>> {
+pub fn run(
+    settings: Settings,
+    connect: Connect,
+    reload: Option<Load<Settings>>,
+) -> LocalBoxFuture<'static, Result<u8, Error>> {
+    // The roles of a file may share one log.
+    let span = match reload {
+        Some(_) => tracing::info_span!("role", name = %settings.service.role),
+        None => Span::none(),
+    };
     async move {
+        let signals = Signals::install().map_err(setup("install signal handlers"))?;
         // Checks the connection settings before anything is changed.
         drop(connect().map_err(Error::Setup)?);
         let children = Children::new().map_err(setup("supervise processes through /proc"))?;
-        let mut supervisor = Supervisor::start(&settings, &children, connect).await?;
-        let ended = supervisor.run().await;
-        supervisor.election.resign().await;
-        ended
+        if reload.is_some() || has_scripts(&settings) {
+            let hidden = title::set_name("quorate").and_then(|()| title::hide_arguments());
+            hidden.unwrap_or_else(|error| {
+                tracing::warn!("cannot hide the command line from `pgrep -f`: {error}")
+            });
+        }
+        let (notifier, notifying) = Notifier::new(&children);
+        let host = Host::new(settings, reload, signals, notifier, &children);
+        tokio::select! {
+            (ended, ()) = join(supervise(host, &children, &connect), notifying) => ended,
+            never = children.reap() => match never {},
+        }
     }
+    .instrument(span)
     .boxed_local()
+}
+
+fn has_scripts(settings: &Settings) -> bool {
+    let hooks = [
+        &settings.service.on_active,
+        &settings.service.on_standby,
+        &settings.on_change,
+    ];
+    !settings.checks.is_empty() || hooks.iter().any(|hook| hook.is_some())
+}
+
+/// Runs a supervisor, and another one after each reload that changes the service.
+async fn supervise(mut host: Host, children: &Children, connect: &Connect) -> Result<u8, Error> {
+    loop {
+        let settings = Rc::clone(&host.settings);
+        let mut supervisor = tokio::select! {
+            started = Supervisor::start(&settings, children, connect) => started?,
+            () = host.signals.terminated() => return Ok(0),
+        };
+        let ended = supervisor.run(&mut host).await;
+        host.notify(State::Stopped, None);
+        supervisor.context.election.resign().await;
+        if ended.is_err() || !host.restart() {
+            return ended;
+        }
+    }
 }
 
 fn setup(action: &'static str) -> impl Fn(io::Error) -> Error {
@@ -46,9 +95,11 @@ fn setup(action: &'static str) -> impl Fn(io::Error) -> Error {
 
 struct Supervisor<'a> {
     context: Context<'a>,
-    election: Election<'a>,
     locks: Vec<UnixDatagram>,
     backoff: Backoff,
+    /// Set from a transfer to another candidate until the next grant. Preempting would undo the transfer.
+    was_transferred: bool,
+    has_warned_of_cgroup: bool,
 }
 
 /// How one attempt to get the role ended.
@@ -60,18 +111,13 @@ enum Attempt {
 
 impl<'a> Supervisor<'a> {
     /// Checks the host, and stops whatever an earlier run left.
-    async fn start(settings: &'a Settings, children: &'a Children, connect: Connect) -> Result<Self, Error> {
+    async fn start(
+        settings: &'a Settings,
+        children: &'a Children,
+        connect: &'a Connect,
+    ) -> Result<Self, Error> {
         let service = &settings.service;
-        // The active hook may mount the program.
-        if let (Some(program), None) = (service.program.first(), &service.on_active)
-            && !command::is_executable(program)
-        {
-            return Err(Error::Setup(format!(
-                "cannot find the executable program {program:?}"
-            )));
-        }
-        address::validate(service, settings.ttl).map_err(Error::Setup)?;
-        Announcer::open(service).map_err(Error::Setup)?;
+        preflight::validate(settings).map_err(Error::Setup)?;
         let locks = lock::acquire(service, settings.ttl + service.stop_margin).await;
         let locks = locks.map_err(Error::Failed)?;
         let probe = Probe::start(settings.probe).await;
@@ -84,105 +130,179 @@ impl<'a> Supervisor<'a> {
                     "{error} at startup; it must succeed when the service is already stopped"
                 ))
             })?;
+        preflight::warn(settings);
         Ok(Self {
             context: Context {
                 settings,
                 children,
-                signals: Signals::install().map_err(setup("install signal handlers"))?,
+                election: Election::new(settings, connect),
                 timer: Timer::new().map_err(setup("create a timer"))?,
                 probe,
             },
-            election: Election::new(settings, connect),
             locks,
-            backoff: Backoff::new(settings.backoff_max),
+            backoff: Backoff::default(),
+            was_transferred: false,
+            has_warned_of_cgroup: false,
         })
     }
 
-    async fn run(&mut self) -> Result<u8, Error> {
-        let (settings, children) = (self.context.settings, self.context.children);
+    async fn run(&mut self, host: &mut Host) -> Result<u8, Error> {
+        let (service, children) = (&self.context.settings.service, self.context.children);
         loop {
-            let preempt_after = settings
-                .preempt_after
-                .map(|delay| self.backoff.preempt_delay(delay));
-            self.election.set_preempt_after(preempt_after).await;
-            let (is_failure, mut stopped) = match self.attempt().await? {
+            let (is_failure, mut stopped) = match self.attempt(host).await? {
                 Attempt::Terminated => return Ok(0),
                 Attempt::WatchdogFailed(error) => {
                     tracing::warn!("the watchdog failed: {error}");
                     (true, Ok(()))
                 }
                 Attempt::Held(outcome) => {
-                    if let Some(exit) = exit(&outcome, settings.restart) {
+                    if let Some(exit) = exit(&outcome, host.settings.restart) {
                         return exit;
                     }
-                    self.backoff.record_health(outcome.healthy_for);
-                    (
-                        matches!(outcome.cause, Cause::Exited(_) | Cause::Failed(_)),
-                        outcome.stopped,
-                    )
+                    self.backoff
+                        .record_health(outcome.start_time, outcome.healthy_for);
+                    if matches!(outcome.cause, Cause::Unhealthy(_)) {
+                        self.backoff.record_failed_check();
+                    }
+                    let is_failure = matches!(
+                        outcome.cause,
+                        Cause::Exited(_) | Cause::Failed(_) | Cause::Unhealthy(_)
+                    );
+                    (is_failure, outcome.stopped)
                 }
             };
             while let Err(error) = stopped {
                 tracing::error!("the service may still be running, so the stop is not confirmed: {error}");
-                if !self.back_off().await {
+                if !self.back_off(host).await {
                     return Err(Error::Failed(error));
                 }
-                let removed = address::remove(&settings.service);
-                stopped = removed.and(cleanup::run_standby_hook(&settings.service, children, None).await);
+                let removed = address::remove(service);
+                stopped = removed.and(cleanup::run_standby_hook(service, children, None).await);
             }
-            if is_failure && !self.back_off().await {
+            if is_failure && !self.back_off(host).await {
                 return Ok(0);
             }
         }
     }
 
     /// Starts a watchdog, waits for the role, holds it, and gives it up.
-    async fn attempt(&mut self) -> Result<Attempt, Error> {
+    async fn attempt(&mut self, host: &mut Host) -> Result<Attempt, Error> {
         let (settings, children) = (self.context.settings, self.context.children);
         let started = tokio::select! {
             started = WatchdogHandle::start(&settings.service, children, &self.locks) => started,
-            never = self.election.decline_grants() => match never {},
+            never = self.context.election.decline_grants() => match never {},
         };
         let mut watchdog = match started {
             Ok(watchdog) => watchdog,
             Err(error) => return Ok(Attempt::WatchdogFailed(error.to_string())),
         };
-        let anchor = Anchor::now();
-        let checker = Checker::for_standby(settings, children);
-        let granted = tokio::select! {
-            biased;
-            () = self.context.signals.terminated() => Err(Attempt::Terminated),
-            _ = watchdog.channel.receive::<Report>() => Err(Attempt::WatchdogFailed("it died".to_owned())),
-            granted = self.election.wait_for_grant(checker) => Ok(granted?),
-        };
-        let attempt = match granted {
-            Ok((grant, states)) => {
-                let outcome = holder::hold(&mut self.context, &mut watchdog, anchor, grant, states).await;
-                if outcome.stopped.is_ok() {
-                    self.election.release(grant.token);
-                    tracing::info!(token = grant.token, "released the role");
-                } else {
-                    self.election.abandon();
-                }
+        if let Some(error) = watchdog
+            .cgroup_error
+            .as_ref()
+            .filter(|_| !self.has_warned_of_cgroup)
+        {
+            self.has_warned_of_cgroup = true;
+            tracing::warn!(
+                "the program gets no cgroup ({error}), so a process that leaves its process group survives if the supervisor \
+                 and the watchdog are both killed"
+            );
+        }
+        let attempt = match self.stand_by(host, &mut watchdog).await? {
+            Ok(tenure) => {
+                let token = tenure.grant.token;
+                let outcome = holder::hold(&mut self.context, host, &mut watchdog, tenure).await;
+                self.give_up(host, token, &outcome).await;
                 Attempt::Held(outcome)
             }
             Err(attempt) => attempt,
         };
         tokio::select! {
             () = watchdog.close() => Ok(attempt),
-            never = self.election.decline_grants() => match never {},
+            never = self.context.election.decline_grants() => match never {},
         }
     }
 
-    /// Stays out of the election for the next delay. Returns false if a signal asks the supervisor to exit.
-    async fn back_off(&mut self) -> bool {
-        let delay = self.backoff.next_delay();
+    /// Campaigns whenever the host is healthy, until the role is granted or the attempt ends otherwise.
+    async fn stand_by(
+        &mut self,
+        host: &mut Host,
+        watchdog: &mut WatchdogHandle,
+    ) -> Result<Result<Tenure, Attempt>, Error> {
+        let anchor = Anchor::now();
+        host.poll_network(None);
+        loop {
+            let is_eligible = host.is_eligible();
+            if is_eligible {
+                host.notify(State::Standby, None);
+            } else if host.fault().is_some() {
+                host.notify(State::Fault, None);
+            }
+            let demoted_until = self.update_rank(host);
+            tokio::select! {
+                biased;
+                event = host.next_event(None) => if let Event::Terminate(_) = event {
+                    return Ok(Err(Attempt::Terminated));
+                },
+                _ = watchdog.channel.receive::<Report>() => return Ok(Err(Attempt::WatchdogFailed("it died".to_owned()))),
+                granted = self.context.election.wait_for_grant(is_eligible) => {
+                    let (grant, states) = granted?;
+                    let preempt_after = host.settings.preempt_after.filter(|_| !self.was_transferred);
+                    let start_period_max = self.backoff.start_period_max(preempt_after);
+                    return Ok(Ok(Tenure { grant, states, anchor, start_period_max }));
+                }
+                () = sleep_until(demoted_until.unwrap_or_else(Instant::now)), if demoted_until.is_some() => {}
+            }
+        }
+    }
+
+    /// Sets the rank of a standby. Returns until when it is demoted, if it is.
+    fn update_rank(&mut self, host: &Host) -> Option<Instant> {
+        let preempt_after = host.settings.preempt_after;
+        let demoted_until = self.backoff.demoted_until(preempt_after);
+        self.context.election.set_rank(Rank {
+            priority: demoted_until.map_or(host.priority(), |_| 0),
+            preempt_after: preempt_after
+                .filter(|_| !self.was_transferred)
+                .map(|delay| self.backoff.preempt_delay(delay)),
+        });
+        demoted_until
+    }
+
+    /// Ends the grant after the service has stopped, or has failed to.
+    async fn give_up(&mut self, host: &Host, token: u64, outcome: &Outcome) {
+        self.was_transferred = outcome.cause == Cause::Requested
+            && !outcome.is_terminated
+            && host.settings.preempt_after.is_some()
+            && self.context.election.is_transfer(outcome.priority_min).await;
+        if self.was_transferred {
+            tracing::info!(
+                "after this transfer, the candidate does not preempt until it holds the role again or restarts"
+            );
+            self.update_rank(host);
+        }
+        if outcome.stopped.is_ok() {
+            self.context.election.release(token);
+            tracing::info!(token, "released the role");
+        } else {
+            self.context.election.abandon();
+        }
+    }
+
+    /// Stays out of the election for the next delay. Returns false if the supervisor is to end.
+    async fn back_off(&mut self, host: &mut Host) -> bool {
+        let delay = self.backoff.next_delay(host.settings.backoff_max);
+        let end = Instant::now() + delay;
         tracing::info!(?delay, "backing off");
-        tokio::select! {
-            biased;
-            () = self.context.signals.terminated() => false,
-            () = sleep(delay) => true,
-            never = self.election.decline_grants() => match never {},
+        host.notify(State::Fault, None);
+        loop {
+            tokio::select! {
+                biased;
+                event = host.next_event(None) => if let Event::Terminate(_) = event {
+                    return false;
+                },
+                () = sleep_until(end) => return true,
+                never = self.context.election.decline_grants() => match never {},
+            }
         }
     }
 }
@@ -193,7 +313,7 @@ fn exit(outcome: &Outcome, restart: Restart) -> Option<Result<u8, Error>> {
         _ if outcome.is_terminated => Ok(outcome.program.map_or(0, Status::code)),
         (Cause::Exited(Status::SUCCESS), Restart::OnFailure) => Ok(0),
         (Cause::Exited(status), Restart::Never) => Ok(status.code()),
-        (Cause::Failed(error), Restart::Never) => Err(error.clone()),
+        (Cause::Failed(error) | Cause::Unhealthy(error), Restart::Never) => Err(error.clone()),
         _ => return None,
     };
     Some(outcome.stopped.clone().and(code).map_err(Error::Failed))

@@ -2,8 +2,7 @@
 //! the supervisor. It does not log while the service runs, because a write to standard error can block.
 
 use std::env;
-use std::ffi::CString;
-use std::io::{self, PipeWriter};
+use std::io;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -13,11 +12,12 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{self, SignalKind};
 
 use super::announce::Announcer;
+use super::cgroup::Cgroup;
 use super::channel::{Cause, Channel, Order, Report, WATCHDOG_NAME};
 use super::clock::{BootTime, Timer};
-use super::process::{self, Children, Group, Status};
+use super::process::{self, Children, Group, Lifeline, Status};
 use super::signals::Signals;
-use super::{address, cleanup, command};
+use super::{address, cleanup, command, title};
 use crate::settings::Service;
 
 /// An announcement can be lost, so it is repeated at intervals that double from the first to the second of these.
@@ -40,7 +40,7 @@ pub fn run_if_watchdog() -> Option<ExitCode> {
 }
 
 fn run() -> io::Result<()> {
-    set_process_name()?;
+    title::set_name(WATCHDOG_NAME)?;
     // The channel, and then the locks, which stay open until the end.
     let mut inherited = inherited_fds()?.into_iter();
     let socket = inherited
@@ -51,18 +51,16 @@ fn run() -> io::Result<()> {
         // A service manager may signal every process of the unit.
         Signals::install()?;
         match Watchdog::wait_for_start(Channel::new(socket.into())?).await? {
-            Some(watchdog) => watchdog.run().await,
+            Some(watchdog) => {
+                let children = watchdog.children.clone();
+                tokio::select! {
+                    ended = watchdog.run() => ended,
+                    never = children.reap() => match never {},
+                }
+            }
             None => Ok(()),
         }
     })
-}
-
-#[allow(unsafe_code, reason = "the standard library cannot rename the main thread")]
-fn set_process_name() -> io::Result<()> {
-    let name = CString::new(WATCHDOG_NAME)?;
-    // Safety: the string is terminated and outlives the call.
-    unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
-    Ok(())
 }
 
 #[allow(unsafe_code, reason = "inherited descriptors arrive as numbers")]
@@ -88,7 +86,8 @@ struct Watchdog {
     /// The active hook while it runs, and then the program.
     group: Option<Group>,
     /// Set once the program runs. Closing it kills the program's group.
-    lifeline: Option<PipeWriter>,
+    lifeline: Option<Lifeline>,
+    cgroup: Option<Cgroup>,
     /// While the addresses are assigned: the time of the next announcement, and the interval before it.
     announcement: Option<(BootTime, Duration)>,
     /// The first reason to stop that [`Self::step`] found.
@@ -107,7 +106,16 @@ impl Watchdog {
         let child_exits = unix::signal(SignalKind::child())?;
         let timer = Timer::new()?;
         let announcer = Announcer::open(&service).map_err(io::Error::other)?;
-        channel.send(&Report::Ready);
+        let cgroup = (!service.program.is_empty()).then(|| Cgroup::create(&children));
+        let (mut cgroup, cgroup_error) = match cgroup.transpose() {
+            Ok(cgroup) => (cgroup, None),
+            Err(error) => (None, Some(error.to_string())),
+        };
+        // Entering takes many milliseconds, so it is done before the grant. What a hook starts must stay outside.
+        if let (Some(cgroup), Some(_)) = (&mut cgroup, &service.on_active) {
+            cgroup.leave()?;
+        }
+        channel.send(&Report::Ready { cgroup_error });
         let Some(Order::Start { token, deadline }) = channel.receive::<Order>().await else {
             return Ok(None);
         };
@@ -122,6 +130,7 @@ impl Watchdog {
             deadline,
             group: None,
             lifeline: None,
+            cgroup,
             announcement: None,
             cause: None,
             stop_signal: Signal::TERM,
@@ -145,6 +154,9 @@ impl Watchdog {
             let _ = self.children.spare_existing();
         } else if !matches!(cause, Cause::Exited(_)) {
             self.stop_gracefully().await;
+        }
+        if let Some(cgroup) = &mut self.cgroup {
+            cgroup.kill();
         }
         let fenced = cleanup::fence(&self.service, &self.children);
         self.channel.send(&Report::Fenced);
@@ -203,8 +215,14 @@ impl Watchdog {
         }
         if let Some(mut program) = command::program(&self.service, self.token) {
             let lifeline = process::kill_group_on_close(&mut program).map_err(failed("create a pipe"))?;
+            if let Some(cgroup) = &mut self.cgroup {
+                cgroup.enter().map_err(failed("enter the program's cgroup"))?;
+            }
             self.spawn(program, "start the program")?;
             self.lifeline = Some(lifeline);
+            if let Some(cgroup) = &mut self.cgroup {
+                cgroup.leave().map_err(failed("leave the program's cgroup"))?;
+            }
         }
         Ok(())
     }
@@ -273,10 +291,7 @@ impl Watchdog {
         tokio::select! {
             biased;
             order = self.channel.receive::<Order>(), if !self.is_orphaned => self.obey(order),
-            _ = self.child_exits.recv() => {
-                // Reaps orphans. A stop lists them again, and reports an error.
-                let _ = self.children.running();
-            }
+            _ = self.child_exits.recv() => {}
             () = self.timer.sleep_until(wake) => {}
         }
         if self.stop_time().has_passed() {
@@ -292,17 +307,37 @@ impl Watchdog {
         }
     }
 
+    /// Extends the lifetime of the addresses, and restores any that another program has removed.
+    fn renew_addresses(&mut self) -> Result<(), String> {
+        // Without an announcement, the addresses were never added or the stop is overdue.
+        let was_assigned = self.announcement.is_some();
+        let missing = address::add(&self.service, self.deadline.remaining())?;
+        match missing.filter(|_| was_assigned) {
+            // The kernel removed the routes and rules that depend on the address, and only the hook can restore them.
+            Some(vip) if self.service.on_active.is_some() => {
+                return Err(format!(
+                    "another program removed {vip} from {}",
+                    self.service.interface
+                ));
+            }
+            Some(_) => self.announcement = Some((BootTime::now(), ANNOUNCE_INTERVAL_MIN)),
+            None => {}
+        }
+        Ok(())
+    }
+
     fn obey(&mut self, order: Option<Order>) {
         match order {
             Some(Order::Extend { deadline }) => {
                 self.deadline = self.deadline.max(deadline);
                 self.channel.send(&Report::Extended { deadline });
                 if !self.kill_time().has_passed()
-                    && let Err(error) = address::add(&self.service, self.deadline.remaining())
+                    && let Err(error) = self.renew_addresses()
                 {
                     self.cause.get_or_insert(Cause::Failed(error));
                 }
             }
+            Some(Order::Reset { deadline }) => self.deadline = deadline,
             Some(Order::Forward { signal }) => {
                 if let (Some(program), Some(signal)) = (self.program(), Signal::from_named_raw(signal)) {
                     program.signal_leader(signal);

@@ -21,6 +21,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct WatchdogHandle {
     pub(super) channel: Channel,
+    /// Why the program will have no cgroup.
+    pub(super) cgroup_error: Option<String>,
     process: Group,
 }
 
@@ -36,7 +38,8 @@ impl WatchdogHandle {
             watchdog.channel.send_large(service).await.ok()?;
             watchdog.channel.receive::<Report>().await
         };
-        if let Ok(Some(Report::Ready)) = timeout(RESPONSE_TIMEOUT, handshake).await {
+        if let Ok(Some(Report::Ready { cgroup_error })) = timeout(RESPONSE_TIMEOUT, handshake).await {
+            watchdog.cgroup_error = cgroup_error;
             return Ok(watchdog);
         }
         watchdog.kill();
@@ -54,7 +57,11 @@ impl WatchdogHandle {
         own_session(&mut command, fds);
         children.spare_existing()?;
         let process = children.spawn(&mut command)?;
-        Ok(Self { channel, process })
+        Ok(Self {
+            channel,
+            cgroup_error: None,
+            process,
+        })
     }
 
     pub(super) fn kill(&self) {

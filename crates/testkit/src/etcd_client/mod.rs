@@ -1,17 +1,17 @@
-//! What programs see that talk to etcd with the crate `etcd-client`: one story for each service, told call by call.
+//! Records the responses that the `etcd-client` crate gets, with one fixed scenario for each etcd service.
 //!
-//! Promises: the same calls in the same order, whatever the server is, so that two servers can be compared. The calls are built
-//! with the feature `etcd-client` alone, because that crate needs `protoc`. Left out on purpose: the comparison.
+//! A scenario makes the same calls in the same order on any server, so that the caller can compare two
+//! servers. The scenarios are built only with the `etcd-client` feature, because that crate needs `protoc`.
 
 #[cfg(feature = "etcd-client")]
 mod keeper;
 #[cfg(feature = "etcd-client")]
 mod teller;
 
-/// Whether the calls are built.
+/// Whether the `etcd-client` feature is enabled.
 pub const IS_BUILT: bool = cfg!(feature = "etcd-client");
 
-/// What is told.
+/// The scenario to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// Keys.
@@ -28,10 +28,10 @@ pub enum Part {
     Auth,
 }
 
-/// Calls and what they were answered, in the words of their `Debug`; an error is its code and its text.
+/// A transcript of calls and their `Debug`-formatted responses. A gRPC error appears as its code and message.
 pub type Story = Vec<(String, String)>;
 
-/// Tells one part on a server that is empty.
+/// Runs one scenario against an empty server, and returns the transcript.
 ///
 /// # Errors
 /// When there is no connection, or the calls are not built.
@@ -45,7 +45,7 @@ pub async fn tell(part: Part, endpoints: &[String]) -> Result<Story, String> {
     ))
 }
 
-/// Keeps a lease for as long as it is let, over every loss of the connection: a program that lives. Gives why the lease was lost.
+/// Keeps a lease alive, reconnecting whenever necessary. Returns only if the lease is lost, with the reason.
 pub async fn keep(endpoint: &str, lease: i64) -> String {
     #[cfg(feature = "etcd-client")]
     return keeper::keep(endpoint, lease).await;

@@ -1,4 +1,4 @@
-//! The calls themselves.
+//! The scenarios, and the recorder of their transcripts.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -12,73 +12,73 @@ use etcd_client::{
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-/// Nothing here takes this long; a call that hangs should say so.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// No call should take this long. One that hangs is recorded as unanswered.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 use super::{Part, Story};
 
 pub(super) async fn tell(part: Part, endpoints: &[String]) -> Result<Story, String> {
-    let connecting = timeout(PATIENCE, Client::connect(endpoints, None)).await;
+    let connecting = timeout(CALL_TIMEOUT, Client::connect(endpoints, None)).await;
     let client = match connecting {
         Ok(Ok(client)) => client,
         Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err(format!("no connection within {} s", PATIENCE.as_secs())),
+        Err(_) => return Err(format!("no connection within {} s", CALL_TIMEOUT.as_secs())),
     };
-    let mut teller = Teller {
+    let mut recorder = Recorder {
         client,
         story: Story::new(),
     };
     match part {
-        Part::Kv => teller.keys().await,
-        Part::Lease => teller.leases().await,
-        Part::Watch => teller.watches().await,
-        Part::Cluster => teller.members().await,
-        Part::Lock => teller.locks().await,
-        Part::Auth => teller.users().await,
+        Part::Kv => recorder.keys().await,
+        Part::Lease => recorder.leases().await,
+        Part::Watch => recorder.watches().await,
+        Part::Cluster => recorder.members().await,
+        Part::Lock => recorder.locks().await,
+        Part::Auth => recorder.users().await,
     }
-    Ok(teller.story)
+    Ok(recorder.story)
 }
 
-struct Teller {
+struct Recorder {
     client: Client,
     story: Story,
 }
 
-/// What a call came to, unless it hung.
-type Answer<T> = Result<Result<T, Error>, Elapsed>;
+/// The result of a call, or a timeout.
+type CallResult<T> = Result<Result<T, Error>, Elapsed>;
 
-/// Makes a call and notes it under its own text.
+/// Makes a call and records the result under the call's source text.
 macro_rules! call {
-    ($teller:ident, $($call:tt)+) => {{
-        let answer = timeout(PATIENCE, $teller.client.$($call)+).await;
-        $teller.note(stringify!($($call)+), &answer)
+    ($recorder:ident, $($call:tt)+) => {{
+        let response = timeout(CALL_TIMEOUT, $recorder.client.$($call)+).await;
+        $recorder.record(stringify!($($call)+), &response)
     }};
 }
 
-/// Opens a stream and notes that.
+/// Opens a stream and records whether that succeeded.
 macro_rules! open {
-    ($teller:ident, $($call:tt)+) => {{
-        let answer = timeout(PATIENCE, $teller.client.$($call)+).await;
-        let (noted, opened) = match answer {
+    ($recorder:ident, $($call:tt)+) => {{
+        let response = timeout(CALL_TIMEOUT, $recorder.client.$($call)+).await;
+        let (recorded, opened) = match response {
             Ok(Ok(stream)) => (Ok(Ok("a stream")), Some(stream)),
             Ok(Err(error)) => (Ok(Err(error)), None),
             Err(elapsed) => (Err(elapsed), None),
         };
-        $teller.note(stringify!($($call)+), &noted);
+        $recorder.record(stringify!($($call)+), &recorded);
         opened
     }};
 }
 
-impl Teller {
-    fn note<T: Debug>(&mut self, call: &str, answer: &Answer<T>) {
-        let told = match answer {
-            Ok(Ok(answer)) => format!("{answer:?}"),
+impl Recorder {
+    fn record<T: Debug>(&mut self, call: &str, response: &CallResult<T>) {
+        let formatted = match response {
+            Ok(Ok(response)) => format!("{response:?}"),
             Ok(Err(Error::GRpcStatus(status))) => format!("{:?}: {}", status.code(), status.message()),
             Ok(Err(error)) => format!("{error:?}"),
             Err(_) => "no answer".to_owned(),
         };
         let words: Vec<&str> = call.split_whitespace().collect();
-        self.story.push((words.join(" "), told));
+        self.story.push((words.join(" "), formatted));
     }
 
     async fn keys(&mut self) {
@@ -197,11 +197,11 @@ impl Teller {
             lease_time_to_live(404, Some(LeaseTimeToLiveOptions::new().with_keys()))
         );
         call!(self, leases());
-        if let Some((mut keeper, mut answers)) = open!(self, lease_keep_alive(11)) {
-            let renewed = timeout(PATIENCE, keeper.keep_alive()).await;
-            self.note("keep_alive()", &renewed);
-            let answered = timeout(PATIENCE, answers.message()).await;
-            self.note("message()", &answered);
+        if let Some((mut keeper, mut responses)) = open!(self, lease_keep_alive(11)) {
+            let renewed = timeout(CALL_TIMEOUT, keeper.keep_alive()).await;
+            self.record("keep_alive()", &renewed);
+            let response = timeout(CALL_TIMEOUT, responses.message()).await;
+            self.record("message()", &response);
         }
         open!(self, lease_keep_alive(404));
         call!(
@@ -252,33 +252,33 @@ impl Teller {
             self.message(&mut watch, "created").await;
             call!(self, put("q", "1", None));
             self.events(&mut watch, 1).await;
-            let asked = timeout(PATIENCE, watch.request_progress()).await;
-            self.note("request_progress()", &asked);
+            let sent = timeout(CALL_TIMEOUT, watch.request_progress()).await;
+            self.record("request_progress()", &sent);
             self.message(&mut watch, "progress").await;
-            let asked = timeout(PATIENCE, watch.cancel(7)).await;
-            self.note("cancel(7)", &asked);
+            let sent = timeout(CALL_TIMEOUT, watch.cancel(7)).await;
+            self.record("cancel(7)", &sent);
             self.message(&mut watch, "canceled").await;
         }
     }
 
     async fn message(&mut self, watch: &mut WatchStream, what: &str) {
-        let message = timeout(PATIENCE, watch.message()).await;
-        self.note(what, &message);
+        let message = timeout(CALL_TIMEOUT, watch.message()).await;
+        self.record(what, &message);
     }
 
-    /// Notes so many events, however they are packed.
+    /// Records `count` events, regardless of how they are grouped into responses.
     async fn events(&mut self, watch: &mut WatchStream, count: usize) {
         let mut left = count;
         while left > 0 {
-            match timeout(PATIENCE, watch.message()).await {
-                Ok(Ok(Some(answer))) => {
-                    for event in answer.events() {
+            match timeout(CALL_TIMEOUT, watch.message()).await {
+                Ok(Ok(Some(response))) => {
+                    for event in response.events() {
                         self.story.push(("event".to_owned(), format!("{event:?}")));
                     }
-                    left = left.saturating_sub(answer.events().len());
+                    left = left.saturating_sub(response.events().len());
                 }
                 ended => {
-                    self.note("message()", &ended);
+                    self.record("message()", &ended);
                     break;
                 }
             }
@@ -354,13 +354,13 @@ impl Teller {
         let with = |lease| Some(LockOptions::new().with_lease(lease));
         call!(self, lock("l", with(21)));
         call!(self, lock("l", with(21)));
-        // The second one waits for the first.
+        // The second lock request waits for the first lock.
         let mut other = self.client.clone();
-        let waits = tokio::spawn(async move { timeout(PATIENCE, other.lock("l", with(22))).await });
-        while !self.is_there("l/16").await {}
+        let waiter = tokio::spawn(async move { timeout(CALL_TIMEOUT, other.lock("l", with(22))).await });
+        while !self.key_exists("l/16").await {}
         call!(self, unlock("l/15"));
-        if let Ok(locked) = waits.await {
-            self.note("the second lock", &locked);
+        if let Ok(locked) = waiter.await {
+            self.record("the second lock", &locked);
         }
         call!(self, unlock("l/16"));
         call!(self, unlock(""));
@@ -376,12 +376,12 @@ impl Teller {
         let Some(mut observed) = open!(self, observe("e")) else {
             return;
         };
-        let said = timeout(PATIENCE, observed.message()).await;
-        self.note("observed", &said);
+        let response = timeout(CALL_TIMEOUT, observed.message()).await;
+        self.record("observed", &response);
         let by = |key| Some(ProclaimOptions::new().with_leader(key));
         call!(self, proclaim("b", by(key())));
-        let said = timeout(PATIENCE, observed.message()).await;
-        self.note("observed", &said);
+        let response = timeout(CALL_TIMEOUT, observed.message()).await;
+        self.record("observed", &response);
         call!(self, proclaim("c", by(key().with_rev(5))));
         call!(self, resign(Some(ResignOptions::new().with_leader(key()))));
         call!(self, resign(Some(ResignOptions::new().with_leader(key()))));
@@ -389,8 +389,8 @@ impl Teller {
         call!(self, leader("e"));
     }
 
-    async fn is_there(&mut self, key: &str) -> bool {
-        let read = timeout(PATIENCE, self.client.get(key, None)).await;
+    async fn key_exists(&mut self, key: &str) -> bool {
+        let read = timeout(CALL_TIMEOUT, self.client.get(key, None)).await;
         !matches!(read, Ok(Ok(read)) if read.count() == 0)
     }
 

@@ -1,4 +1,4 @@
-//! One client of etcd's API: makes one call after the other and notes what it was told.
+//! An etcd client that makes one call at a time and records each outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,51 +18,51 @@ use super::mix::Mix;
 use crate::record::Span;
 use crate::record::keys::{Call, Told};
 
-/// What a replica is given for an answer.
+/// The gRPC deadline of a call.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// When its own deadline did not wake it, it hangs.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Turns after which what was before the load is compacted.
-const TURNS_BEFORE_COMPACTION: usize = 100;
+/// A local timeout for calls that hang past their gRPC deadline.
+const HANG_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of calls after which the revisions from before the workload are compacted.
+const CALLS_BEFORE_COMPACTION: usize = 100;
 
-/// See the module.
+/// One client task of the workload.
 pub(super) struct Actor {
     pub(super) link: Link,
     pub(super) mix: Mix,
     pub(super) began: Instant,
     pub(super) pause: Duration,
-    /// The revision up to which this one compacts.
+    /// The revision to compact to, if this client compacts.
     pub(super) compact: Option<i64>,
-    /// Counts answered calls.
+    /// Counts successful calls.
     pub(super) answered: Arc<AtomicU64>,
 }
 
 impl Actor {
-    /// Works until `stop`. The call under way is brought to its end.
+    /// Makes calls until `stop` is cancelled. A call in flight is completed first.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Vec<Call> {
         let mut calls = Vec::new();
-        let mut turn = 0;
+        let mut iteration = 0;
         while !stop.is_cancelled() {
             let Some(channel) = self.link.channel().await else {
                 continue;
             };
             let mut client = KvClient::new(channel);
-            if let Some(revision) = self.compact.take_if(|_| turn == TURNS_BEFORE_COMPACTION) {
+            if let Some(revision) = self.compact.take_if(|_| iteration == CALLS_BEFORE_COMPACTION) {
                 let request = CompactionRequest {
                     revision,
                     physical: false,
                 };
-                // Whether it is done makes no difference to what is judged.
-                let _ = timeout(PATIENCE, client.compact(request)).await;
+                // The outcome of the compaction does not affect the checks.
+                let _ = timeout(HANG_TIMEOUT, client.compact(request)).await;
             }
-            turn += 1;
+            iteration += 1;
             let call = call(client, self.mix.next(), self.began).await;
             match &call.told {
                 Told::Answered(response) => {
                     self.mix.learn(response);
                     self.answered.fetch_add(1, Ordering::Relaxed);
                 }
-                Told::NotExecuted(_) | Told::Unknown(_) | Told::Refused(_) => self.link.lose(),
+                Told::NotExecuted(_) | Told::Unknown(_) | Told::Refused(_) => self.link.switch_replica(),
             }
             let is_lost_read = matches!(call.request, Request::RequestRange(_))
                 && matches!(call.told, Told::Unknown(_) | Told::NotExecuted(_));
@@ -78,14 +78,14 @@ impl Actor {
     }
 }
 
-/// Makes one call.
+/// Makes one call and records its outcome and timing.
 pub(super) async fn call(client: KvClient<Channel>, request: Request, began: Instant) -> Call {
     let now_ns = || u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
     let called_ns = now_ns();
-    let answer = timeout(PATIENCE, ask(client, request.clone())).await;
-    let told = match answer {
+    let result = timeout(HANG_TIMEOUT, send(client, request.clone())).await;
+    let told = match result {
         Ok(Ok(response)) => Told::Answered(response),
-        Ok(Err(status)) => told(&status),
+        Ok(Err(status)) => classify(&status),
         Err(_) => Told::Unknown("no answer".to_owned()),
     };
     let span = Span {
@@ -95,7 +95,7 @@ pub(super) async fn call(client: KvClient<Channel>, request: Request, began: Ins
     Call { request, span, told }
 }
 
-async fn ask(mut client: KvClient<Channel>, request: Request) -> Result<Response, Status> {
+async fn send(mut client: KvClient<Channel>, request: Request) -> Result<Response, Status> {
     fn with_deadline<T>(message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         request.set_timeout(DEADLINE);
@@ -117,11 +117,11 @@ async fn ask(mut client: KvClient<Channel>, request: Request) -> Result<Response
     })
 }
 
-/// What an error says about the call. etcd's texts are part of its interface.
-fn told(status: &Status) -> Told {
+/// Classifies an error. Matching on messages is safe because they are part of etcd's API.
+fn classify(status: &Status) -> Told {
     const NOT_EXECUTED: [&str; 2] = ["etcdserver: no leader", "etcdserver: too many requests"];
-    let words = format!("{:?}: {}", status.code(), status.message());
-    let is_refusal = matches!(
+    let message = format!("{:?}: {}", status.code(), status.message());
+    let is_rejection = matches!(
         status.code(),
         Code::InvalidArgument
             | Code::NotFound
@@ -133,11 +133,11 @@ fn told(status: &Status) -> Told {
             | Code::Unimplemented
     );
     if NOT_EXECUTED.contains(&status.message()) {
-        Told::NotExecuted(words)
-    } else if is_refusal {
-        Told::Refused(words)
+        Told::NotExecuted(message)
+    } else if is_rejection {
+        Told::Refused(message)
     } else {
-        Told::Unknown(words)
+        Told::Unknown(message)
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_certain_is_told_as_certain() {
+    fn ambiguous_errors_are_classified_as_unknown() {
         let cases = [
             (Status::unavailable("etcdserver: no leader"), "not executed"),
             (Status::unavailable("etcdserver: request timed out"), "unknown"),
@@ -159,7 +159,7 @@ mod tests {
             ),
         ];
         for (status, want) in cases {
-            let got = match told(&status) {
+            let got = match classify(&status) {
                 Told::NotExecuted(_) => "not executed",
                 Told::Unknown(_) => "unknown",
                 Told::Refused(_) => "refused",

@@ -1,8 +1,10 @@
-//! Leases that last as long as they were promised to.
+//! Checks that no lease expires early.
 //!
-//! A lease is granted, a key is bound to it, and the key has to be there for whoever asks until the lease's time is over, counted from
-//! before the call that began it or kept it alive. Promises: a lease that ended earlier by the cluster's own doing is told, in words. Left
-//! out on purpose: that it ends at last. A new leader counts each lease from the beginning, and leaders come often where this is used.
+//! A task grants a lease and attaches a key to it. The key must exist until the TTL has passed, counted from
+//! just before the grant or the last keepalive was sent. A lease that ends earlier is reported.
+//!
+//! Eventual expiry is not checked: a new leader restarts every lease's timer, and leaders change often in
+//! these tests.
 
 use std::time::Duration;
 
@@ -20,21 +22,21 @@ use tonic::{Code, Response, Status};
 use super::EtcdShape;
 use super::link::Link;
 
-/// What a replica is given for an answer.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// One in so many looks keeps the lease alive instead,
-const RENEWS: u32 = 16;
-/// until it was kept so often: then it is left to end.
+/// The timeout of one call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// One in this many checks sends a keepalive instead of reading the key.
+const RENEW_ONE_IN: u32 = 16;
+/// After at most this many keepalives, the lease is left to expire.
 const RENEWALS_MAX: u32 = 3;
 
-/// What became of the leases of a load.
+/// The results of a workload's lease tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
-    /// Leases with a key.
+    /// The number of leases that had a key attached.
     pub held: u64,
-    /// Answers that showed such a key, or kept its lease alive.
+    /// The number of responses that showed such a key or renewed its lease.
     pub seen: u64,
-    /// Those that ended before their time.
+    /// A description of each lease that ended early.
     pub lost: Vec<String>,
 }
 
@@ -46,7 +48,7 @@ impl Leases {
     }
 }
 
-/// See the module.
+/// A task that holds one lease after another.
 pub(super) struct Leaser {
     link: Link,
     keys: String,
@@ -55,12 +57,12 @@ pub(super) struct Leaser {
     leases: Leases,
 }
 
-/// What an answer says of a lease.
-enum Said {
-    /// It lives, for as long from when the call was made if that was told.
-    Lives(Option<Duration>),
+/// What a response reveals about a lease.
+enum LeaseState {
+    /// The lease exists. After a keepalive, it lasts for this TTL from when the request was sent.
+    Alive(Option<Duration>),
     Gone,
-    /// Nothing.
+    /// The call failed, so it reveals nothing.
     Unknown,
 }
 
@@ -68,7 +70,7 @@ impl Leaser {
     pub(super) fn new(link: Link, shape: &EtcdShape, number: usize) -> Self {
         Self {
             link,
-            // Apart from the keys whose history is judged.
+            // Outside the prefix whose history is checked.
             keys: format!("leased/{}/{number}", shape.prefix),
             pause: shape.pause,
             rng: StdRng::seed_from_u64(shape.seed.wrapping_mul(1_000).wrapping_add(number as u64)),
@@ -76,14 +78,14 @@ impl Leaser {
         }
     }
 
-    /// Holds one lease after the other until `stop`.
+    /// Holds one lease after another until `stop` is cancelled.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Leases {
         while !stop.is_cancelled() {
             let ttl = self.rng.random_range(2..=8);
             let began = Instant::now();
             let request = LeaseGrantRequest { ttl, id: 0 };
             let granted = self
-                .ask(|channel| async move { LeaseClient::new(channel).lease_grant(request).await })
+                .send(|channel| async move { LeaseClient::new(channel).lease_grant(request).await })
                 .await;
             if let Some(Ok(lease)) = granted {
                 let ttl = Duration::from_secs(lease.ttl.try_into().unwrap_or(0));
@@ -94,100 +96,100 @@ impl Leaser {
         self.leases
     }
 
-    /// Follows one lease until its time is over, it is gone, or `stop`.
+    /// Checks one lease until its TTL has passed, it is gone, or `stop` is cancelled.
     async fn hold(&mut self, lease: i64, mut until: Instant, stop: &CancellationToken) {
         let key = format!("{}/{lease}", self.keys);
         let mut is_held = false;
         let mut renewals = self.rng.random_range(0..=RENEWALS_MAX);
         while !stop.is_cancelled() && Instant::now() < until {
-            let asked = Instant::now();
-            let (what, said) = match is_held {
+            let sent_at = Instant::now();
+            let (action, state) = match is_held {
                 false => ("bound to a key", self.bind(&key, lease).await),
-                true if renewals > 0 && self.rng.random_ratio(1, RENEWS) => {
+                true if renewals > 0 && self.rng.random_ratio(1, RENEW_ONE_IN) => {
                     renewals -= 1;
                     ("kept alive", self.renew(lease).await)
                 }
-                true => ("looked at", self.look(&key).await),
+                true => ("read", self.read_key(&key).await),
             };
             let now = Instant::now();
-            match said {
-                Said::Lives(ttl) => {
+            match state {
+                LeaseState::Alive(ttl) => {
                     self.leases.held += u64::from(!is_held);
                     self.leases.seen += u64::from(is_held);
                     is_held = true;
-                    until = ttl.map_or(until, |ttl| until.max(asked + ttl));
+                    until = ttl.map_or(until, |ttl| until.max(sent_at + ttl));
                 }
-                Said::Gone if now < until => {
+                LeaseState::Gone if now < until => {
                     let left = until - now;
                     let lost = format!(
-                        "lease {lease} was gone when it was {what}, {left:?} before its time was over"
+                        "lease {lease} was gone when it was {action}, {left:?} before its time was over"
                     );
                     self.leases.lost.push(lost);
                     return;
                 }
-                Said::Gone => return,
-                Said::Unknown => {}
+                LeaseState::Gone => return,
+                LeaseState::Unknown => {}
             }
             sleep(self.pause).await;
         }
     }
 
-    async fn bind(&mut self, key: &str, lease: i64) -> Said {
+    async fn bind(&mut self, key: &str, lease: i64) -> LeaseState {
         let put = PutRequest {
             key: key.to_owned().into(),
             lease,
             ..Default::default()
         };
-        let answer = self.ask(|channel| async move { KvClient::new(channel).put(put).await });
-        match answer.await {
-            Some(Ok(_)) => Said::Lives(None),
-            Some(Err(status)) if status.code() == Code::NotFound => Said::Gone,
-            Some(Err(_)) | None => Said::Unknown,
+        let response = self.send(|channel| async move { KvClient::new(channel).put(put).await });
+        match response.await {
+            Some(Ok(_)) => LeaseState::Alive(None),
+            Some(Err(status)) if status.code() == Code::NotFound => LeaseState::Gone,
+            Some(Err(_)) | None => LeaseState::Unknown,
         }
     }
 
-    async fn look(&mut self, key: &str) -> Said {
+    async fn read_key(&mut self, key: &str) -> LeaseState {
         let range = RangeRequest {
             key: key.to_owned().into(),
             ..Default::default()
         };
-        let answer = self.ask(|channel| async move { KvClient::new(channel).range(range).await });
-        match answer.await {
-            Some(Ok(answer)) if answer.kvs.is_empty() => Said::Gone,
-            Some(Ok(_)) => Said::Lives(None),
-            Some(Err(_)) | None => Said::Unknown,
+        let response = self.send(|channel| async move { KvClient::new(channel).range(range).await });
+        match response.await {
+            Some(Ok(response)) if response.kvs.is_empty() => LeaseState::Gone,
+            Some(Ok(_)) => LeaseState::Alive(None),
+            Some(Err(_)) | None => LeaseState::Unknown,
         }
     }
 
-    async fn renew(&mut self, id: i64) -> Said {
-        let answer = self.ask(|channel| async move {
-            // The stream stays open until there is an answer.
+    async fn renew(&mut self, id: i64) -> LeaseState {
+        let response = self.send(|channel| async move {
+            // Keep the request stream open until the response arrives.
             let requests = stream::iter([LeaseKeepAliveRequest { id }]).chain(stream::pending());
-            let answers = LeaseClient::new(channel).lease_keep_alive(requests).await?;
-            let answer = answers.into_inner().message().await?;
+            let responses = LeaseClient::new(channel).lease_keep_alive(requests).await?;
+            let response = responses.into_inner().message().await?;
             Ok(Response::new(
-                answer.ok_or_else(|| Status::unavailable("the stream ended"))?,
+                response.ok_or_else(|| Status::unavailable("the stream ended"))?,
             ))
         });
-        match answer.await {
-            Some(Ok(answer)) => match u64::try_from(answer.ttl) {
-                Ok(ttl) if ttl > 0 => Said::Lives(Some(Duration::from_secs(ttl))),
-                Ok(_) | Err(_) => Said::Gone,
+        match response.await {
+            Some(Ok(response)) => match u64::try_from(response.ttl) {
+                Ok(ttl) if ttl > 0 => LeaseState::Alive(Some(Duration::from_secs(ttl))),
+                Ok(_) | Err(_) => LeaseState::Gone,
             },
-            Some(Err(_)) | None => Said::Unknown,
+            Some(Err(_)) | None => LeaseState::Unknown,
         }
     }
 
-    /// One call at the replica whose turn it is; the next one's comes after a failure.
-    async fn ask<T, F>(&mut self, call: impl FnOnce(Channel) -> F) -> Option<Result<T, Status>>
+    /// Makes one call to the current replica, and switches to the next replica if it fails.
+    async fn send<T, F>(&mut self, call: impl FnOnce(Channel) -> F) -> Option<Result<T, Status>>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let channel = self.link.channel().await?;
-        let answer = timeout(PATIENCE, call(channel)).await.ok();
-        if !matches!(answer, Some(Ok(_))) {
-            self.link.lose();
+        let response = timeout(CALL_TIMEOUT, call(channel)).await.ok();
+        if !matches!(response, Some(Ok(_))) {
+            self.link.switch_replica();
         }
-        answer.map(|answer| answer.map(Response::into_inner))
+        response.map(|response| response.map(Response::into_inner))
     }
 }

@@ -1,7 +1,7 @@
-//! A way to one replica at a time, and to another one after a failure.
+//! A connection to one replica at a time, which moves to the next replica after a failure.
 //!
-//! Promises: who has a channel has had a connection, so that a dead replica is noticed before anything is sent to it. Left out on
-//! purpose: finding the leader; every replica answers.
+//! Channels connect eagerly, so a dead replica is noticed before a request is sent to it. There is no need to
+//! find the leader, because every replica serves requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use std::time::Duration;
 use quorate_host::{Network, channel_endpoint, connect};
 use tonic::transport::Channel;
 
-/// A replica that lives accepts within this time.
-const CONNECT: Duration = Duration::from_secs(1);
-/// Before the next replica is tried.
+/// A live replica accepts a connection within this time.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay before trying the next replica.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The replicas, and the way to them.
+/// The replicas' addresses, and the network that reaches them.
 #[derive(Clone)]
 pub(super) struct Seeds {
     pub(super) addresses: Vec<String>,
     pub(super) network: Arc<dyn Network>,
 }
 
-/// See the module.
+/// A connection that fails over between replicas round-robin.
 pub(super) struct Link {
     seeds: Seeds,
     next: usize,
@@ -29,7 +29,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Begins with the replica of this number.
+    /// Starts with the replica at index `next`, modulo the number of replicas.
     pub(super) fn new(seeds: &Seeds, next: usize) -> Self {
         Self {
             seeds: seeds.clone(),
@@ -38,15 +38,16 @@ impl Link {
         }
     }
 
-    /// The channel that there is, or a new one; `None` when the replica whose turn it is cannot be reached.
+    /// Returns the current channel, connecting if necessary. Returns `None` if the current replica is
+    /// unreachable.
     pub(super) async fn channel(&mut self) -> Option<Channel> {
         if self.channel.is_none() {
             let addresses = &self.seeds.addresses;
-            let endpoint = channel_endpoint(&addresses[self.next % addresses.len()], CONNECT).ok()?;
+            let endpoint = channel_endpoint(&addresses[self.next % addresses.len()], CONNECT_TIMEOUT).ok()?;
             match connect(&endpoint, Arc::clone(&self.seeds.network)).await {
                 Ok(channel) => self.channel = Some(channel),
                 Err(_) => {
-                    self.lose();
+                    self.switch_replica();
                     tokio::time::sleep(PAUSE).await;
                 }
             }
@@ -54,8 +55,8 @@ impl Link {
         self.channel.clone()
     }
 
-    /// Something went wrong there.
-    pub(super) fn lose(&mut self) {
+    /// Drops the connection, so that the next call goes to the next replica.
+    pub(super) fn switch_replica(&mut self) {
         self.channel = None;
         self.next += 1;
     }

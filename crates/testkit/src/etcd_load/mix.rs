@@ -1,7 +1,8 @@
-//! What a client calls next: drawn from a seed, and from what it has seen.
+//! Generates a client's requests from a random seed and the responses it has seen.
 //!
-//! Promises: each value is written by one call alone; each request is valid; registers are touched one at a time, so that
-//! [`crate::judge::linear`] can judge them, and the shared keys by ranges and transactions. Pure.
+//! Every request is valid, and every written value is unique. A request on a register key touches no other
+//! key, so that [`crate::judge::linear`] can check it. Shared keys are also used in ranges and multi-key
+//! transactions. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -18,25 +19,25 @@ use rand::{RngExt, SeedableRng};
 
 use crate::record::keys::header;
 
-/// Keys that are written one at a time.
+/// The number of keys that are accessed one at a time.
 pub(super) const REGISTERS: usize = 8;
-/// Keys that are written together.
+/// The number of keys that are accessed together.
 const SHARED: usize = 12;
 
-/// See the module.
+/// The request generator of one client.
 #[derive(Debug)]
 pub(super) struct Mix {
     prefix: String,
     number: usize,
     written: usize,
     rng: StdRng,
-    /// Keys as they were last seen.
+    /// The last observed state of each key.
     seen: BTreeMap<Bytes, KeyValue>,
     oldest: i64,
     newest: i64,
 }
 
-/// The key of a register.
+/// Returns the key of a register.
 pub(super) fn register(prefix: &str, number: usize) -> Bytes {
     format!("{prefix}/r{number}").into()
 }
@@ -46,7 +47,7 @@ fn shared(prefix: &str, number: usize) -> Bytes {
 }
 
 impl Mix {
-    /// For one client of many; `oldest` is the first revision that may be read.
+    /// Creates the generator for client `number`. `oldest` is the first revision that may be read.
     pub(super) fn new(prefix: &str, number: usize, seed: u64, oldest: i64) -> Self {
         Self {
             prefix: prefix.to_owned(),
@@ -101,7 +102,8 @@ impl Mix {
         }
     }
 
-    /// A revision that there is, or 0 for the present one: the load may not have made any yet.
+    /// Returns a random existing revision, or 0 (the current one) if none of the workload's has been seen
+    /// yet.
     fn past(&mut self) -> i64 {
         match self.newest >= self.oldest {
             true => self.rng.random_range(self.oldest..=self.newest),
@@ -109,19 +111,19 @@ impl Mix {
         }
     }
 
-    /// Takes note of what an answer shows.
+    /// Records the keys and the revision in a response.
     pub(super) fn learn(&mut self, response: &Response) {
         if let Some(header) = header(response) {
             self.newest = self.newest.max(header.revision);
         }
         match response {
-            Response::ResponseRange(answer) => {
-                let kvs = answer.kvs.iter().map(|kv| (kv.key.clone(), kv.clone()));
+            Response::ResponseRange(inner) => {
+                let kvs = inner.kvs.iter().map(|kv| (kv.key.clone(), kv.clone()));
                 self.seen.extend(kvs);
             }
-            Response::ResponseTxn(answer) => {
-                let answers = answer.responses.iter().filter_map(|op| op.response.as_ref());
-                answers.for_each(|answer| self.learn(answer));
+            Response::ResponseTxn(inner) => {
+                let responses = inner.responses.iter().filter_map(|op| op.response.as_ref());
+                responses.for_each(|inner| self.learn(inner));
             }
             Response::ResponsePut(_) | Response::ResponseDeleteRange(_) => {}
         }
@@ -145,7 +147,7 @@ impl Mix {
         })
     }
 
-    /// Holds when a key is as it was last seen; never seen is not there.
+    /// Returns a comparison that holds if `key` is as last seen, or is absent if it was never seen.
     fn unchanged(&self, key: &Bytes, by_value: bool) -> Compare {
         let seen = self.seen.get(key);
         let (target, given) = match seen {
@@ -161,7 +163,8 @@ impl Mix {
         }
     }
 
-    /// Writes two keys if one of them is unchanged; else writes one, deletes one, or only reads.
+    /// Writes two keys if the first is unchanged. The failure branch randomly puts and deletes, deletes, or
+    /// only reads.
     fn transaction(&mut self, one: usize) -> Request {
         let (key, other) = (
             shared(&self.prefix, one),

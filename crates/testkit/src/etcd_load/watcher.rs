@@ -1,7 +1,7 @@
-//! One watch that goes on, at whichever replica answers, until it was told everything.
+//! A watcher that resumes on another replica after each failure, until it has received every event.
 //!
-//! Promises: it is resumed behind the last revision that it was told completely, never before and never later. It asks how far it is
-//! several times a second, and leaves a replica that says nothing for seconds.
+//! It resumes exactly after the last revision that it received completely. It requests progress several times
+//! a second, and leaves a replica that is silent for a few seconds.
 
 use std::time::Duration;
 
@@ -16,16 +16,16 @@ use tonic::Streaming;
 use super::link::Link;
 use crate::record::keys::Watched;
 
-/// Between two questions.
-const ASK: Duration = Duration::from_millis(300);
-/// Questions without any answer before another replica is tried.
+/// The interval between progress requests.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);
+/// The watcher switches replicas after this many progress requests without any response.
 const UNANSWERED_MAX: u32 = 10;
 
-/// See the module.
+/// One watcher task of the workload.
 pub(super) struct Watcher {
     link: Link,
     request: WatchCreateRequest,
-    /// All before was told.
+    /// The first revision that has not been received.
     next: i64,
     watches: Vec<Watched>,
 }
@@ -40,11 +40,11 @@ impl Watcher {
         }
     }
 
-    /// Watches until it was told everything up to the revision that `until` has in the end.
+    /// Watches until `until` holds a revision and every event up to it has arrived.
     pub(super) async fn run(mut self, until: watch::Receiver<Option<i64>>) -> Vec<Watched> {
         while !self.is_done(&until) {
             self.watch(&until).await;
-            self.link.lose();
+            self.link.switch_replica();
         }
         self.watches
     }
@@ -53,7 +53,7 @@ impl Watcher {
         until.borrow().is_some_and(|until| self.next > until)
     }
 
-    /// One stream, until it ends or was told everything.
+    /// Runs one stream until it ends or every event has arrived.
     async fn watch(&mut self, until: &watch::Receiver<Option<i64>>) {
         let Some(channel) = self.link.channel().await else {
             return;
@@ -62,12 +62,16 @@ impl Watcher {
             start_revision: self.next,
             ..self.request.clone()
         };
-        let (questions, asked) = mpsc::channel(1);
+        let (requests, receiver) = mpsc::channel(1);
         let first = RequestUnion::CreateRequest(request.clone());
-        // The channel has room.
-        let _ = questions.try_send(message(first));
-        let opening = async { WatchClient::new(channel).watch(ReceiverStream::new(asked)).await };
-        let Ok(Ok(stream)) = timeout(ASK * UNANSWERED_MAX, opening).await else {
+        // The channel is empty, so this cannot fail.
+        let _ = requests.try_send(message(first));
+        let opening = async {
+            WatchClient::new(channel)
+                .watch(ReceiverStream::new(receiver))
+                .await
+        };
+        let Ok(Ok(stream)) = timeout(PROGRESS_INTERVAL * UNANSWERED_MAX, opening).await else {
             return;
         };
         let mut watched = Watched {
@@ -75,7 +79,7 @@ impl Watcher {
             responses: Vec::new(),
             complete: false,
         };
-        self.listen(stream.into_inner(), &questions, until, &mut watched)
+        self.listen(stream.into_inner(), &requests, until, &mut watched)
             .await;
         watched.complete = self.is_done(until);
         self.watches.push(watched);
@@ -84,12 +88,12 @@ impl Watcher {
     async fn listen(
         &mut self,
         mut stream: Streaming<WatchResponse>,
-        questions: &mpsc::Sender<WatchRequest>,
+        requests: &mpsc::Sender<WatchRequest>,
         until: &watch::Receiver<Option<i64>>,
         watched: &mut Watched,
     ) {
         let mut unanswered = 0;
-        let mut asking = interval(ASK);
+        let mut ticker = interval(PROGRESS_INTERVAL);
         while !self.is_done(until) && unanswered < UNANSWERED_MAX {
             tokio::select! {
                 response = stream.message() => {
@@ -97,17 +101,17 @@ impl Watcher {
                         return;
                     };
                     unanswered = 0;
-                    let is_over = response.canceled;
-                    self.next = self.next.max(told_up_to(&response) + 1);
+                    let is_canceled = response.canceled;
+                    self.next = self.next.max(complete_revision(&response) + 1);
                     watched.responses.push(response);
-                    if is_over {
+                    if is_canceled {
                         return;
                     }
                 }
-                _ = asking.tick() => {
+                _ = ticker.tick() => {
                     unanswered += 1;
-                    // One that is not sent yet is as good.
-                    let _ = questions.try_send(message(RequestUnion::ProgressRequest(WatchProgressRequest {})));
+                    // If the channel is full, the queued request serves the same purpose.
+                    let _ = requests.try_send(message(RequestUnion::ProgressRequest(WatchProgressRequest {})));
                 }
             }
         }
@@ -120,8 +124,8 @@ fn message(union: RequestUnion) -> WatchRequest {
     }
 }
 
-/// The revision up to which a response completes what a watch was told.
-fn told_up_to(response: &WatchResponse) -> i64 {
+/// Returns the revision up to which the watcher has all events after this response.
+fn complete_revision(response: &WatchResponse) -> i64 {
     match response.events.last().and_then(|event| event.kv.as_ref()) {
         Some(kv) => kv.mod_revision,
         None if response.created || response.canceled => 0,
@@ -137,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_events_and_progress_move_a_watch_on() {
+    fn only_events_and_progress_advance_the_watch() {
         let event = |mod_revision| Event {
             kv: Some(KeyValue {
                 mod_revision,
@@ -162,7 +166,7 @@ mod tests {
             ("events", at(vec![event(4), event(5)], false, false), 5),
         ];
         for (name, response, want) in cases {
-            assert_eq!(told_up_to(&response), want, "{name}");
+            assert_eq!(complete_revision(&response), want, "{name}");
         }
     }
 }

@@ -1,16 +1,16 @@
-//! A number is given out once.
+//! Checks that no number is allocated twice.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::Verdict;
 
-/// Numbers that were given out, as spans that do not touch: their firsts to their ends.
+/// The allocated numbers, as a map from start to end of non-adjacent ranges.
 #[derive(Debug, Clone, Default)]
 pub struct Given(BTreeMap<u64, u64>);
 
 impl Given {
-    /// Notes numbers that somebody got.
+    /// Records an allocated range.
     ///
     /// # Errors
     /// One of them was given out before.
@@ -21,7 +21,7 @@ impl Given {
         let before = self.0.range(..numbers.end).next_back();
         let before = before.map(|(first, end)| *first..*end);
         if let Some(before) = before.as_ref().filter(|before| before.end > numbers.start) {
-            return Err(format!("{numbers:?} were given out after {before:?}"));
+            return Err(format!("{numbers:?} were allocated after {before:?}"));
         }
         let first = match before {
             Some(before) if before.end == numbers.start => before.start,
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_given_once() {
+    fn overlapping_allocations_are_rejected() {
         let cases = [
             ("nothing", vec![], true),
             ("apart", vec![1..3, 5..6], true),

@@ -1,8 +1,9 @@
-//! What only one may hold is held by one who may.
+//! Checks that an exclusive assignment has at most one holder with a live session.
 //!
-//! A worker that is cut off goes on believing that it holds its works while others have them already; what it does then is refused, because
-//! its session is over. So two may believe it at a time, but only one of them with a session that lives. Whether it lives is asked of
-//! a state that knows of the later one's holding: an older state can tell nothing.
+//! A partitioned worker still believes that it holds its assignments after they have moved. The cluster
+//! rejects its requests, because its session has ended. Two workers may therefore both claim an assignment,
+//! but only one of them may have a live session. Only a cluster state that already shows the later holder can
+//! prove a violation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -10,75 +11,76 @@ use std::fmt::Debug;
 /// A session and its epoch.
 pub type Fence = (u64, u64);
 
-/// What a state of the cluster says of a holder.
+/// A worker's status for one assignment, according to a cluster state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// Its session is over, or not opened yet.
+    /// The session has ended, or is not open yet.
     Absent,
-    /// Its session lives, and the work is not its.
+    /// The session is live and does not have the assignment.
     Idle,
-    /// Its session lives, and the work is its.
+    /// The session is live and has the assignment.
     Holds,
 }
 
-/// Who believes to hold what.
+/// Tracks which workers believe that they hold each assignment.
 #[derive(Debug, Clone)]
 pub struct Holders<W> {
     held: BTreeMap<W, BTreeSet<Fence>>,
-    /// Somebody took what another one had: the work, who had it, who took it.
-    doubts: Vec<(W, Fence, Fence)>,
+    /// Unresolved overlaps: the assignment, its earlier holder and its later holder.
+    overlaps: Vec<(W, Fence, Fence)>,
 }
 
 impl<W> Default for Holders<W> {
     fn default() -> Self {
         Self {
             held: BTreeMap::new(),
-            doubts: Vec::new(),
+            overlaps: Vec::new(),
         }
     }
 }
 
 impl<W: Ord + Clone + Debug> Holders<W> {
-    /// Somebody begins to take it; once more, perhaps, because its content has changed.
-    pub fn take(&mut self, work: &W, who: Fence) {
+    /// Records that a worker starts to take an assignment. It may do so again when the assignment's content
+    /// changes.
+    pub fn take(&mut self, work: &W, session: Fence) {
         let holders = self.held.entry(work.clone()).or_default();
-        let others = holders.iter().filter(|holder| **holder != who);
-        self.doubts
-            .extend(others.map(|other| (work.clone(), *other, who)));
-        holders.insert(who);
+        let others = holders.iter().filter(|holder| **holder != session);
+        self.overlaps
+            .extend(others.map(|other| (work.clone(), *other, session)));
+        holders.insert(session);
     }
 
-    /// Somebody has let go of it.
-    pub fn leave(&mut self, work: &W, who: Fence) {
+    /// Records that a worker has released an assignment.
+    pub fn leave(&mut self, work: &W, session: Fence) {
         if let Some(holders) = self.held.get_mut(work) {
-            holders.remove(&who);
+            holders.remove(&session);
         }
     }
 
-    /// Somebody holds nothing any more: its process has ended, or it knows that its session is over.
-    pub fn gone(&mut self, who: Fence) {
+    /// Records that a worker holds nothing any more: its process has ended, or it knows that its session has.
+    pub fn gone(&mut self, session: Fence) {
         for holders in self.held.values_mut() {
-            holders.remove(&who);
+            holders.remove(&session);
         }
     }
 
-    /// Compares what is in doubt with a state; says what must not be, once.
+    /// Checks the unresolved overlaps against a cluster state. Each violation is returned once.
     pub fn judge(&mut self, standing: impl Fn(&W, Fence) -> Standing) -> Vec<String> {
-        let mut wrong = Vec::new();
-        self.doubts.retain(|(work, former, later)| {
+        let mut violations = Vec::new();
+        self.overlaps.retain(|(work, former, later)| {
             if standing(work, *former) == Standing::Absent {
                 return false;
             }
             if standing(work, *later) != Standing::Holds {
-                // The state may be older than the later one's holding.
+                // The state may predate the later holder's assignment.
                 return true;
             }
-            wrong.push(format!(
-                "{work:?} was taken by {later:?} while {former:?} lived and held it"
+            violations.push(format!(
+                "{work:?} was taken by {later:?} while {former:?} held it with a live session"
             ));
             false
         });
-        wrong
+        violations
     }
 }
 
@@ -90,9 +92,9 @@ mod tests {
     const B: Fence = (2, 2);
 
     #[test]
-    fn one_of_two_who_believe_it_has_to_be_dead() {
-        type Story = fn(&mut Holders<u8>);
-        let cases: [(&str, Story, [Standing; 2], bool); 7] = [
+    fn overlapping_holders_cannot_both_have_live_sessions() {
+        type Scenario = fn(&mut Holders<u8>);
+        let cases: [(&str, Scenario, [Standing; 2], bool); 7] = [
             (
                 "one after the other",
                 |h| h.leave(&7, A),
@@ -131,15 +133,19 @@ mod tests {
                 false,
             ),
         ];
-        for (name, story, [former, later], want) in cases {
+        for (name, scenario, [former, later], want) in cases {
             let mut holders = Holders::default();
             holders.take(&7, A);
             holders.take(&7, A);
-            story(&mut holders);
+            scenario(&mut holders);
             holders.take(&7, B);
-            let standing = |_: &u8, who| if who == A { former } else { later };
+            let standing = |_: &u8, session| if session == A { former } else { later };
             assert_eq!(holders.judge(standing).is_empty(), want, "{name}");
-            assert_eq!(holders.judge(standing), Vec::<String>::new(), "{name}: said once");
+            assert_eq!(
+                holders.judge(standing),
+                Vec::<String>::new(),
+                "{name}: reported once"
+            );
         }
     }
 }

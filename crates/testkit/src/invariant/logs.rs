@@ -1,72 +1,74 @@
-//! The replicas' logs agree, and what was committed stays.
+//! Checks Raft's safety properties on the replicas' stored logs (Ongaro and Ousterhout 2014, figure 3).
 //!
-//! Promises: three rules of Raft (Ongaro and Ousterhout 2014, figure 3) are looked up on the disks themselves. *Log matching*: an entry is the
-//! same in every log, and so is the one before it. *State machine safety*: no two entries are committed at one index. *Leader
-//! completeness*: whoever leads has what was committed in the terms before. An entry that was compared once is not read again, so that
-//! looking after every step is cheap. Left out on purpose: who voted for whom; a vote that was given twice shows in two leaders.
+//! - *Log matching*: entries at the same position have the same content and the same predecessor.
+//! - *State machine safety*: at most one entry is committed at each index.
+//! - *Leader completeness*: a leader has every entry that was committed in an earlier term.
+//!
+//! Entries that were already compared are skipped, so checking after every step is cheap. Votes are not
+//! checked, because a double vote shows up as two leaders.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
 
 use quorate_types::{NodeId, Position, Term};
 
-/// One log as its disk holds it.
+/// A summary of one replica's log, as stored on its disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogSeen {
-    /// Whose it is.
+    /// The replica.
     pub node: NodeId,
-    /// The highest term that its vote names.
+    /// The term of the replica's stored vote.
     pub term: Term,
-    /// Its owner was elected in that term.
+    /// Whether the replica was elected leader in that term.
     pub leads: bool,
-    /// How far it knows that entries are committed.
+    /// The last entry that the replica knows to be committed.
     pub committed: Option<Position>,
-    /// The last entry that was removed from its front.
+    /// The last entry that was purged from the front of the log.
     pub purged: Option<Position>,
-    /// Its last entry.
+    /// The last entry.
     pub last: Option<Position>,
 }
 
-/// What an entry says, in short, and the entry before it where a log still had that.
+/// An entry's content digest, and its predecessor if a log still contained that.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    says: u64,
+    digest: u64,
     before: Option<Position>,
 }
 
-/// See the module.
+/// The checker, with everything it has observed of all replicas' logs.
 #[derive(Debug, Clone, Default)]
 pub struct Logs {
     entries: BTreeMap<Position, Entry>,
-    /// By index: what is committed there, and the lowest term in which somebody knew.
+    /// The entry committed at each index, and the lowest term in which a replica knew that it was committed.
     committed: BTreeMap<u64, (Position, Term)>,
-    /// Each log as it was seen last.
+    /// The last observation of each log.
     seen: BTreeMap<NodeId, LogSeen>,
 }
 
 impl Logs {
-    /// Compares a log with all that was seen before; says what must not be. `read` gives the entries that the log holds in `[from, to)`, each
-    /// with a digest of what it says.
+    /// Checks a log against all earlier observations, and returns the violations. `read` returns the log's
+    /// entries in `[from, to)`, each with a digest of its content.
     pub fn see(&mut self, log: LogSeen, read: impl Fn(u64, u64) -> Vec<(Position, u64)>) -> Vec<String> {
         let former = self.seen.insert(log.node, log).unwrap_or_default();
         if former == log {
             return Vec::new();
         }
         let at = |position: Position| read(position.index.0, position.index.0 + 1);
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
 
-        // All before an entry that was compared, and that is still there, was compared with it.
+        // If the last compared entry is still in the log, all entries before it have been compared too.
         let known = former
             .last
             .filter(|last| at(*last).iter().any(|(found, _)| found == last));
         let mut before = known.or(log.purged);
-        for (position, says) in read(before.map_or(0, |before| before.index.0 + 1), u64::MAX) {
-            wrong.extend(self.compare(log.node, position, Entry { says, before }));
+        for (position, digest) in read(before.map_or(0, |before| before.index.0 + 1), u64::MAX) {
+            violations.extend(self.compare(log.node, position, Entry { digest, before }));
             before = Some(position);
         }
 
         if let Some(committed) = log.committed {
-            wrong.extend(self.commit(log, committed));
+            violations.extend(self.commit(log, committed));
         }
         if log.leads && (former.term, former.leads) != (log.term, log.leads) {
             let earlier = self.committed.values().rev().find(|(_, term)| *term < log.term);
@@ -74,26 +76,26 @@ impl Logs {
                 let is_covered = log.purged.is_some_and(|purged| purged.index >= position.index);
                 !is_covered && !at(*position).iter().any(|(found, _)| found == position)
             });
-            wrong.extend(lacks.map(|(position, term)| {
-                let (leader, reign) = (log.node, log.term);
-                format!("node {leader} leads in term {reign} without {position}, which was committed by term {term}")
+            violations.extend(lacks.map(|(position, term)| {
+                let (leader, leader_term) = (log.node, log.term);
+                format!("node {leader} leads in term {leader_term} without {position}, which was committed by term {term}")
             }));
         }
-        wrong
+        violations
     }
 
     fn compare(&mut self, node: NodeId, position: Position, entry: Entry) -> Option<String> {
         let known = self.entries.entry(position).or_insert(entry);
-        let says_another = known.says != entry.says;
-        let follows_another =
+        let content_differs = known.digest != entry.digest;
+        let predecessor_differs =
             matches!((known.before, entry.before), (Some(one), Some(other)) if one != other);
         known.before = known.before.or(entry.before);
-        (says_another || follows_another).then(|| {
+        (content_differs || predecessor_differs).then(|| {
             format!("the logs do not match: entry {position} of node {node} is another one elsewhere")
         })
     }
 
-    /// Takes note of all that is committed with `upto`.
+    /// Records `upto` and all entries before it as committed.
     fn commit(&mut self, log: LogSeen, upto: Position) -> Option<String> {
         let mut next = Some(upto);
         while let Some(position) = next {
@@ -113,7 +115,7 @@ impl Logs {
                     known.get_mut().1 = log.term;
                     before
                 }
-                // All before it is known, too.
+                // All earlier entries are already recorded.
                 Slot::Occupied(_) => None,
             };
         }
@@ -127,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// An entry of this term at this index; the leader of a term is the node of the same number.
+    /// Returns the position for this term and index. In these tests, node `n` leads term `n`.
     fn at(term: u64, index: u64) -> Position {
         Position {
             term: Term(term),
@@ -136,22 +138,22 @@ mod tests {
         }
     }
 
-    /// Node, term, whether it leads, how many of its entries are committed, and its entries: their terms and what they say.
+    /// Node, term, whether it leads, the number of committed entries, and each entry's term and digest.
     type Seen = (u64, u64, bool, usize, &'static [(u64, u64)]);
 
-    fn look(logs: &mut Logs, (node, term, leads, committed, entries): Seen) -> Vec<String> {
+    fn observe(logs: &mut Logs, (node, term, leads, committed, entries): Seen) -> Vec<String> {
         let entries: Vec<(Position, u64)> = (0..)
             .zip(entries)
-            .map(|(index, (term, says))| (at(*term, index), *says))
+            .map(|(index, (term, digest))| (at(*term, index), *digest))
             .collect();
-        let place = |count: usize| count.checked_sub(1).map(|last| entries[last].0);
+        let last_position = |count: usize| count.checked_sub(1).map(|last| entries[last].0);
         let log = LogSeen {
             node: NodeId(node),
             term: Term(term),
             leads,
-            committed: place(committed),
+            committed: last_position(committed),
             purged: None,
-            last: place(entries.len()),
+            last: last_position(entries.len()),
         };
         logs.see(log, |from, to| {
             let wanted = entries
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_raft_promises_of_logs() {
+    fn violations_of_raft_log_properties_are_reported() {
         let cases: &[(&str, &[Seen], Option<&str>)] = &[
             (
                 "one follows the other",
@@ -191,7 +193,7 @@ mod tests {
                 None,
             ),
             (
-                "one entry says two things",
+                "one position has two contents",
                 &[
                     (1, 1, true, 0, &[(1, 7), (1, 8)]),
                     (2, 1, false, 0, &[(1, 7), (1, 9)]),
@@ -199,7 +201,7 @@ mod tests {
                 Some("do not match"),
             ),
             (
-                "what comes before differs",
+                "the predecessors differ",
                 &[
                     (1, 3, false, 0, &[(1, 7), (3, 8)]),
                     (2, 3, false, 0, &[(2, 7), (3, 8)]),
@@ -230,15 +232,19 @@ mod tests {
         ];
         for (name, seen, want) in cases {
             let mut logs = Logs::default();
-            let mut said: Vec<Vec<String>> = seen.iter().map(|seen| look(&mut logs, *seen)).collect();
-            let last = said.pop().unwrap_or_default();
-            assert!(said.concat().is_empty(), "{name}: {said:?}");
+            let mut violations: Vec<Vec<String>> =
+                seen.iter().map(|seen| observe(&mut logs, *seen)).collect();
+            let last = violations.pop().unwrap_or_default();
+            assert!(violations.concat().is_empty(), "{name}: {violations:?}");
             match want {
                 None => assert!(last.is_empty(), "{name}: {last:?}"),
-                Some(want) => assert!(last.iter().any(|said| said.contains(want)), "{name}: {last:?}"),
+                Some(want) => assert!(
+                    last.iter().any(|violations| violations.contains(want)),
+                    "{name}: {last:?}"
+                ),
             }
-            let again = look(&mut logs, seen[seen.len() - 1]);
-            assert!(again.is_empty(), "{name}: said once");
+            let again = observe(&mut logs, seen[seen.len() - 1]);
+            assert!(again.is_empty(), "{name}: reported once");
         }
     }
 }

@@ -1,8 +1,8 @@
-//! What must hold of a cluster at every moment, a small book for each rule.
+//! Invariants of a cluster, each with its own small checker.
 //!
-//! Promises: a book is told what was asked for, answered and shown, in the order in which that happened, and says in words what
-//! must not be. Pure, so that the same books judge a simulation and real processes. Left out on purpose: reads and writes of single
-//! keys, which are judged by revisions ([`crate::judge`]).
+//! The caller feeds a checker requests, responses and observations in the order in which they happened, and
+//! the checker describes any violation. Checkers do no I/O, so they serve both the simulation and tests with
+//! real processes. Reads and writes of keys are checked by [`crate::judge`].
 
 pub mod given;
 pub mod holders;
@@ -11,5 +11,5 @@ pub mod rising;
 pub mod rows;
 pub mod watched;
 
-/// Nothing, or what must not be.
+/// `Ok`, or the description of a violation.
 pub type Verdict = Result<(), String>;

@@ -1,93 +1,93 @@
-//! Rows that a data node reported are counted once, whatever is sent again, and whoever sends it.
+//! Checks that the rows reported by data nodes are counted exactly once, despite retries and stale senders.
 //!
-//! Binlogs are followed by their ids. Compaction puts a new one in the place of others: it counts for those.
+//! Binlogs are tracked by id. A binlog produced by compaction stands for the binlogs that it replaces.
 
 use std::collections::BTreeMap;
 
-/// What is known of a binlog.
+/// The outcome of a binlog's report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    /// It was reported, and perhaps counted.
-    Open,
-    /// It counts.
+enum Outcome {
+    /// The report was sent, and may have been accepted.
+    Unknown,
+    /// The report was accepted.
     Counted,
-    /// Whoever reported it had no right to.
-    Void,
+    /// The report was sent under a stale epoch, and must be rejected.
+    Fenced,
 }
 
 /// The binlogs that were reported.
 #[derive(Debug, Clone, Default)]
 pub struct ReportedRows {
-    binlogs: BTreeMap<u64, (u64, Fate)>,
-    /// What came out of compactions, and what went in.
+    binlogs: BTreeMap<u64, (u64, Outcome)>,
+    /// The inputs of each binlog that a compaction produced.
     merged: BTreeMap<u64, Vec<u64>>,
 }
 
 impl ReportedRows {
-    /// A binlog with so many rows is about to be reported.
+    /// Records that a binlog with `rows` rows is about to be reported.
     pub fn reported(&mut self, binlog: u64, rows: u64) {
-        self.binlogs.entry(binlog).or_insert((rows, Fate::Open));
+        self.binlogs.entry(binlog).or_insert((rows, Outcome::Unknown));
     }
 
-    /// The cluster has taken the report.
+    /// Records that the cluster accepted the report.
     pub fn counted(&mut self, binlog: u64) {
-        if let Some((_, fate)) = self.binlogs.get_mut(&binlog) {
-            *fate = Fate::Counted;
+        if let Some((_, outcome)) = self.binlogs.get_mut(&binlog) {
+            *outcome = Outcome::Counted;
         }
     }
 
-    /// A binlog is about to be reported under an epoch that is over.
+    /// Records that a binlog is about to be reported under a stale epoch.
     pub fn forged(&mut self, binlog: u64) {
-        self.binlogs.insert(binlog, (0, Fate::Void));
+        self.binlogs.insert(binlog, (0, Outcome::Fenced));
     }
 
-    /// A compaction is about to put `binlog` in the place of others.
+    /// Records that a compaction is about to replace `others` with `binlog`.
     pub fn merged(&mut self, binlog: u64, others: Vec<u64>) {
         self.merged.insert(binlog, others);
     }
 
-    /// How many binlogs certainly count.
+    /// Returns the number of binlogs whose reports are known to be accepted.
     #[must_use]
     pub fn count(&self) -> usize {
-        let counts = |(_, fate): &&(u64, Fate)| *fate == Fate::Counted;
+        let counts = |(_, outcome): &&(u64, Outcome)| *outcome == Outcome::Counted;
         self.binlogs.values().filter(counts).count()
     }
 
-    /// Compares with all binlogs that the cluster shows, each with its rows.
+    /// Checks the cluster's complete list of binlog ids and row counts, and returns the violations.
     #[must_use]
-    pub fn judge(&self, shown: &[(u64, u64)]) -> Vec<String> {
-        let mut wrong = Vec::new();
+    pub fn judge(&self, listed: &[(u64, u64)]) -> Vec<String> {
+        let mut violations = Vec::new();
         let mut seen = BTreeMap::<u64, u32>::new();
-        for (binlog, rows) in shown {
-            let mut of = Vec::new();
-            self.origins(*binlog, &mut of);
-            let known = of.iter().filter_map(|origin| self.binlogs.get(origin));
+        for (binlog, rows) in listed {
+            let mut origins = Vec::new();
+            self.origins(*binlog, &mut origins);
+            let known = origins.iter().filter_map(|origin| self.binlogs.get(origin));
             let want: u64 = known.map(|(rows, _)| rows).sum();
             if *rows != want {
-                wrong.push(format!("binlog {binlog} has {rows} rows; {want} were reported"));
+                violations.push(format!("binlog {binlog} has {rows} rows; {want} were reported"));
             }
-            for origin in of {
+            for origin in origins {
                 *seen.entry(origin).or_default() += 1;
             }
         }
-        for (binlog, (_, fate)) in &self.binlogs {
+        for (binlog, (_, outcome)) in &self.binlogs {
             let times = seen.remove(binlog).unwrap_or(0);
-            let what = match (fate, times) {
-                (Fate::Counted, 0) => "was counted, and is lost",
-                (Fate::Void, 1..) => "was reported under an epoch that was over, and counts",
+            let what = match (outcome, times) {
+                (Outcome::Counted, 0) => "was counted, and is lost",
+                (Outcome::Fenced, 1..) => "was reported under an epoch that was over, and counts",
                 (_, 2..) => "counts more than once",
                 _ => continue,
             };
-            wrong.push(format!("binlog {binlog} {what}"));
+            violations.push(format!("binlog {binlog} {what}"));
         }
-        wrong.extend(
+        violations.extend(
             seen.keys()
                 .map(|binlog| format!("binlog {binlog} is there and nobody reported it")),
         );
-        wrong
+        violations
     }
 
-    /// The reported binlogs that `binlog` counts for.
+    /// Collects the reported binlogs that `binlog` stands for.
     fn origins(&self, binlog: u64, found: &mut Vec<u64>) {
         match self.merged.get(&binlog) {
             Some(others) => others.iter().for_each(|other| self.origins(*other, found)),
@@ -138,8 +138,8 @@ mod tests {
                 "binlog 8 is there and nobody reported it",
             ),
         ];
-        for (name, shown, want) in cases {
-            assert_eq!(rows.judge(shown).join("; "), want, "{name}");
+        for (name, listed, want) in cases {
+            assert_eq!(rows.judge(listed).join("; "), want, "{name}");
         }
     }
 }

@@ -1,21 +1,22 @@
-//! Watchers are told every change once and in order.
+//! Checks that watchers receive every change exactly once and in order.
 //!
-//! The truth is the history of the replicas' states, which all must agree on. What a watcher was told is compared when the truth
-//! is known: a message can be there before anybody has looked at the state that it came from.
+//! The reference is the history of the replicas' states, on which all replicas must agree. A message can
+//! arrive before the caller has observed the state that it came from, so it is checked only once the history
+//! covers it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-/// What happened, and what watchers were told; `E` is whatever an event is recognised by.
+/// The history of events, and the messages that watchers received. `E` identifies an event.
 #[derive(Debug, Clone)]
 pub struct Watched<E> {
     happened: BTreeMap<u64, Vec<E>>,
-    told: Vec<Told<E>>,
+    received: Vec<Message<E>>,
 }
 
-/// All that one message said: the events of the revisions in between.
+/// One watch message, which claims to hold all events of the revisions in `(after, upto]`.
 #[derive(Debug, Clone)]
-struct Told<E> {
+struct Message<E> {
     after: u64,
     upto: u64,
     events: Vec<(u64, E)>,
@@ -25,7 +26,7 @@ impl<E> Default for Watched<E> {
     fn default() -> Self {
         Self {
             happened: BTreeMap::new(),
-            told: Vec::new(),
+            received: Vec::new(),
         }
     }
 }
@@ -39,25 +40,25 @@ impl<E: PartialEq + Clone + Debug> Watched<E> {
             .map_or(0, |(revision, _)| *revision)
     }
 
-    /// The events of a revision, of which there may be none.
+    /// Records the events of a revision, which may be none.
     pub fn happened(&mut self, revision: u64, events: Vec<E>) {
         self.happened.insert(revision, events);
     }
 
-    /// A watcher that knew everything up to `after` was told these events, and that they are all up to `upto`.
+    /// Records that a watcher at revision `after` received `events` as all events up to revision `upto`.
     pub fn told(&mut self, after: u64, upto: u64, events: Vec<(u64, E)>) {
-        self.told.push(Told { after, upto, events });
+        self.received.push(Message { after, upto, events });
     }
 
-    /// Compares what can be compared by now; says what must not be, once.
+    /// Checks the messages that the history covers by now. Each violation is returned once.
     pub fn judge(&mut self) -> Vec<String> {
         let known = self.known();
-        let (ready, waiting) = std::mem::take(&mut self.told)
+        let (ready, waiting) = std::mem::take(&mut self.received)
             .into_iter()
-            .partition(|told| told.upto <= known);
-        self.told = waiting;
-        let wrong = |told: Told<E>| {
-            let Told { after, upto, events } = told;
+            .partition(|message| message.upto <= known);
+        self.received = waiting;
+        let check = |message: Message<E>| {
+            let Message { after, upto, events } = message;
             let between = self.happened.range(after.saturating_add(1)..);
             let between = between.take_while(|(revision, _)| **revision <= upto);
             let each = |(revision, events): (&u64, &Vec<E>)| {
@@ -71,7 +72,7 @@ impl<E: PartialEq + Clone + Debug> Watched<E> {
                 )
             })
         };
-        ready.into_iter().filter_map(wrong).collect()
+        ready.into_iter().filter_map(check).collect()
     }
 }
 
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_have_no_gap_and_nothing_twice() {
+    fn messages_with_gaps_or_duplicates_are_reported() {
         let cases = [
             ("everything", 0, 3, vec![(1, 'a'), (2, 'b'), (2, 'c')], true),
             ("from the middle", 1, 2, vec![(2, 'b'), (2, 'c')], true),

@@ -1,15 +1,19 @@
-//! Is there an order in which one register could have done all this?
+//! A linearizability checker for a single register.
 //!
-//! The search of Wing and Gong with what Lowe added: calls are put in their order as late as can be, when one of them returns,
-//! and no situation is looked at twice. Promises: it rests on the answers and their times alone, on no revision and no
-//! history, so it is a second opinion on the judges that do; [`Verdict::Violated`] and [`Verdict::Linearizable`] are certain, and what
-//! would take more than the given steps is [`Verdict::Undecided`], never fine. Pure.
+//! It uses the search of Wing and Gong with Lowe's improvements: a call is linearized as late as possible,
+//! when some call returns, and no configuration is visited twice. It relies only on responses and their
+//! times, so it is independent of the revision-based checkers. [`Verdict::Violated`] and
+//! [`Verdict::Linearizable`] are certain. A search that exceeds its step limit is [`Verdict::Undecided`].
 //!
-//! What keeps it small: the calls that have returned are the same in all situations, so only those under way are kept, one bit
-//! each. A read that can be placed now may as well be. Of two situations that differ only in which lost calls were used up, the one
-//! that used fewer can do all that the other can.
+//! A *lost* call is one whose outcome is unknown. Three things keep the search small:
 //!
-//! Left out on purpose: several registers at once. Linearizability is local: a history is linearizable when each register's is.
+//! - All configurations agree on the calls that have returned, so they track only those in flight, one bit
+//!   each.
+//! - A read is linearized as soon as it is possible.
+//! - If two configurations differ only in the lost calls they have used, one that used a subset subsumes the
+//!   other.
+//!
+//! One register is enough, because a history is linearizable if the history of each register is.
 
 #[cfg(test)]
 mod tests;
@@ -20,93 +24,94 @@ use bytes::Bytes;
 
 use crate::record::{Fate, Record};
 
-/// What stands in a register; `None` is nothing.
+/// A register's value. `None` means that it is empty.
 pub type Value = Option<Bytes>;
 
-/// What a call did to a register, as its answer tells.
+/// What a call did to a register, according to its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// It saw this.
+    /// The call read this value.
     Read(Value),
-    /// It left this, whatever was there.
+    /// The call wrote this value unconditionally.
     Write(Value),
-    /// It found the one and left the other.
+    /// The call found the first value and wrote the second.
     Swap(Value, Value),
 }
 
 /// One call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// What it did.
+    /// What the call did.
     pub action: Action,
-    /// Just before it was made.
+    /// The time just before the call started.
     pub called_ns: u64,
-    /// Just after it was answered; `None` when nobody knows whether it took place: it may, at any time since the call.
+    /// The time just after the call returned. `None` means that the outcome is unknown: the call may take
+    /// effect at any time after it started, or never.
     pub returned_ns: Option<u64>,
 }
 
-/// See the module.
+/// The result of a linearizability check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is such an order.
+    /// A valid order exists.
     Linearizable,
-    /// There is none: up to the return of this operation, nothing explains all answers.
+    /// No order explains the responses up to the return of the operation at this index.
     Violated(usize),
-    /// It would take more steps, or more calls are under way at once than are kept track of.
+    /// The search ran out of steps, or too many calls were in flight at once.
     Undecided,
 }
 
 impl Verdict {
-    /// What to tell people when the operations on `key` have no order.
+    /// Returns a message if the operations on `key` are not linearizable.
     #[must_use]
     pub fn finding(self, key: &str) -> Option<String> {
         match self {
-            Self::Violated(place) => Some(format!(
-                "no order explains what clients saw of {key}, up to its call {place}"
+            Self::Violated(index) => Some(format!(
+                "no order explains what clients saw of {key}, up to its call {index}"
             )),
             Self::Linearizable | Self::Undecided => None,
         }
     }
 }
 
-/// Calls under way at once that are kept track of.
+/// The maximum number of calls in flight that the search can track.
 const SLOTS: u32 = u128::BITS;
 
-/// Judges the operations on one register that is empty at first.
+/// Checks the operations on one register, which is initially empty.
 #[must_use]
 pub fn check(operations: &[Operation], steps_max: usize) -> Verdict {
-    let moves = moves(operations);
+    let transitions = transitions(operations);
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
-    for (place, operation) in operations.iter().enumerate() {
-        if moves[place].is_some() {
-            events.push((operation.called_ns, false, place));
-            events.extend(operation.returned_ns.map(|at| (at, true, place)));
+    for (index, operation) in operations.iter().enumerate() {
+        if transitions[index].is_some() {
+            events.push((operation.called_ns, false, index));
+            events.extend(operation.returned_ns.map(|at| (at, true, index)));
         }
     }
-    // Of what happens in the same moment, the calls come first: they may have been under way together.
+    // At equal times, starts sort before returns, because the calls may have overlapped.
     events.sort_unstable();
     let mut search = Search {
-        moves: [Move::default(); SLOTS as usize],
-        under_way: 0,
+        transitions: [Transition::default(); SLOTS as usize],
+        in_flight: 0,
         lost: 0,
-        situations: Situations::default(),
+        configurations: Configurations::default(),
         steps_left: steps_max,
     };
-    search.situations.add(Situation { state: 0, done: 0 }, 0);
+    search.configurations.add(Configuration { state: 0, done: 0 }, 0);
     let mut slots: HashMap<usize, u32> = HashMap::new();
-    for (_, returned, place) in events {
+    for (_, returned, index) in events {
         if returned {
-            let slot = slots.remove(&place).unwrap_or_default();
-            match search.settle(slot) {
+            let slot = slots.remove(&index).unwrap_or_default();
+            match search.complete(slot) {
                 Some(true) => {}
-                Some(false) => return Verdict::Violated(place),
+                Some(false) => return Verdict::Violated(index),
                 None => return Verdict::Undecided,
             }
         } else {
-            let lost = operations[place].returned_ns.is_none();
-            let slot = moves[place].and_then(|one| search.begin(one, lost));
+            let lost = operations[index].returned_ns.is_none();
+            let slot = transitions[index].and_then(|transition| search.begin(transition, lost));
             match slot {
-                Some(slot) => slots.insert(place, slot),
+                Some(slot) => slots.insert(index, slot),
                 None => return Verdict::Undecided,
             };
         }
@@ -114,63 +119,64 @@ pub fn check(operations: &[Operation], steps_max: usize) -> Verdict {
     Verdict::Linearizable
 }
 
-/// What a call needs to find, if that matters, and what it leaves, if it changes anything. Values are numbers here.
+/// The value that a call requires and the value that it writes, each if any. Values are mapped to numbers.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-struct Move {
-    finds: Option<u32>,
-    leaves: Option<u32>,
+struct Transition {
+    requires: Option<u32>,
+    writes: Option<u32>,
 }
 
-/// The operations as moves; `None` for those that need not be placed: a lost call that wrote what nobody ever found.
-fn moves(operations: &[Operation]) -> Vec<Option<Move>> {
+/// Converts operations to transitions. A lost write whose value no call observed can be ignored, and is
+/// `None`.
+fn transitions(operations: &[Operation]) -> Vec<Option<Transition>> {
     let mut numbers: BTreeMap<&Value, u32> = BTreeMap::from([(&None, 0)]);
     let mut number = |value| {
         let next = u32::try_from(numbers.len()).unwrap_or(u32::MAX);
         *numbers.entry(value).or_insert(next)
     };
-    let all: Vec<Move> = operations
+    let all: Vec<Transition> = operations
         .iter()
         .map(|operation| match &operation.action {
-            Action::Read(value) => Move {
-                finds: Some(number(value)),
-                leaves: None,
+            Action::Read(value) => Transition {
+                requires: Some(number(value)),
+                writes: None,
             },
-            Action::Write(value) => Move {
-                finds: None,
-                leaves: Some(number(value)),
+            Action::Write(value) => Transition {
+                requires: None,
+                writes: Some(number(value)),
             },
-            Action::Swap(from, to) => Move {
-                finds: Some(number(from)),
-                leaves: Some(number(to)),
+            Action::Swap(from, to) => Transition {
+                requires: Some(number(from)),
+                writes: Some(number(to)),
             },
         })
         .collect();
-    let found: BTreeSet<u32> = all.iter().filter_map(|one| one.finds).collect();
-    let matters = |(one, operation): (Move, &Operation)| {
-        let is_found = one.leaves.is_some_and(|value| found.contains(&value));
-        (operation.returned_ns.is_some() || is_found).then_some(one)
+    let found: BTreeSet<u32> = all.iter().filter_map(|transition| transition.requires).collect();
+    let matters = |(transition, operation): (Transition, &Operation)| {
+        let is_found = transition.writes.is_some_and(|value| found.contains(&value));
+        (operation.returned_ns.is_some() || is_found).then_some(transition)
     };
     all.into_iter().zip(operations).map(matters).collect()
 }
 
-/// How things may stand: what is in the register, and which of the calls under way have taken place.
+/// A possible state of the search: the register's value, and which of the calls in flight have taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Situation {
+struct Configuration {
     state: u32,
     done: u128,
 }
 
-/// Situations without those that others make superfluous.
+/// A set of configurations, none of which subsumes another.
 #[derive(Debug, Default)]
-struct Situations(HashMap<Situation, Vec<u128>>);
+struct Configurations(HashMap<Configuration, Vec<u128>>);
 
-impl Situations {
-    /// Adds one, with the lost calls in it told apart. False when it was there already, or one that can do as much.
-    fn add(&mut self, situation: Situation, lost: u128) -> bool {
-        let used = situation.done & lost;
-        let rest = Situation {
-            done: situation.done & !lost,
-            ..situation
+impl Configurations {
+    /// Adds a configuration; `lost` is the mask of lost calls. Returns false if the set already subsumes it.
+    fn add(&mut self, configuration: Configuration, lost: u128) -> bool {
+        let used = configuration.done & lost;
+        let rest = Configuration {
+            done: configuration.done & !lost,
+            ..configuration
         };
         let uses = self.0.entry(rest).or_default();
         if uses.iter().any(|fewer| fewer & !used == 0) {
@@ -181,29 +187,29 @@ impl Situations {
         true
     }
 
-    fn take(&mut self) -> Vec<Situation> {
-        let situations = std::mem::take(&mut self.0).into_iter().flat_map(|(rest, uses)| {
-            uses.into_iter().map(move |used| Situation {
+    fn take(&mut self) -> Vec<Configuration> {
+        let configurations = std::mem::take(&mut self.0).into_iter().flat_map(|(rest, uses)| {
+            uses.into_iter().map(move |used| Configuration {
                 done: rest.done | used,
                 ..rest
             })
         });
-        situations.collect()
+        configurations.collect()
     }
 }
 
 struct Search {
-    /// What the calls do that are under way, each in its slot.
-    moves: [Move; SLOTS as usize],
-    /// The slots that are taken.
-    under_way: u128,
-    /// Those of them whose calls will never return.
+    /// The transition of the call in each slot.
+    transitions: [Transition; SLOTS as usize],
+    /// The mask of occupied slots.
+    in_flight: u128,
+    /// The mask of slots whose calls will never return.
     lost: u128,
-    situations: Situations,
+    configurations: Configurations,
     steps_left: usize,
 }
 
-/// The numbers of the bits that are set.
+/// Iterates over the indexes of the set bits.
 fn slots_in(mut bits: u128) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
         let slot = bits.trailing_zeros();
@@ -213,86 +219,96 @@ fn slots_in(mut bits: u128) -> impl Iterator<Item = u32> {
 }
 
 impl Search {
-    /// Keeps track of a call, if there is room.
-    fn begin(&mut self, one: Move, lost: bool) -> Option<u32> {
-        let slot = slots_in(!self.under_way).next()?;
-        self.moves[slot as usize] = one;
-        self.under_way |= 1 << slot;
+    /// Assigns a slot to a call, if one is free.
+    fn begin(&mut self, transition: Transition, lost: bool) -> Option<u32> {
+        let slot = slots_in(!self.in_flight).next()?;
+        self.transitions[slot as usize] = transition;
+        self.in_flight |= 1 << slot;
         self.lost |= u128::from(lost) << slot;
         Some(slot)
     }
 
-    /// A call returns: it has taken place in all situations that are left. False when none is; `None` out of steps.
-    fn settle(&mut self, slot: u32) -> Option<bool> {
+    /// Handles a call's return by keeping only the configurations in which it has taken effect. Returns
+    /// whether any remain, or `None` if the search runs out of steps.
+    fn complete(&mut self, slot: u32) -> Option<bool> {
         let bit = 1 << slot;
-        let mut left = Situations::default();
-        let mut seen = Situations::default();
-        let mut open = self.situations.take();
-        while let Some(situation) = open.pop() {
+        let mut left = Configurations::default();
+        let mut seen = Configurations::default();
+        let mut open = self.configurations.take();
+        while let Some(configuration) = open.pop() {
             self.steps_left = self.steps_left.checked_sub(1)?;
-            let situation = self.with_reads(situation);
-            if situation.done & bit != 0 {
-                let done = situation.done & !bit;
-                left.add(Situation { done, ..situation }, self.lost);
-            } else if seen.add(situation, self.lost) {
-                open.extend(self.after(situation));
+            let configuration = self.with_reads(configuration);
+            if configuration.done & bit != 0 {
+                let done = configuration.done & !bit;
+                left.add(
+                    Configuration {
+                        done,
+                        ..configuration
+                    },
+                    self.lost,
+                );
+            } else if seen.add(configuration, self.lost) {
+                open.extend(self.after(configuration));
             }
         }
-        self.under_way &= !bit;
-        self.situations = left;
-        self.forget_what_is_settled();
-        Some(!self.situations.0.is_empty())
+        self.in_flight &= !bit;
+        self.configurations = left;
+        self.retire_used_lost_calls();
+        Some(!self.configurations.0.is_empty())
     }
 
-    /// The situations that one call more can lead to.
-    fn after(&self, situation: Situation) -> impl Iterator<Item = Situation> {
-        let next = slots_in(self.under_way & !situation.done);
+    /// Returns the configurations that result from linearizing one more write.
+    fn after(&self, configuration: Configuration) -> impl Iterator<Item = Configuration> {
+        let next = slots_in(self.in_flight & !configuration.done);
         next.filter_map(move |slot| {
-            let one = self.moves[slot as usize];
-            let is_possible = one.finds.is_none_or(|value| value == situation.state);
-            let state = one
-                .leaves
-                .filter(|_| is_possible && !self.has_twin_below(slot, situation.done))?;
-            let done = situation.done | 1 << slot;
-            Some(Situation { state, done })
+            let transition = self.transitions[slot as usize];
+            let is_possible = transition
+                .requires
+                .is_none_or(|value| value == configuration.state);
+            let state = transition
+                .writes
+                .filter(|_| is_possible && !self.has_earlier_duplicate(slot, configuration.done))?;
+            let done = configuration.done | 1 << slot;
+            Some(Configuration { state, done })
         })
     }
 
-    /// Whether this is a lost call and another one, which did the same and is unused, stands before it: one of them is enough.
-    fn has_twin_below(&self, slot: u32, done: u128) -> bool {
+    /// Returns whether `slot` is a lost call and a lower slot has an identical unused one. Trying one is
+    /// enough.
+    fn has_earlier_duplicate(&self, slot: u32, done: u128) -> bool {
         let unused = self.lost & !done;
         let mut below = slots_in(unused & ((1 << slot) - 1));
-        let is_twin = |other: u32| self.moves[other as usize] == self.moves[slot as usize];
-        unused & (1 << slot) != 0 && below.any(is_twin)
+        let is_duplicate = |other: u32| self.transitions[other as usize] == self.transitions[slot as usize];
+        unused & (1 << slot) != 0 && below.any(is_duplicate)
     }
 
-    /// With all reads that can be placed now.
-    fn with_reads(&self, mut situation: Situation) -> Situation {
-        for slot in slots_in(self.under_way & !situation.done) {
-            let one = self.moves[slot as usize];
-            if one.leaves.is_none() && one.finds == Some(situation.state) {
-                situation.done |= 1 << slot;
+    /// Linearizes every read that matches the current value.
+    fn with_reads(&self, mut configuration: Configuration) -> Configuration {
+        for slot in slots_in(self.in_flight & !configuration.done) {
+            let transition = self.transitions[slot as usize];
+            if transition.writes.is_none() && transition.requires == Some(configuration.state) {
+                configuration.done |= 1 << slot;
             }
         }
-        situation
+        configuration
     }
 
-    /// A lost call that has taken place in every situation is like one that has returned.
-    fn forget_what_is_settled(&mut self) {
-        let used = self.situations.0.values().flatten();
+    /// Frees the slots of lost calls that have taken effect in every configuration, as if they had returned.
+    fn retire_used_lost_calls(&mut self) {
+        let used = self.configurations.0.values().flatten();
         let settled = used.fold(self.lost, |all, used| all & used);
-        if settled == 0 || self.situations.0.is_empty() {
+        if settled == 0 || self.configurations.0.is_empty() {
             return;
         }
-        for uses in self.situations.0.values_mut() {
+        for uses in self.configurations.0.values_mut() {
             uses.iter_mut().for_each(|used| *used &= !settled);
         }
         self.lost &= !settled;
-        self.under_way &= !settled;
+        self.in_flight &= !settled;
     }
 }
 
-/// What the clients of a record did to each of its keys.
+/// Returns the operations of a record, grouped by key.
 #[must_use]
 pub fn operations_of(record: &Record) -> BTreeMap<&str, Vec<Operation>> {
     let mut by_key: BTreeMap<&str, Vec<Operation>> = BTreeMap::new();

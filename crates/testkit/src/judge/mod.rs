@@ -1,14 +1,14 @@
-//! The judge: was anything lost, doubled, invented, or read stale?
+//! Checks a recorded workload for lost, duplicated and spurious writes, and for stale reads.
 //!
-//! The cluster's history is totally ordered by revision, so no search is needed (as etcd's own validators do it): each
-//! executed write has the revision of its change, each read the revision that its answer shows, and the judge checks
-//! that these revisions explain every answer and agree with real time. Promises: every violation is named with its
-//! key, value and revisions; a record without violations is linearizable with the given history as witness. Pure.
+//! The cluster's history is totally ordered by revision, so no search is needed; etcd's own validators work
+//! the same way. Each executed write has the revision of its change, and each read the revision in its
+//! response. The checker verifies that these revisions explain every response and agree with real time. A
+//! record without violations is linearizable, with the history as its witness. The checker does no I/O.
 //!
-//! [`linear`] needs neither revisions nor a history and searches for an order instead; [`keys`] judges what etcd's clients saw.
+//! The history is under test too: if the watch that collected it drops a change, an acknowledged write is
+//! reported as lost.
 //!
-//! Left out on purpose: where the history comes from. It is itself evidence under test: a watch that swallows a change
-//! makes an acknowledged write look lost, which is a violation, too.
+//! [`linear`] searches for an order instead, without revisions or a history. [`keys`] checks etcd clients.
 
 pub mod keys;
 pub mod linear;
@@ -21,129 +21,129 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::record::{Change, Fate, Record};
 use order::{Point, too_early};
 
-/// What a cluster must never do.
+/// A violation of the cluster's consistency guarantees.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {
-    /// The history goes back.
+    /// The history is not in revision order.
     #[error("the history goes back from revision {before} to {revision}")]
     HistoryGoesBack {
-        /// The later place in the history.
+        /// The revision of the later change.
         revision: u64,
-        /// The one before it.
+        /// The revision of the change before it.
         before: u64,
     },
     /// An acknowledged write is not in the history.
     #[error("the acknowledged write of {value} to {key} is lost")]
     Lost {
-        /// Where.
+        /// The key.
         key: String,
-        /// What.
+        /// The written value.
         value: String,
     },
     /// A write took effect more than once.
     #[error("the write of {value} to {key} took effect {times} times")]
     Doubled {
-        /// Where.
+        /// The key.
         key: String,
-        /// What.
+        /// The written value.
         value: String,
-        /// How often.
+        /// How many times the write took effect.
         times: usize,
     },
-    /// A write that was said not to have been executed was.
+    /// A write took effect although the cluster reported that it was not executed.
     #[error(
         "the write of {value} to {key} took effect at revision {revision}; its client was told that it did not"
     )]
     NotSupposed {
-        /// Where.
+        /// The key.
         key: String,
-        /// What.
+        /// The written value.
         value: String,
-        /// When.
+        /// The write's revision.
         revision: u64,
     },
-    /// A change that nobody asked for.
+    /// The history has a change that no client requested.
     #[error("{key} changed to {value} at revision {revision}, which nobody wrote there")]
     Invented {
-        /// Where.
+        /// The key.
         key: String,
-        /// What.
+        /// The new value.
         value: String,
-        /// When.
+        /// The change's revision.
         revision: u64,
     },
-    /// A write was refused although nothing stands against it: it was probably executed before.
+    /// A valid write was rejected, probably because it had already been executed.
     #[error("the write of {value} to {key} was refused: {why}")]
     Refused {
-        /// Where.
+        /// The key.
         key: String,
-        /// What.
+        /// The value to be written.
         value: String,
-        /// The cluster's words.
+        /// The error that the client received.
         why: String,
     },
-    /// A write took effect before something that had been answered earlier.
+    /// A write is ordered before a call that had returned before the write started.
     #[error(
         "the write of {value} to {key} took effect at revision {revision}, although revision {floor} was known to a \
          client before it was called"
     )]
     OutOfOrder {
-        /// Where.
+        /// The key.
         key: String,
-        /// What.
+        /// The written value.
         value: String,
-        /// When.
+        /// The write's revision.
         revision: u64,
-        /// What was known before.
+        /// The highest revision that a client had seen before the write started.
         floor: u64,
     },
-    /// A read shows an older state than one that had been answered earlier.
+    /// A read returned an older state than a call that had returned before the read started.
     #[error(
         "a stale read of {key}: it shows revision {revision}, although revision {floor} was known to a client before \
          it was called"
     )]
     Stale {
-        /// Where.
+        /// The key.
         key: String,
-        /// What the answer says it shows.
+        /// The revision in the response.
         revision: u64,
-        /// What was known before.
+        /// The highest revision that a client had seen before the read started.
         floor: u64,
     },
     /// A read's value is not what the history has at its revision.
     #[error("a read of {key} at revision {revision} shows {shown:?}; the history has {has:?}")]
     WrongValue {
-        /// Where.
+        /// The key.
         key: String,
-        /// Which state.
+        /// The revision in the response.
         revision: u64,
-        /// What was answered.
+        /// The value in the response.
         shown: Option<String>,
-        /// What should have been.
+        /// The value in the history.
         has: Option<String>,
     },
-    /// The final state is not where the history ends.
+    /// The final state differs from the end of the history.
     #[error("at the end {key} has {has:?}; the history ends with {want:?}")]
     EndDiffers {
-        /// Where.
+        /// The key.
         key: String,
-        /// The state.
+        /// The value in the final state.
         has: Option<String>,
-        /// The history.
+        /// The last value in the history.
         want: Option<String>,
     },
-    /// An id was given twice.
+    /// An id was allocated twice.
     #[error("the ids {first}..{end} overlap with others that were given out")]
     IdTwice {
-        /// First of the range.
+        /// The first id of the overlapping range.
         first: u64,
-        /// One behind its last.
+        /// The exclusive end of that range.
         end: u64,
     },
 }
 
-/// Judges `record` by the cluster's `history` and its state at the `end`.
+/// Checks `record` against the cluster's `history` and its final state, `end`.
 #[must_use]
 pub fn judge(record: &Record, history: &[Change], end: &BTreeMap<String, String>) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -154,20 +154,20 @@ pub fn judge(record: &Record, history: &[Change], end: &BTreeMap<String, String>
         }
     }
     let effects = Effects::of(history);
-    judge_fates(record, &effects, &mut violations);
-    judge_authors(record, history, &mut violations);
-    judge_order(record, &effects, &mut violations);
-    judge_values(record, &effects, &mut violations);
-    judge_end(&effects, end, &mut violations);
-    judge_ids(record, &mut violations);
+    check_outcomes(record, &effects, &mut violations);
+    check_changes_were_requested(record, history, &mut violations);
+    check_order(record, &effects, &mut violations);
+    check_values(record, &effects, &mut violations);
+    check_final_state(&effects, end, &mut violations);
+    check_ids(record, &mut violations);
     violations
 }
 
-/// The history by key and value.
+/// The history, indexed by key and value.
 struct Effects<'a> {
-    /// Revisions at which a value came under a key.
+    /// The revisions at which each value was written to each key.
     revisions: BTreeMap<&'a str, BTreeMap<&'a str, Vec<u64>>>,
-    /// What stood under each key from which revision on.
+    /// Each key's values, with the revisions at which they were written.
     values: BTreeMap<&'a str, Vec<(u64, &'a str)>>,
 }
 
@@ -195,12 +195,12 @@ impl<'a> Effects<'a> {
 
     fn value_at(&self, key: &str, revision: u64) -> Option<&'a str> {
         let values = self.values.get(key)?;
-        let behind = values.partition_point(|(since, _)| *since <= revision);
-        behind.checked_sub(1).map(|last| values[last].1)
+        let end = values.partition_point(|(since, _)| *since <= revision);
+        end.checked_sub(1).map(|last| values[last].1)
     }
 }
 
-fn judge_fates(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
+fn check_outcomes(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
     for write in &record.writes {
         let (key, value) = (write.key.clone(), write.value.clone());
         let revisions = effects.of_write(&key, &value);
@@ -222,7 +222,7 @@ fn judge_fates(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Viol
     }
 }
 
-fn judge_authors(record: &Record, history: &[Change], violations: &mut Vec<Violation>) {
+fn check_changes_were_requested(record: &Record, history: &[Change], violations: &mut Vec<Violation>) {
     let written = record
         .writes
         .iter()
@@ -239,9 +239,9 @@ fn judge_authors(record: &Record, history: &[Change], violations: &mut Vec<Viola
     }
 }
 
-/// What is known before a call is made must not be newer than what the call sees or does.
-fn judge_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
-    // Each with its key, and the value that it wrote.
+/// Checks that no call is ordered before a revision that a client had seen before the call started.
+fn check_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
+    // Each call's key, and its value if it is a write.
     let mut calls: Vec<(&str, Option<&str>)> = Vec::new();
     let mut points = Vec::new();
     for write in &record.writes {
@@ -266,9 +266,9 @@ fn judge_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Viol
             stale: false,
         });
     }
-    for (place, floor) in too_early(&points) {
-        let (key, value) = calls[place];
-        let (key, revision) = (key.to_owned(), points[place].revision);
+    for (index, floor) in too_early(&points) {
+        let (key, value) = calls[index];
+        let (key, revision) = (key.to_owned(), points[index].revision);
         violations.push(match value {
             Some(value) => Violation::OutOfOrder {
                 key,
@@ -281,7 +281,7 @@ fn judge_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Viol
     }
 }
 
-fn judge_values(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
+fn check_values(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Violation>) {
     for read in &record.reads {
         let has = effects.value_at(&read.key, read.revision);
         if has != read.value.as_deref() {
@@ -295,7 +295,7 @@ fn judge_values(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Vio
     }
 }
 
-fn judge_end(effects: &Effects<'_>, end: &BTreeMap<String, String>, violations: &mut Vec<Violation>) {
+fn check_final_state(effects: &Effects<'_>, end: &BTreeMap<String, String>, violations: &mut Vec<Violation>) {
     let mut keys: BTreeSet<&str> = end.keys().map(String::as_str).collect();
     keys.extend(effects.values.keys());
     for key in keys {
@@ -311,7 +311,7 @@ fn judge_end(effects: &Effects<'_>, end: &BTreeMap<String, String>, violations: 
     }
 }
 
-fn judge_ids(record: &Record, violations: &mut Vec<Violation>) {
+fn check_ids(record: &Record, violations: &mut Vec<Violation>) {
     let mut ranges = record.ids.clone();
     ranges.sort_unstable_by_key(|ids| ids.start);
     for pair in ranges.windows(2) {

@@ -1,9 +1,9 @@
-//! The judge judged: each kind of broken history must be caught, and only by its own name.
+//! Tests of the checker: each kind of broken history is reported as exactly the matching violation.
 
 use super::*;
 use crate::record::{Shown, Span, Written};
 
-/// A write of `value` to `key` between these moments.
+/// A write of `value` to `key` during `span`.
 fn wrote(key: &str, value: &str, span: (u64, u64), fate: Fate) -> Written {
     let span = Span {
         called_ns: span.0,
@@ -38,14 +38,14 @@ fn change(revision: u64, key: &str, value: &str) -> Change {
     }
 }
 
-/// Two clients on two keys, with reads between; everything in order.
-struct Story {
+/// A record, with the history and the final state to check it against.
+struct Scenario {
     record: Record,
     history: Vec<Change>,
     end: BTreeMap<String, String>,
 }
 
-fn good() -> Story {
+fn good() -> Scenario {
     let unknown = Fate::Unknown("the deadline".to_owned());
     let not = Fate::NotExecuted("the deadline".to_owned());
     let record = Record {
@@ -67,7 +67,7 @@ fn good() -> Story {
         ids: vec![10..20, 0..10, 25..30],
         unanswered: Vec::new(),
     };
-    // The unknown write of y2 never came.
+    // The write of y2, whose outcome is unknown, never took effect.
     let history = vec![
         change(11, "x", "x1"),
         change(12, "y", "y1"),
@@ -76,11 +76,11 @@ fn good() -> Story {
     ];
     let end = [("x", "x3"), ("y", "y1")];
     let end = end.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    Story { record, history, end }
+    Scenario { record, history, end }
 }
 
-fn verdict(story: &Story) -> Vec<String> {
-    let violations = judge(&story.record, &story.history, &story.end);
+fn verdict(scenario: &Scenario) -> Vec<String> {
+    let violations = judge(&scenario.record, &scenario.history, &scenario.end);
     violations.iter().map(ToString::to_string).collect()
 }
 
@@ -90,22 +90,22 @@ fn a_good_history_passes() {
 }
 
 #[test]
-fn an_unknown_write_may_come_once_and_late() {
-    let mut story = good();
-    // While nobody has seen anything later than revision 14.
-    story.history.push(change(15, "y", "y2"));
-    story.end.insert("y".to_owned(), "y2".to_owned());
-    assert_eq!(verdict(&story), Vec::<String>::new());
+fn write_with_unknown_outcome_may_take_effect_late() {
+    let mut scenario = good();
+    // No client has seen a revision after 14.
+    scenario.history.push(change(15, "y", "y2"));
+    scenario.end.insert("y".to_owned(), "y2".to_owned());
+    assert_eq!(verdict(&scenario), Vec::<String>::new());
 }
 
 #[test]
 fn every_broken_history_is_caught() {
-    type Break = fn(&mut Story);
+    type Break = fn(&mut Scenario);
     let cases: &[(&str, Break, &[&str])] = &[
         (
             "an acknowledged write is lost, from the history and the end",
-            |story| {
-                story
+            |scenario| {
+                scenario
                     .record
                     .writes
                     .push(wrote("z", "z1", (200, 210), Fate::Acknowledged));
@@ -114,105 +114,105 @@ fn every_broken_history_is_caught() {
         ),
         (
             "a write takes effect twice",
-            |story| {
-                story.history.push(change(15, "x", "x2"));
-                story.end.insert("x".to_owned(), "x2".to_owned());
+            |scenario| {
+                scenario.history.push(change(15, "x", "x2"));
+                scenario.end.insert("x".to_owned(), "x2".to_owned());
             },
             &["the write of x2 to x took effect 2 times"],
         ),
         (
             "a write that was not executed was",
-            |story| {
-                story.history.push(change(15, "y", "y3"));
-                story.end.insert("y".to_owned(), "y3".to_owned());
+            |scenario| {
+                scenario.history.push(change(15, "y", "y3"));
+                scenario.end.insert("y".to_owned(), "y3".to_owned());
             },
             &["the write of y3 to y took effect at revision 15; its client was told that it did not"],
         ),
         (
             "nobody wrote it",
-            |story| {
-                story.history.push(change(15, "y", "x1"));
-                story.end.insert("y".to_owned(), "x1".to_owned());
+            |scenario| {
+                scenario.history.push(change(15, "y", "x1"));
+                scenario.end.insert("y".to_owned(), "x1".to_owned());
             },
             &["y changed to x1 at revision 15, which nobody wrote there"],
         ),
         (
             "a retry was executed, too, and met the first one's effect",
-            |story| {
+            |scenario| {
                 let refused = Fate::Refused("it exists".to_owned());
-                story.record.writes.push(wrote("z", "z1", (200, 210), refused));
+                scenario.record.writes.push(wrote("z", "z1", (200, 210), refused));
             },
             &["the write of z1 to z was refused: it exists"],
         ),
         (
             "a read that began after x2 was acknowledged shows the state before it",
-            |story| story.record.reads.push(read("x", Some("x1"), 12, (51, 54))),
+            |scenario| scenario.record.reads.push(read("x", Some("x1"), 12, (51, 54))),
             &["a stale read of x: it shows revision 12, although revision 13 was known"],
         ),
         (
             "a read shows less than an earlier read of another client",
-            |story| story.record.reads.push(read("x", Some("x2"), 13, (93, 94))),
+            |scenario| scenario.record.reads.push(read("x", Some("x2"), 13, (93, 94))),
             &["a stale read of x: it shows revision 13, although revision 14 was known"],
         ),
         (
             "a read claims to be fresh and shows an old value",
-            |story| story.record.reads.push(read("x", Some("x1"), 13, (51, 54))),
+            |scenario| scenario.record.reads.push(read("x", Some("x1"), 13, (51, 54))),
             &["a read of x at revision 13 shows Some(\"x1\"); the history has Some(\"x2\")"],
         ),
         (
             "a read shows a write that is not there",
-            |story| story.record.reads.push(read("y", Some("y2"), 14, (96, 97))),
+            |scenario| scenario.record.reads.push(read("y", Some("y2"), 14, (96, 97))),
             &["a read of y at revision 14 shows Some(\"y2\"); the history has Some(\"y1\")"],
         ),
         (
             "a write takes effect before one that was acknowledged before it was called",
-            |story| {
-                story.history.insert(3, change(13, "y", "y4"));
-                story
+            |scenario| {
+                scenario.history.insert(3, change(13, "y", "y4"));
+                scenario
                     .record
                     .writes
                     .push(wrote("y", "y4", (93, 94), Fate::Acknowledged));
-                story.record.reads.truncate(4);
-                story.end.insert("y".to_owned(), "y4".to_owned());
+                scenario.record.reads.truncate(4);
+                scenario.end.insert("y".to_owned(), "y4".to_owned());
             },
             &["the write of y4 to y took effect at revision 13, although revision 14 was known"],
         ),
         (
             "the history goes back",
-            |story| {
-                story
+            |scenario| {
+                scenario
                     .record
                     .writes
                     .push(wrote("z", "z1", (7, 300), Fate::Acknowledged));
-                story.history.push(change(10, "z", "z1"));
-                story.end.insert("z".to_owned(), "z1".to_owned());
+                scenario.history.push(change(10, "z", "z1"));
+                scenario.end.insert("z".to_owned(), "z1".to_owned());
             },
             &["the history goes back from revision 14 to 10"],
         ),
         (
             "the end has forgotten a write",
-            |story| {
-                story.end.remove("y");
+            |scenario| {
+                scenario.end.remove("y");
             },
             &["at the end y has None; the history ends with Some(\"y1\")"],
         ),
         (
             "the end has what the history has not",
-            |story| {
-                story.end.insert("q".to_owned(), "q1".to_owned());
+            |scenario| {
+                scenario.end.insert("q".to_owned(), "q1".to_owned());
             },
             &["at the end q has Some(\"q1\"); the history ends with None"],
         ),
         (
             "an id is given twice",
-            |story| story.record.ids.push(29..31),
+            |scenario| scenario.record.ids.push(29..31),
             &["the ids 29..31 overlap"],
         ),
     ];
     for (name, break_it, want) in cases {
-        let mut story = good();
-        break_it(&mut story);
-        let got = verdict(&story);
+        let mut scenario = good();
+        break_it(&mut scenario);
+        let got = verdict(&scenario);
         assert_eq!(got.len(), want.len(), "{name}: {got:?}");
         for (got, want) in got.iter().zip(*want) {
             assert!(got.starts_with(want), "{name}: {got}");

@@ -1,4 +1,4 @@
-//! One task of a load: makes one call after the other and notes what it was told.
+//! A writer or reader that makes one call at a time and records each outcome.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::PROPERTY;
 use crate::record::{Fate, Shown, Span, Written};
 
-/// Ids asked for at a time.
+/// The number of ids in each allocation.
 const IDS: u64 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,24 +22,24 @@ pub(super) enum Role {
     Reader,
 }
 
-/// See the module.
+/// One task of the workload.
 pub(super) struct Actor {
     pub(super) role: Role,
     pub(super) number: usize,
     pub(super) prefix: String,
     pub(super) registers: Vec<String>,
-    /// How many actors write: readers look for their collections.
+    /// The number of writers. Readers use it to guess the names of their collections.
     pub(super) writers: usize,
     pub(super) client: Client,
     pub(super) start: Instant,
     pub(super) pause: Duration,
-    /// Counts answered calls.
+    /// Counts successful calls.
     pub(super) answered: Arc<AtomicU64>,
 }
 
-/// What one actor noted.
+/// The calls that one actor recorded.
 #[derive(Debug, Default)]
-pub(super) struct Made {
+pub(super) struct Calls {
     pub(super) writes: Vec<Written>,
     pub(super) reads: Vec<Shown>,
     pub(super) ids: Vec<Range<u64>>,
@@ -47,40 +47,41 @@ pub(super) struct Made {
 }
 
 impl Actor {
-    /// Works until `stop`. The call under way is brought to its end, so that its fate is known.
-    pub(super) async fn run(self, stop: CancellationToken) -> Made {
-        let mut made = Made::default();
-        let mut turn = 0;
+    /// Makes calls until `stop` is cancelled. A call in flight is completed first, so that its outcome is
+    /// known.
+    pub(super) async fn run(self, stop: CancellationToken) -> Calls {
+        let mut calls = Calls::default();
+        let mut iteration = 0;
         while !stop.is_cancelled() {
             match self.role {
-                Role::Writer => self.write(turn, &mut made).await,
-                Role::Reader => self.read(turn, &mut made).await,
+                Role::Writer => self.write(iteration, &mut calls).await,
+                Role::Reader => self.read(iteration, &mut calls).await,
             }
-            turn += 1;
+            iteration += 1;
             tokio::select! {
                 () = sleep(self.pause) => {}
                 () = stop.cancelled() => {}
             }
         }
-        made
+        calls
     }
 
     fn now_ns(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The collection that a writer makes in a turn.
-    fn collection(&self, writer: usize, turn: usize) -> String {
-        format!("{}_c{writer}_{turn}", self.prefix)
+    /// Returns the name of the collection that a writer creates in an iteration.
+    fn collection(&self, writer: usize, iteration: usize) -> String {
+        format!("{}_c{writer}_{iteration}", self.prefix)
     }
 
-    async fn write(&self, turn: usize, made: &mut Made) {
+    async fn write(&self, iteration: usize, calls: &mut Calls) {
         let called_ns = self.now_ns();
         let root = self.client.root();
-        let (key, value, outcome) = match turn % 8 {
-            3 => return self.take_ids(turn, made).await,
+        let (key, value, outcome) = match iteration % 8 {
+            3 => return self.take_ids(iteration, calls).await,
             1 | 5 | 6 => {
-                let name = self.collection(self.number, turn);
+                let name = self.collection(self.number, iteration);
                 let request = v1::CreateCollectionRequest {
                     name: name.clone(),
                     schema: Some(schema()),
@@ -93,8 +94,8 @@ impl Actor {
                 )
             }
             _ => {
-                let name = self.registers[(turn + self.number) % self.registers.len()].clone();
-                let value = format!("{}:{turn}", self.number);
+                let name = self.registers[(iteration + self.number) % self.registers.len()].clone();
+                let value = format!("{}:{iteration}", self.number);
                 let set = BTreeMap::from([(PROPERTY.to_owned(), value.clone())]);
                 let request = v1::AlterDatabaseRequest {
                     name: name.clone(),
@@ -112,7 +113,7 @@ impl Actor {
         if fate == Fate::Acknowledged {
             self.answered.fetch_add(1, Ordering::Relaxed);
         }
-        made.writes.push(Written {
+        calls.writes.push(Written {
             key,
             value,
             span,
@@ -120,49 +121,51 @@ impl Actor {
         });
     }
 
-    async fn take_ids(&self, turn: usize, made: &mut Made) {
+    async fn take_ids(&self, iteration: usize, calls: &mut Calls) {
         let ids = self.client.ids();
-        // By a write of their own, or out of the leader's memory: none is given twice either way.
-        let taken = match turn % 16 {
+        // Ids come either from a log entry of their own or from the leader's memory. Both kinds must be
+        // unique.
+        let taken = match iteration % 16 {
             3 => ids.allocate(IDS).await,
             _ => ids.take(IDS).await,
         };
         match taken {
             Ok(ids) => {
                 self.answered.fetch_add(1, Ordering::Relaxed);
-                made.ids.push(ids);
+                calls.ids.push(ids);
             }
-            Err(error) => made.unanswered.push(format!("ids: {error}")),
+            Err(error) => calls.unanswered.push(format!("ids: {error}")),
         }
     }
 
-    async fn read(&self, turn: usize, made: &mut Made) {
+    async fn read(&self, iteration: usize, calls: &mut Calls) {
         let called_ns = self.now_ns();
         let root = self.client.root();
-        let (key, answer) = if turn % 4 == 3 {
-            // One that may be there by now.
-            let name = self.collection(turn % self.writers.max(1), turn);
+        let (key, response) = if iteration % 4 == 3 {
+            // A collection that may exist by now.
+            let name = self.collection(iteration % self.writers.max(1), iteration);
             let request = v1::HasCollectionRequest {
                 database: String::new(),
                 name: name.clone(),
             };
-            let answer = root.has_collection(request).await;
-            let shown = answer.map(|answer| (answer.exists.then(|| name.clone()), answer.position));
-            (name, shown)
+            let response = root.has_collection(request).await;
+            let observed =
+                response.map(|response| (response.exists.then(|| name.clone()), response.position));
+            (name, observed)
         } else {
-            let name = self.registers[(turn + self.number) % self.registers.len()].clone();
-            let answer = root
+            let name = self.registers[(iteration + self.number) % self.registers.len()].clone();
+            let response = root
                 .describe_database(v1::DescribeDatabaseRequest { name: name.clone() })
                 .await;
-            let shown = answer.map(|answer| {
-                let value = answer
+            let observed = response.map(|response| {
+                let value = response
                     .database
                     .and_then(|mut database| database.properties.remove(PROPERTY));
-                (value, answer.position)
+                (value, response.position)
             });
-            (name, shown)
+            (name, observed)
         };
-        match answer {
+        match response {
             Ok((value, position)) => {
                 let span = Span {
                     called_ns,
@@ -170,14 +173,14 @@ impl Actor {
                 };
                 let revision = position.unwrap_or_default().revision;
                 self.answered.fetch_add(1, Ordering::Relaxed);
-                made.reads.push(Shown {
+                calls.reads.push(Shown {
                     key,
                     value,
                     revision,
                     span,
                 });
             }
-            Err(error) => made.unanswered.push(format!("read of {key}: {error}")),
+            Err(error) => calls.unanswered.push(format!("read of {key}: {error}")),
         }
     }
 }
@@ -187,21 +190,21 @@ fn fate(outcome: Result<(), Error>) -> Fate {
     let Err(error) = outcome else {
         return Fate::Acknowledged;
     };
-    let words = error.to_string();
+    let message = error.to_string();
     match error {
         Error::Unavailable {
             outcome: Outcome::NotExecuted,
             ..
-        } => Fate::NotExecuted(words),
-        // These two say that nobody can tell; everything else that is refused is an answer.
+        } => Fate::NotExecuted(message),
+        // These two reasons mean that the outcome is unknown. Every other rejection is definite.
         Error::Refused { reason, .. } if reason != ClientUnknown && reason != RequestForgotten => {
-            Fate::Refused(words)
+            Fate::Refused(message)
         }
-        _ => Fate::Unknown(words),
+        _ => Fate::Unknown(message),
     }
 }
 
-/// The smallest schema there is.
+/// Returns a minimal collection schema.
 #[must_use]
 pub fn schema() -> v1::Schema {
     let key = v1::Field {

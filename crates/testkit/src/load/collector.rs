@@ -1,7 +1,7 @@
-//! The cluster's history, from one watch.
+//! Collects the cluster's history from a single watch.
 //!
-//! Promises: changes in the order of their delivery, from the revision on that was asked for, up to the change of the
-//! marker. A watch that ends early, or begins anew, is an error and never a gap.
+//! Changes are kept in delivery order, from the requested revision until the marker changes. A watch that
+//! ends early or restarts is an error, so the history never has a silent gap.
 
 use std::time::Duration;
 
@@ -21,7 +21,8 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Collects changes of what is called `prefix...`, until the database `marker` changes.
+    /// Collects the changes of resources whose names start with `prefix`, until the database `marker`
+    /// changes.
     pub(super) fn start(client: &Client, from_revision: u64, prefix: &str, marker: String) -> Self {
         let kinds = [v1::ResourceKind::Database, v1::ResourceKind::Collection];
         let request = v1::WatchRequest {
@@ -51,7 +52,7 @@ impl Collector {
                     None => break Err("it ended".to_owned()),
                 }
             };
-            // Nobody listens when the test was given up.
+            // The receiver is gone if the test was abandoned.
             let _ = done.send(ended);
         });
         Self { task, collected }
@@ -75,7 +76,7 @@ impl Drop for Collector {
     }
 }
 
-/// What an event says about a register or about a new collection.
+/// Returns the change in an event, if it sets a register or creates a collection.
 fn change_of(event: &v1::Event) -> Option<Change> {
     use v1::resource::Kind;
     let kind = |resource: &Option<v1::Resource>| resource.as_ref().and_then(|resource| resource.kind.clone());

@@ -1,24 +1,24 @@
-//! Commands of the system, and what they say when they fail.
+//! Runs external commands, and turns their error output into errors.
 
 use std::process::{Command, Stdio};
 
 use crate::error::KitError;
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 pub(super) fn run(program: &str, arguments: &[&str]) -> Result<(), KitError> {
     output(program, arguments).map(drop)
 }
 
-/// `ip` of iproute2.
+/// Runs iproute2's `ip`.
 pub(super) fn ip(arguments: &[&str]) -> Result<(), KitError> {
     run("ip", arguments)
 }
 
-/// Runs a command to its end, and gives what it printed.
+/// Runs a command to completion and returns its standard output.
 pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String, KitError> {
-    let failed = |said: String| KitError::Command {
+    let failed = |message: String| KitError::Command {
         command: format!("{program} {}", arguments.join(" ")),
-        said,
+        said: message,
     };
     let output = Command::new(program)
         .args(arguments)
@@ -28,6 +28,8 @@ pub(super) fn output(program: &str, arguments: &[&str]) -> Result<String, KitErr
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(failed(said.lines().map(str::trim).collect::<Vec<_>>().join(" ")))
+    let message = String::from_utf8_lossy(&output.stderr);
+    Err(failed(
+        message.lines().map(str::trim).collect::<Vec<_>>().join(" "),
+    ))
 }

@@ -1,7 +1,6 @@
-//! A group of replicas, each in its own namespace with the default ports.
+//! A cluster whose replicas each run in their own network namespace, on the default ports.
 //!
-//! Promises: [`Group::ready`] waits until a leader answers and every replica that runs agrees on it. Dropping the group
-//! kills its processes, then removes the network. Left out on purpose: load and verdicts.
+//! Dropping the [`Group`] kills its processes and then removes the network.
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
@@ -25,10 +24,10 @@ pub const PEER_PORT: u16 = 2380;
 /// Port of the liveness links.
 pub const LIVENESS_PORT: u16 = 2382;
 
-/// Runs its further arguments with its first one as the hosts file.
+/// A shell script that mounts its first argument as `/etc/hosts` and runs the remaining arguments.
 const WITH_HOSTS: &str = "mount --bind \"$0\" /etc/hosts && exec env \"$@\"";
 
-/// How a group is started.
+/// The configuration of a [`Group`].
 #[derive(Debug, Clone)]
 pub struct Plan {
     program: PathBuf,
@@ -40,7 +39,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Three replicas of `program`, the binary `quorate`.
+    /// Configures three replicas. `program` is the path of the `quorate` binary.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         Self {
             program: program.into(),
@@ -52,29 +51,30 @@ impl Plan {
         }
     }
 
-    /// So many replicas.
+    /// Sets the number of replicas.
     #[must_use]
     pub fn replicas(mut self, replicas: usize) -> Self {
         self.replicas = replicas;
         self
     }
 
-    /// As the pods of a StatefulSet: `quorate-0` and so on, at their names under this domain, told by the same environment
-    /// as deploy/ tells them. The names stand in a hosts file that only these processes see; see [`Group::move_to`].
+    /// Runs the replicas like the pods of a StatefulSet: named `quorate-0` and so on under `domain`, and
+    /// configured by the same environment variables as in deploy/. The names resolve through a hosts file
+    /// that only these processes see; see [`Group::move_to`].
     #[must_use]
     pub fn stateful_set(mut self, domain: &str) -> Self {
         self.domain = Some(domain.to_owned());
         self
     }
 
-    /// One more argument of `serve`, for all of them.
+    /// Adds an argument to every replica's `serve` command.
     #[must_use]
     pub fn argument(mut self, argument: impl Into<OsString>) -> Self {
         self.arguments.push(argument.into());
         self
     }
 
-    /// This replica keeps its data there instead of in the group's directory.
+    /// Stores one replica's data at `path` instead of in the group's directory.
     #[must_use]
     pub fn data_dir(mut self, replica: usize, path: impl Into<PathBuf>) -> Self {
         self.data.resize(self.data.len().max(replica + 1), None);
@@ -82,7 +82,7 @@ impl Plan {
         self
     }
 
-    /// This replica is started by a command that becomes the program which its further arguments name, as `env` does.
+    /// Starts one replica through a wrapper command, which must `exec` its remaining arguments as `env` does.
     #[must_use]
     pub fn through(mut self, replica: usize, command: Vec<OsString>) -> Self {
         self.through
@@ -92,10 +92,10 @@ impl Plan {
     }
 }
 
-/// See the module.
+/// The replicas' processes, network and files.
 #[derive(Debug)]
 pub struct Group {
-    // In this order: processes end before their network and their files go.
+    // Fields drop in this order, so the processes end before their network and files are removed.
     processes: Vec<Process>,
     network: Network,
     directory: TempDir,
@@ -104,7 +104,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// A group that is not started yet.
+    /// Creates a group without starting it.
     ///
     /// # Errors
     /// [`KitError::Command`] when there can be no such network; [`KitError::File`] when there is no place for data.
@@ -158,7 +158,7 @@ impl Group {
             }
             arguments.extend(["--stop-with-parent", &parent].map(OsString::from));
             arguments.extend(plan.arguments.iter().cloned());
-            // `nsenter` becomes the program: the process id is the replica's own.
+            // `nsenter` execs the program, so the child's process id is the replica's.
             processes.push(Process::new(name, "nsenter".into(), arguments, home.join("log")));
         }
         let addresses = (0..plan.replicas).map(|host| Place::Host(host).address());
@@ -181,8 +181,8 @@ impl Group {
         self.processes.iter().try_for_each(Process::start)
     }
 
-    /// Gives a host another address, and its replica's name with it, as when a pod is scheduled elsewhere. Kill the replica
-    /// first: its connections would hang.
+    /// Changes a host's address and the entry of its replica's name, as when a pod is rescheduled. Kill the
+    /// replica first, or its connections will hang.
     ///
     /// # Errors
     /// [`KitError`] when the system refuses.
@@ -196,7 +196,7 @@ impl Group {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the hosts file in place: it is mounted where the processes look.
+    /// Writes the hosts file in place, because it is bind-mounted into the replicas.
     fn write_hosts(&self) -> Result<(), KitError> {
         let Some(domain) = &self.domain else {
             return Ok(());
@@ -221,13 +221,13 @@ impl Group {
         &self.processes
     }
 
-    /// Where logs and data are.
+    /// The directory with the logs and data.
     #[must_use]
     pub fn directory(&self) -> &std::path::Path {
         self.directory.path()
     }
 
-    /// Keeps logs and data when the group is dropped, for who wants to look.
+    /// Keeps the logs and data for inspection after the group is dropped.
     pub fn keep_files(&mut self) {
         self.directory.disable_cleanup(true);
     }
@@ -244,7 +244,7 @@ impl Group {
         usize::try_from(node.0).map_or(usize::MAX, |node| node.wrapping_sub(1))
     }
 
-    /// All hosts but these.
+    /// Returns all hosts except `hosts`.
     #[must_use]
     pub fn others(&self, hosts: &[usize]) -> Vec<usize> {
         (0..self.processes.len())
@@ -252,19 +252,19 @@ impl Group {
             .collect()
     }
 
-    /// Where clients find the replicas.
+    /// The client addresses of all replicas.
     #[must_use]
     pub fn seeds(&self) -> Vec<String> {
         (0..self.processes.len()).map(|host| self.seed(host)).collect()
     }
 
-    /// Where clients find one replica.
+    /// The client address of one replica.
     #[must_use]
     pub fn seed(&self, host: usize) -> String {
         format!("{}:{CLIENT_PORT}", self.addresses()[host])
     }
 
-    /// What a replica says of itself, asked directly.
+    /// Requests the status directly from one replica.
     ///
     /// # Errors
     /// [`KitError::Client`] when it does not answer within `patience`.
@@ -275,7 +275,7 @@ impl Group {
         Ok(status?)
     }
 
-    /// Waits until a leader answers and all of `hosts` that run know it.
+    /// Waits until a leader responds and every running replica in `hosts` reports it as the leader.
     ///
     /// # Errors
     /// [`KitError::Waited`] when it takes longer than `patience`, with what each said last.
@@ -320,7 +320,7 @@ impl Group {
     }
 }
 
-/// a, b, c and so on.
+/// Returns a host's default replica name: a, b, c and so on.
 fn name_of(host: usize) -> String {
     char::from(b'a' + u8::try_from(host % 26).unwrap_or(0)).to_string()
 }

@@ -1,13 +1,15 @@
-//! A network of namespaces: one for each replica, all on one bridge, and links that can be cut.
+//! A virtual network with one namespace for each replica, all on one bridge, whose links can be cut.
 //!
-//! The bridge stands in a namespace of its own, where the test's clients run too, so that nothing of the machine's own
-//! network is touched. Every host has one address and all ports to itself. Promises: names are unique to this process;
-//! dropping the [`Network`] removes everything, and a new one sweeps what a killed test has left behind. Faults are
-//! packet filter rules in the receiver's namespace: a cut loses packets silently, as a broken cable does, and ends no
-//! connection; a refusal answers with a reset, as a firewall may.
+//! The bridge and the test's clients have a namespace of their own, so the machine's network is not touched.
+//! Each host has one address and all ports to itself. Namespace names are unique to this process. Dropping a
+//! [`Network`] removes its namespaces, and creating one removes those that a killed test left behind.
 //!
-//! Needs root, `ip` (iproute2), `iptables` and `nsenter`; [`unavailable`] tells what is missing. Messages are late where a link is
-//! narrow ([`Network::narrow`]): for a fixed delay many kernels have no module.
+//! Faults are packet filter rules in the receiver's namespace. A cut drops packets silently, like a broken
+//! cable, and closes no connection. A rejection responds with a TCP reset, as a firewall may. Delay comes
+//! from limiting bandwidth with [`Network::narrow`], because many kernels lack the module for a fixed delay.
+//!
+//! This module needs root, `ip` (iproute2), `iptables` and `nsenter`. [`unavailable`] reports what is
+//! missing.
 
 mod command;
 mod group;
@@ -27,23 +29,23 @@ pub use group::{CLIENT_PORT, Group, LIVENESS_PORT, PEER_PORT, Plan};
 pub use rule::{Place, Ports, Rule};
 pub use whole::Whole;
 
-/// Networks of this process so far.
+/// The number of networks that this process has created.
 static NETWORKS: AtomicU32 = AtomicU32::new(0);
 
-/// See the module.
+/// A set of network namespaces connected by a bridge.
 #[derive(Debug)]
 pub struct Network {
-    /// Begins the names of all its namespaces.
+    /// The prefix of the namespaces' names.
     prefix: String,
     hosts: usize,
-    /// Hosts whose link is narrow.
+    /// The hosts whose bandwidth is limited.
     narrow: Mutex<Vec<usize>>,
 }
 
-/// What waits before a narrow link, as the time that it takes to pass; more is lost.
-const QUEUE: &str = "1s";
+/// The longest time that a packet may queue at a bandwidth-limited link. Excess packets are dropped.
+const QUEUE_LATENCY_MAX: &str = "1s";
 
-/// What this machine lacks for a network of namespaces; `None` when nothing.
+/// Returns why this machine cannot create a [`Network`], or `None` if it can.
 #[must_use]
 pub fn unavailable() -> Option<String> {
     let try_all = || {
@@ -56,7 +58,7 @@ pub fn unavailable() -> Option<String> {
 }
 
 impl Network {
-    /// A network of so many hosts, all of which reach one another and the test.
+    /// Creates a network of `hosts` hosts, which can all reach each other and the test.
     ///
     /// # Errors
     /// [`KitError::Command`] when the system does not allow it.
@@ -64,7 +66,7 @@ impl Network {
         sweep::stale();
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("{}{}-{number}", sweep::PREFIX, std::process::id());
-        // Made first, so that dropping it removes what the following steps have made when one of them fails.
+        // Created first, so that dropping it cleans up if a later step fails.
         let network = Self {
             prefix,
             hosts,
@@ -95,7 +97,7 @@ impl Network {
         Ok(network)
     }
 
-    /// The address of a place. Networks do not see one another, so all use the same addresses.
+    /// Returns the address of a host or of the test. Networks are isolated, so all use the same addresses.
     #[must_use]
     pub fn address(&self, place: Place) -> Ipv4Addr {
         place.address()
@@ -112,25 +114,25 @@ impl Network {
         PathBuf::from("/run/netns").join(self.namespace(place))
     }
 
-    /// Makes these rules hold, beside those that hold already.
+    /// Adds these rules to the active ones.
     ///
     /// # Errors
     /// [`KitError::Command`] when the packet filter refuses them.
     pub fn apply(&self, rules: &[Rule]) -> Result<(), KitError> {
         for rule in rules {
-            self.filter(rule.holds_at(), &rule.arguments())?;
+            self.filter(rule.receiver(), &rule.arguments())?;
         }
         Ok(())
     }
 
-    /// Gives a host another address.
+    /// Changes a host's address.
     pub(crate) fn readdress(&self, place: Place, old: Ipv4Addr, new: Ipv4Addr) -> Result<(), KitError> {
         let name = self.namespace(place);
         ip(&["-n", &name, "addr", "del", &format!("{old}/24"), "dev", "eth0"])?;
         ip(&["-n", &name, "addr", "add", &format!("{new}/24"), "dev", "eth0"])
     }
 
-    /// Cuts both directions between two places.
+    /// Drops all packets between `a` and `b`, in both directions.
     ///
     /// # Errors
     /// See [`Network::apply`].
@@ -138,7 +140,7 @@ impl Network {
         self.apply(&[Rule::lose(a, b, Ports::All), Rule::lose(b, a, Ports::All)])
     }
 
-    /// Loses what `from` sends to `to`; the other direction stays.
+    /// Drops the packets from `from` to `to`. The other direction keeps working.
     ///
     /// # Errors
     /// See [`Network::apply`].
@@ -146,7 +148,7 @@ impl Network {
         self.apply(&[Rule::lose(from, to, Ports::All)])
     }
 
-    /// Cuts a host off from all other hosts. The test still reaches it, so that its answers can be checked.
+    /// Cuts a host off from all other hosts. The test can still reach it, to check its responses.
     ///
     /// # Errors
     /// See [`Network::apply`].
@@ -157,17 +159,27 @@ impl Network {
         Ok(())
     }
 
-    /// Lets so much pass to and from a host, and no more: what comes faster waits, up to a second, and is lost then.
+    /// Limits a host's bandwidth in both directions. Excess traffic queues for up to a second, and is dropped
+    /// beyond that.
     ///
     /// # Errors
     /// [`KitError::Command`] when this kernel or its tools have no such thing.
     pub fn narrow(&self, host: usize, kbit_per_s: u32) -> Result<(), KitError> {
         let rate = format!("{kbit_per_s}kbit");
-        // First, so that half of it is undone, too.
+        // Recorded first, so that `heal` also undoes a partly applied limit.
         self.narrow_hosts().push(host);
         for (place, device) in self.ends(host) {
             let name = self.namespace(place);
-            let queue = ["root", "tbf", "rate", &rate, "burst", "8kb", "latency", QUEUE];
+            let queue = [
+                "root",
+                "tbf",
+                "rate",
+                &rate,
+                "burst",
+                "8kb",
+                "latency",
+                QUEUE_LATENCY_MAX,
+            ];
             let replace = ["-n", &name, "qdisc", "replace", "dev", &device];
             run("tc", &[&replace[..], &queue].concat())?;
         }
@@ -186,7 +198,7 @@ impl Network {
         self.narrow.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends all rules, and widens all links.
+    /// Removes all rules and bandwidth limits.
     ///
     /// # Errors
     /// See [`Network::apply`].
@@ -205,7 +217,8 @@ impl Network {
         Ok(())
     }
 
-    /// Runs `test` in the network, beside the bridge: its sockets, and those of all that it spawns, are opened there.
+    /// Runs `test` in the bridge's namespace. Its sockets, and those of the tasks it spawns, are opened
+    /// there.
     ///
     /// # Errors
     /// [`KitError::Namespace`] when it cannot be entered.
@@ -216,7 +229,7 @@ impl Network {
         let path = self.path(Place::Test);
         let enter = || {
             enter_namespace(&File::open(&path)?)?;
-            // Its workers are made by this thread, and are in the namespace as well.
+            // This thread creates the runtime's workers, so they inherit the namespace.
             tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(2)
                 .enable_all()
@@ -229,7 +242,7 @@ impl Network {
                 cause,
             }),
         };
-        // A thread of its own: one that has moved cannot be trusted with anything else.
+        // Use a separate thread, because a thread that has changed its namespace must not be reused.
         std::thread::scope(|scope| match scope.spawn(within).join() {
             Ok(result) => result,
             Err(panic) => std::panic::resume_unwind(panic),
@@ -251,7 +264,7 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for place in self.places() {
-            // One that was not made cannot be removed; what else fails is swept by the next test.
+            // This fails if the namespace was never created. After other failures, the next test removes it.
             let _ = ip(&["netns", "del", &self.namespace(place)]);
         }
     }

@@ -1,38 +1,38 @@
-//! What a broken network does to packets, as arguments of the packet filter. Pure.
+//! Network faults, expressed as `iptables` arguments.
 
 use std::net::Ipv4Addr;
 
-/// Somewhere in a network.
+/// An endpoint of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// A replica's host, counted from 0.
     Host(usize),
-    /// Where the test and its clients run.
+    /// The namespace of the test and its clients.
     Test,
 }
 
 impl Place {
     pub(super) fn address(self) -> Ipv4Addr {
         match self {
-            // More hosts than a group ever has wrap around and fail at once as addresses that are taken.
+            // Beyond 200 hosts, far more than any group has, the addresses wrap around and collide.
             Self::Host(host) => Ipv4Addr::new(10, 77, 0, u8::try_from(host % 200 + 1).unwrap_or(u8::MAX)),
             Self::Test => Ipv4Addr::new(10, 77, 0, 254),
         }
     }
 }
 
-/// Which TCP packets are meant.
+/// The packets that a rule matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ports {
     /// All packets of any kind.
     All,
-    /// To this port of the receiver.
+    /// TCP packets to this port of the receiver.
     To(u16),
-    /// From this port of the sender: the answers to [`Ports::To`].
+    /// TCP packets from this port of the sender: the responses to [`Ports::To`].
     From(u16),
 }
 
-/// One rule, which holds where the packets arrive.
+/// A packet filter rule, which is installed at the receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
     from: Place,
@@ -44,13 +44,13 @@ pub struct Rule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Lose,
-    /// So many of a hundred.
+    /// Drops this percentage of packets.
     LoseSome(u8),
     Refuse,
 }
 
 impl Rule {
-    /// Packets are lost without a word.
+    /// Drops packets silently.
     #[must_use]
     pub fn lose(from: Place, to: Place, ports: Ports) -> Self {
         Self {
@@ -61,7 +61,7 @@ impl Rule {
         }
     }
 
-    /// Of a hundred packets so many are lost, here and there.
+    /// Drops `percent` percent of the packets at random.
     #[must_use]
     pub fn lose_some(from: Place, to: Place, percent: u8) -> Self {
         Self {
@@ -72,7 +72,8 @@ impl Rule {
         }
     }
 
-    /// Packets are answered with a reset, so that connections break and new ones are refused, as if nobody listened.
+    /// Responds to packets with a TCP reset. Connections break, and new ones are refused as if the port were
+    /// closed.
     #[must_use]
     pub fn refuse(from: Place, to: Place, ports: Ports) -> Self {
         Self {
@@ -83,7 +84,7 @@ impl Rule {
         }
     }
 
-    pub(super) fn holds_at(&self) -> Place {
+    pub(super) fn receiver(&self) -> Place {
         self.to
     }
 
@@ -92,7 +93,7 @@ impl Rule {
         arguments.extend(["-s".to_owned(), self.from.address().to_string()]);
         match (self.ports, self.verdict) {
             (Ports::All, Verdict::Lose | Verdict::LoseSome(_)) => {}
-            // A reset exists in TCP only.
+            // Only TCP has resets.
             (Ports::All, Verdict::Refuse) => arguments.extend(["-p", "tcp"].map(str::to_owned)),
             (Ports::To(port), _) => {
                 arguments.extend(["-p", "tcp", "--dport", &port.to_string()].map(str::to_owned))
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_packet_filter_is_told() {
+    fn rules_become_iptables_arguments() {
         let (a, b, test) = (Place::Host(0), Place::Host(1), Place::Test);
         let cases = [
             (Rule::lose(a, b, Ports::All), b, "-A INPUT -s 10.77.0.1 -j DROP"),
@@ -151,7 +152,7 @@ mod tests {
             ),
         ];
         for (rule, at, want) in cases {
-            assert_eq!((rule.holds_at(), rule.arguments().join(" ").as_str()), (at, want));
+            assert_eq!((rule.receiver(), rule.arguments().join(" ").as_str()), (at, want));
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Namespaces that a killed test has left behind.
+//! Removes the namespaces that killed tests left behind.
 //!
-//! Promises: only names of this kit are touched, and only when the process that made them is gone.
+//! Only namespaces of this kit are removed, and only if the process that created them has ended.
 
 use super::command::{ip, output};
 
-/// Begins the name of every namespace of this kit; the maker's process id follows.
+/// The prefix of this kit's namespace names. The creator's process id follows it.
 pub(super) const PREFIX: &str = "quorate-";
 
-/// Removes what is stale. What cannot be removed stays for the next time.
+/// Removes stale namespaces. Any that cannot be removed are left for the next call.
 pub(super) fn stale() {
     let Ok(listed) = output("ip", &["netns", "list"]) else {
         return;
@@ -18,12 +18,12 @@ pub(super) fn stale() {
     }
 }
 
-/// The names in a listing of `ip netns list` whose maker is gone. Pure.
+/// Returns the names in the output of `ip netns list` whose creator has ended.
 fn stale_names(listed: &str, is_alive: impl Fn(u32) -> bool) -> Vec<String> {
-    let maker = |name: &str| name.strip_prefix(PREFIX)?.split('-').next()?.parse::<u32>().ok();
+    let creator = |name: &str| name.strip_prefix(PREFIX)?.split('-').next()?.parse::<u32>().ok();
     let names = listed.lines().filter_map(|line| line.split_whitespace().next());
     names
-        .filter(|name| maker(name).is_some_and(|pid| !is_alive(pid)))
+        .filter(|name| creator(name).is_some_and(|pid| !is_alive(pid)))
         .map(str::to_owned)
         .collect()
 }
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_dead_process_of_ours_made_is_stale() {
+    fn only_our_namespaces_of_dead_processes_are_stale() {
         let listed = "quorate-7-0-hub\nquorate-7-0-1 (id: 3)\nquorate-8-0-hub\nquorate-x-0\nother-7-0\n\n7\n";
         assert_eq!(
             stale_names(listed, |pid| pid == 8),

@@ -1,6 +1,6 @@
-//! Is a group one cluster, as each replica itself says?
+//! Checks that all replicas of a group report the same cluster and leader.
 //!
-//! Promises: replicas are asked where they are and not by their node ids, which change when one is replaced.
+//! Replicas are queried by address, because a replica's node id changes when it is replaced.
 
 use std::time::Duration;
 
@@ -12,28 +12,28 @@ use tonic::transport::Endpoint;
 use super::Group;
 use crate::error::KitError;
 
-/// For one answer.
-const ANSWER: Duration = Duration::from_secs(1);
+/// The timeout of one status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A cluster whose replicas agree on who is in it and who leads.
+/// A cluster whose replicas agree on the membership and the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Whole {
-    /// 16 bytes.
+    /// The cluster id, 16 bytes long.
     pub cluster_id: Vec<u8>,
-    /// The host whose replica leads.
+    /// The leader's host.
     pub leader: usize,
 }
 
 impl Group {
-    /// What the replica at a host says of itself; `None` while it says nothing.
+    /// Returns the status of the replica on `host`, or `None` if it does not respond.
     pub async fn says(&self, host: usize) -> Option<v1::StatusResponse> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.seed(host))).ok()?;
         let mut client =
-            v1::cluster_client::ClusterClient::new(endpoint.connect_timeout(ANSWER).connect_lazy());
+            v1::cluster_client::ClusterClient::new(endpoint.connect_timeout(STATUS_TIMEOUT).connect_lazy());
         let mut request = Request::new(v1::StatusRequest {});
-        request.set_timeout(ANSWER);
-        let answer = timeout(ANSWER, client.status(request)).await;
-        Some(answer.ok()?.ok()?.into_inner())
+        request.set_timeout(STATUS_TIMEOUT);
+        let response = timeout(STATUS_TIMEOUT, client.status(request)).await;
+        Some(response.ok()?.ok()?.into_inner())
     }
 
     /// Waits until all replicas are voters of one cluster and know the same leader.
@@ -42,7 +42,7 @@ impl Group {
     /// [`KitError::Waited`] when it takes longer than `patience`, with what each said last.
     pub async fn whole(&self, patience: Duration) -> Result<Whole, KitError> {
         let mut last = Vec::new();
-        let coming_together = async {
+        let polling = async {
             loop {
                 last.clear();
                 for host in self.others(&[]) {
@@ -54,7 +54,7 @@ impl Group {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        let waited = timeout(patience, coming_together).await;
+        let waited = timeout(patience, polling).await;
         waited.map_err(|_| {
             let what = "all replicas are voters of one cluster with one leader";
             KitError::waited(what, patience, format!("{last:?}"))
@@ -62,7 +62,7 @@ impl Group {
     }
 }
 
-/// Pure.
+/// Returns the cluster if all replicas are its voters and report the same leader.
 fn whole(topologies: &[Option<v1::Topology>]) -> Option<Whole> {
     let first = topologies.first()?.as_ref()?;
     let leader = first.leader.as_ref()?.node_id;
@@ -88,8 +88,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_have_to_agree() {
-        let says = |node_id, leader, voters: &[bool]| {
+    fn all_replicas_must_report_the_same_cluster() {
+        let topology = |node_id, leader, voters: &[bool]| {
             let member = |voter: &bool| v1::MemberInfo {
                 voter: *voter,
                 ..Default::default()
@@ -106,27 +106,31 @@ mod tests {
         };
         let two = [true, true];
         let cases = [
-            ("nobody", vec![], None),
+            ("no replica", vec![], None),
             (
                 "one and the same",
-                vec![says(7, 8, &two), says(8, 8, &two)],
+                vec![topology(7, 8, &two), topology(8, 8, &two)],
                 Some(1),
             ),
-            ("one says nothing", vec![says(7, 7, &two), None], None),
-            ("two leaders", vec![says(7, 7, &two), says(8, 8, &two)], None),
+            ("one does not respond", vec![topology(7, 7, &two), None], None),
             (
-                "one only learns",
-                vec![says(7, 7, &[true, false]), says(8, 7, &[true, false])],
+                "two leaders",
+                vec![topology(7, 7, &two), topology(8, 8, &two)],
+                None,
+            ),
+            (
+                "one is a learner",
+                vec![topology(7, 7, &[true, false]), topology(8, 7, &[true, false])],
                 None,
             ),
             (
                 "one is left over",
-                vec![says(7, 7, &[true; 3]), says(8, 7, &[true; 3])],
+                vec![topology(7, 7, &[true; 3]), topology(8, 7, &[true; 3])],
                 None,
             ),
             (
                 "the leader is none of them",
-                vec![says(7, 9, &two), says(8, 9, &two)],
+                vec![topology(7, 9, &two), topology(8, 9, &two)],
                 None,
             ),
         ];

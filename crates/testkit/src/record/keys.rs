@@ -1,6 +1,6 @@
-//! What clients of etcd's API asked for and were told.
+//! The requests that etcd clients sent and the responses they received.
 //!
-//! Promises: the messages as they went over the wire, so that nothing is left out that a judge may want. Left out on purpose: leases.
+//! Messages are kept whole, so that a checker can examine any field. Leases are not recorded.
 
 use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::response_op::Response;
@@ -9,61 +9,61 @@ use quorate_api::mvccpb::Event;
 
 use super::Span;
 
-/// All that was recorded of the keys under one prefix, which nobody else has written.
+/// The record of the keys under one prefix, which only the recorded clients wrote.
 #[derive(Debug, Clone, Default)]
 pub struct KeysRecord {
-    /// Every call but reads that were not answered: a lost read harms nobody.
+    /// Every call except reads without a response, which cannot violate consistency.
     pub calls: Vec<Call>,
     /// Every stream of every watcher.
     pub watches: Vec<Watched>,
-    /// What happened, as a replica told it at the end, from the first change to the last.
+    /// All events from the first change to the last, as read from one replica at the end.
     pub history: Vec<Event>,
-    /// How far the history goes. Watches that are still open at the end were waited for until they had come so far.
+    /// The last revision of the history. Watches that were still open at the end have caught up to it.
     pub end: i64,
 }
 
 /// One call.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// What was asked for. Each value that is to be written is unique.
+    /// The request. Every value that it may write is unique.
     pub request: Request,
-    /// When.
+    /// The times of the call.
     pub span: Span,
-    /// What the client was told.
+    /// The outcome that the client saw.
     pub told: Told,
 }
 
-/// What a client was told.
+/// The outcome of a call, as its client saw it.
 #[derive(Debug, Clone)]
 pub enum Told {
-    /// This.
+    /// The call succeeded with this response.
     Answered(Response),
-    /// It was not and will not be executed.
+    /// The call was not executed, and never will be.
     NotExecuted(String),
-    /// Nobody can tell.
+    /// The call may or may not be executed.
     Unknown(String),
-    /// The cluster's answer is no.
+    /// The cluster rejected the call.
     Refused(String),
 }
 
-/// One watch on one stream, from when it was created until the stream ended.
+/// One watch on one stream, from its creation until the stream ended.
 #[derive(Debug, Clone)]
 pub struct Watched {
-    /// What was asked for.
+    /// The request that created the watch.
     pub request: WatchCreateRequest,
-    /// What came, in its order.
+    /// The responses, in order of arrival.
     pub responses: Vec<WatchResponse>,
-    /// It was waited for until it had told everything up to the end of the history.
+    /// Whether the watch stayed open until it had caught up with the end of the history.
     pub complete: bool,
 }
 
-/// The head of an answer.
+/// Returns a response's header.
 #[must_use]
 pub fn header(response: &Response) -> Option<&ResponseHeader> {
     match response {
-        Response::ResponseRange(answer) => answer.header.as_ref(),
-        Response::ResponsePut(answer) => answer.header.as_ref(),
-        Response::ResponseDeleteRange(answer) => answer.header.as_ref(),
-        Response::ResponseTxn(answer) => answer.header.as_ref(),
+        Response::ResponseRange(inner) => inner.header.as_ref(),
+        Response::ResponsePut(inner) => inner.header.as_ref(),
+        Response::ResponseDeleteRange(inner) => inner.header.as_ref(),
+        Response::ResponseTxn(inner) => inner.header.as_ref(),
     }
 }

@@ -1,4 +1,4 @@
-//! What is wrong with a replica's files, as tables.
+//! Tests of invalid TLS files, and of the handshakes that a replica accepts.
 
 use std::fs;
 use std::path::Path;
@@ -30,16 +30,16 @@ fn load(files: &ReplicaFiles) -> Result<(), TlsError> {
 }
 
 #[test]
-fn what_is_wrong_with_the_files_is_one_line() {
+fn invalid_file_content_is_reported_in_one_line() {
     let authority = Authority::new("house");
     let directory = tempfile::tempdir().expect("a directory");
     let good = || authority.write(directory.path(), &Wanted::LOOPBACK);
     let issue = |change: fn(Wanted<'static>) -> Wanted<'static>| {
         authority.issue(&change(Wanted::LOOPBACK)).cert.into_bytes()
     };
-    let whole = authority.issue(&Wanted::LOOPBACK);
-    let cut = whole.cert.as_bytes()[..whole.cert.len() / 2].to_vec();
-    let sealed = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
+    let valid = authority.issue(&Wanted::LOOPBACK);
+    let truncated = valid.cert.as_bytes()[..valid.cert.len() / 2].to_vec();
+    let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
     let no_certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let other = Authority::new("another house").pem();
     type Case<'a> = (&'a str, fn(&Paths) -> &Path, Vec<u8>, &'a str);
@@ -65,10 +65,15 @@ fn what_is_wrong_with_the_files_is_one_line() {
         (
             "the key instead",
             |paths| &paths.cert,
-            whole.key.clone().into_bytes(),
+            valid.key.clone().into_bytes(),
             "holds no certificate",
         ),
-        ("cut off", |paths| &paths.cert, cut, "certificate CERT is damaged"),
+        (
+            "cut off",
+            |paths| &paths.cert,
+            truncated,
+            "certificate CERT is damaged",
+        ),
         (
             "huge",
             |paths| &paths.cert,
@@ -97,7 +102,7 @@ fn what_is_wrong_with_the_files_is_one_line() {
             "CERT (a test) expired at 20",
         ),
         (
-            "of tomorrow",
+            "not valid yet",
             |paths| &paths.cert,
             issue(|wanted| Wanted {
                 from_s: 86_400,
@@ -120,19 +125,19 @@ fn what_is_wrong_with_the_files_is_one_line() {
         (
             "the certificate instead",
             |paths| &paths.key,
-            whole.cert.clone().into_bytes(),
+            valid.cert.clone().into_bytes(),
             "holds no private key",
         ),
         (
-            "sealed",
+            "encrypted",
             |paths| &paths.key,
-            sealed.into(),
+            encrypted.into(),
             "private key KEY is encrypted with a passphrase",
         ),
         (
             "of another certificate",
             |paths| &paths.key,
-            whole.key.clone().into_bytes(),
+            valid.key.clone().into_bytes(),
             "private key KEY does not match",
         ),
         (
@@ -160,23 +165,23 @@ fn what_is_wrong_with_the_files_is_one_line() {
             "would be rejected by the other replicas; have the CA in CA sign it",
         ),
     ];
-    for (case, which, content, want) in cases {
+    for (case, path_of, content, want) in cases {
         let paths = good();
         load(&files(&paths)).expect(case);
-        fs::write(which(&paths), content).expect("written");
+        fs::write(path_of(&paths), content).expect("written");
         let line = load(&files(&paths)).expect_err(case).line();
-        let shown = |path: &Path| path.display().to_string();
+        let display = |path: &Path| path.display().to_string();
         let want = want
-            .replace("CERT", &shown(&paths.cert))
-            .replace("KEY", &shown(&paths.key))
-            .replace("CA CA", &format!("CA {}", shown(&paths.ca)))
-            .replace("in CA", &format!("in {}", shown(&paths.ca)));
+            .replace("CERT", &display(&paths.cert))
+            .replace("KEY", &display(&paths.key))
+            .replace("CA CA", &format!("CA {}", display(&paths.ca)))
+            .replace("in CA", &format!("in {}", display(&paths.ca)));
         assert!(line.contains(&want) && !line.contains('\n'), "{case}: {line}");
     }
 }
 
 #[test]
-fn what_is_no_file_is_one_line_too() {
+fn bad_path_is_reported_with_the_file_to_fix() {
     let authority = Authority::new("house");
     let directory = tempfile::tempdir().expect("a directory");
     let good = files(&authority.write(directory.path(), &Wanted::LOOPBACK));
@@ -255,7 +260,7 @@ fn what_is_no_file_is_one_line_too() {
 }
 
 #[test]
-fn what_the_others_would_refuse_is_found_before() {
+fn certificate_that_peers_would_reject_fails_to_load() {
     let authority = Authority::new("house");
     let directory = tempfile::tempdir().expect("a directory");
     let cases = [
@@ -312,7 +317,7 @@ fn a_chain_in_any_order_loads_also_in_one_file_with_its_key() {
     for parts in [[cert, &ca, key], [&ca, cert, key], [key, &ca, cert]] {
         fs::write(&files.cert, parts.concat()).expect("written");
         let tls = ReplicaTls::load(&files, ["127.0.0.1:1"]).expect("it loads");
-        assert_eq!(tls.0.current().facts.subject, Wanted::LOOPBACK.name);
+        assert_eq!(tls.0.current().info.subject, Wanted::LOOPBACK.name);
     }
 }
 
@@ -326,6 +331,7 @@ fn certificates_from_short_openssl_commands_say_how_to_reissue_them() {
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let self_signed = params.self_signed(&key).expect("signed").pem();
     let key = key.serialize_pem();
+    let other_ca = Authority::new("other").pem();
     let unsupported = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
     let cases = [
         (self_signed.as_str(), key.as_str(), "basicConstraints=CA:FALSE"),
@@ -337,7 +343,7 @@ fn certificates_from_short_openssl_commands_say_how_to_reissue_them() {
         (&self_signed, unsupported, "has an unsupported type or size"),
     ];
     for (cert, key, want) in cases {
-        for (path, content) in [(&files.cert, cert), (&files.ca, &self_signed), (&files.key, key)] {
+        for (path, content) in [(&files.cert, cert), (&files.ca, &other_ca), (&files.key, key)] {
             fs::write(path, content).expect("written");
         }
         let line = load(&files).expect_err(want).line();
@@ -345,12 +351,12 @@ fn certificates_from_short_openssl_commands_say_how_to_reissue_them() {
     }
 }
 
-/// A handshake in memory: the version that both sides speak, or why there is none.
+/// Runs a handshake in memory, and returns the negotiated version or the error.
 fn handshake(
     server: &Arc<ServerConfig>,
     ca: &Path,
     version: &'static SupportedProtocolVersion,
-    own: Option<&Paths>,
+    identity: Option<&Paths>,
 ) -> Result<Option<ProtocolVersion>, rustls::Error> {
     let read = |path: &Path| fs::read(path).expect("a file");
     let mut roots = RootCertStore::empty();
@@ -361,11 +367,11 @@ fn handshake(
         .with_protocol_versions(&[version])
         .expect("a version that is known")
         .with_root_certificates(roots);
-    let mut config = match own {
-        Some(own) => {
-            let cert = read(&own.cert);
+    let mut config = match identity {
+        Some(identity) => {
+            let cert = read(&identity.cert);
             let chain = CertificateDer::pem_slice_iter(&cert).map(|one| one.expect("a certificate"));
-            let key = PrivateKeyDer::from_pem_slice(&read(&own.key)).expect("a key");
+            let key = PrivateKeyDer::from_pem_slice(&read(&identity.key)).expect("a key");
             config
                 .with_client_auth_cert(chain.collect(), key)
                 .expect("a pair")
@@ -400,15 +406,15 @@ fn handshake(
 }
 
 #[test]
-fn clients_may_be_older_than_replicas() {
+fn clients_may_use_tls_12_but_replicas_may_not() {
     let authority = Authority::new("house");
     let directory = tempfile::tempdir().expect("a directory");
     let paths = authority.write(directory.path(), &Wanted::LOOPBACK);
-    let known = ReplicaFiles {
+    let mutual = ReplicaFiles {
         client_ca: Some(paths.ca.clone()),
         ..files(&paths)
     };
-    let [open, known] = [files(&paths), known].map(|files| {
+    let [open, mutual] = [files(&paths), mutual].map(|files| {
         ReplicaTls::load(&files, ["127.0.0.1:1"])
             .expect("good files")
             .0
@@ -418,27 +424,51 @@ fn clients_may_be_older_than_replicas() {
         Ok(Some(ProtocolVersion::TLSv1_2)),
         Ok(Some(ProtocolVersion::TLSv1_3)),
     );
-    let own = Some(&paths);
-    let nobody = Err(rustls::Error::NoCertificatesPresented);
-    let older = PeerIncompatible::Tls12NotOfferedOrEnabled;
+    let identity = Some(&paths);
+    let no_certificate = Err(rustls::Error::NoCertificatesPresented);
+    let tls12_rejected = PeerIncompatible::Tls12NotOfferedOrEnabled;
     let cases = [
         ("a client", &open.clients, &TLS13, None, v3.clone()),
-        ("an older client", &open.clients, &TLS12, None, v2.clone()),
-        ("a known client", &known.clients, &TLS13, own, v3.clone()),
-        ("an older client that is known", &known.clients, &TLS12, own, v2),
+        ("a TLS 1.2 client", &open.clients, &TLS12, None, v2.clone()),
         (
-            "a client of no name",
-            &known.clients,
+            "a client with a certificate",
+            &mutual.clients,
+            &TLS13,
+            identity,
+            v3.clone(),
+        ),
+        (
+            "a TLS 1.2 client with a certificate",
+            &mutual.clients,
+            &TLS12,
+            identity,
+            v2,
+        ),
+        (
+            "a client without a certificate",
+            &mutual.clients,
             &TLS13,
             None,
-            nobody.clone(),
+            no_certificate.clone(),
         ),
-        ("an older client of no name", &known.clients, &TLS12, None, nobody),
-        ("a replica", &open.replicas, &TLS13, own, v3),
-        ("an older replica", &open.replicas, &TLS12, own, Err(older.into())),
+        (
+            "a TLS 1.2 client without a certificate",
+            &mutual.clients,
+            &TLS12,
+            None,
+            no_certificate,
+        ),
+        ("a replica", &open.replicas, &TLS13, identity, v3),
+        (
+            "a TLS 1.2 replica",
+            &open.replicas,
+            &TLS12,
+            identity,
+            Err(tls12_rejected.into()),
+        ),
     ];
-    for (case, server, version, own, want) in cases {
-        assert_eq!(handshake(server, &paths.ca, version, own), want, "{case}");
+    for (case, server, version, identity, want) in cases {
+        assert_eq!(handshake(server, &paths.ca, version, identity), want, "{case}");
     }
 }
 
@@ -469,9 +499,9 @@ fn the_client_port_alone_takes_a_server_certificate_and_restricts_tls_12() {
         (open().tls12_cipher_suites([]), &TLS12, None, false),
         (open().tls12_cipher_suites([]), &TLS13, None, true),
     ];
-    for (settings, version, own, want) in cases {
+    for (settings, version, identity, want) in cases {
         let config = ClientPortTls::load(&settings).expect("good files").current();
-        let got = handshake(&config, &server.ca, version, own);
+        let got = handshake(&config, &server.ca, version, identity);
         assert_eq!(got.is_ok(), want, "{settings:?} {version:?}: {got:?}");
     }
 }

@@ -43,7 +43,7 @@ labels:
 {{- end }}
 
 {{/*
-The key under which the progress of a restore or a recovery is stored; empty without one. Another key would run it again, so
+The key with which a restore or a recovery marks the volumes; empty without one. Another key would run it again, so
 it must stay the same in later charts, and whether Helm holds the id as an integer, a float or a string.
 */}}
 {{- define "quorate.rebuildKey" -}}
@@ -52,4 +52,38 @@ restore-{{ list (toJson .Values.restore.id | trimAll "\"") .Values.restore.file 
 {{- else if .Values.recover.id -}}
 recover-{{ list (toJson .Values.recover.id | trimAll "\"") .Values.recover.from | toJson | sha256sum | trunc 12 }}
 {{- end }}
+{{- end }}
+
+{{/* The key with the namespace, so that progress which was copied from another namespace does not count. */}}
+{{- define "quorate.rebuildName" -}}
+{{- with include "quorate.rebuildKey" . }}{{ . }}.{{ $.Release.Namespace }}{{ end }}
+{{- end }}
+
+{{- define "quorate.restoreClaim" -}}
+{{ .Values.restore.existingClaim | default (include "quorate.backupClaim" .) }}
+{{- end }}
+
+{{- define "quorate.restorePath" -}}
+/backup/{{ trimPrefix "/backup/" .Values.restore.file }}
+{{- end }}
+
+{{/* The settings as a JSON object of environment variables. `--set settings.lease.x=` nests, and overrides a flat key. */}}
+{{- define "quorate.settings" -}}
+{{- $flat := dict }}
+{{- $nested := dict }}
+{{- range $key, $value := .Values.settings }}
+{{- if kindIs "map" $value }}
+{{- range $inner, $value := $value }}{{ $_ := set $nested (print $key "_" $inner) $value }}{{ end }}
+{{- else }}
+{{- $_ := set $flat $key $value }}
+{{- end }}
+{{- end }}
+{{- $variables := dict }}
+{{- range list $flat $nested }}
+{{- range $key, $value := . }}
+{{- /* toString would write a large number with an exponent. */}}
+{{- $_ := set $variables (print "QUORATE_" ($key | upper | replace "." "_")) (kindIs "string" $value | ternary $value (toJson $value)) }}
+{{- end }}
+{{- end }}
+{{- toJson $variables }}
 {{- end }}

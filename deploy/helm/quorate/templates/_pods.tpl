@@ -4,10 +4,13 @@
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
+  {{- /* `helm upgrade --reuse-values` from 0.2.0 leaves the value unset. */}}
+  {{- if ne (toString .Values.fixedUser) "false" }}
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
+  {{- end }}
   seccompProfile:
     type: RuntimeDefault
 {{- with .Values.image.pullSecrets }}
@@ -66,7 +69,9 @@ securityContext:
 {{/*
 The spec of a pod that runs one command against the cluster. Takes `root` (the context), `args`, `resources`, and:
   kubernetes       it calls the Kubernetes API
+  env              more variables. Unlike flags, they do not stop the image of an earlier release
   claim            a claim to mount at /backup
+  readOnly         it only reads that claim
   optionalSecrets  it starts although a Secret does not exist yet
 */}}
 {{- define "quorate.commandPod" -}}
@@ -104,6 +109,10 @@ containers:
       - name: QUORATE_PASSWORD_FILE
         value: /etc/quorate/root/password
       {{- end }}
+      {{- range $name, $value := .env }}
+      - name: {{ $name }}
+        value: {{ $value | quote }}
+      {{- end }}
     resources:
       {{- toYaml .resources | nindent 6 }}
     {{- if or $tls $auth.rootSecretName .claim }}
@@ -118,7 +127,7 @@ containers:
       - {name: root, mountPath: /etc/quorate/root, readOnly: true}
       {{- end }}
       {{- if .claim }}
-      - {name: backup, mountPath: /backup}
+      - {name: backup, mountPath: /backup{{ if .readOnly }}, readOnly: true{{ end }}}
       {{- end }}
 volumes:
   {{- if $tls }}
@@ -145,6 +154,9 @@ volumes:
   - name: backup
     persistentVolumeClaim:
       claimName: {{ .claim | quote }}
+      {{- if .readOnly }}
+      readOnly: true
+      {{- end }}
   {{- end }}
     {{- end }}
 {{- end }}

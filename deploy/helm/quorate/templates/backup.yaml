@@ -19,7 +19,10 @@ spec:
           restartPolicy: Never
           {{- /* Verifying a backup loads the whole state, so it needs a replica's memory. */}}
           {{- $args := list "snapshot" "save" "/backup" (print "--keep=" (int64 .Values.backup.keep)) "--output=json" "--deadline-ms=60s" }}
-          {{- include "quorate.commandPod" (dict "root" . "args" $args "resources" .Values.resources "claim" (include "quorate.backupClaim" .)) | nindent 10 }}
+          {{- /* Other releases may use an existing claim too. Each prunes only the files with its prefix. */}}
+          {{- $prefix := dict "QUORATE_BACKUP_PREFIX" (printf "$(NAMESPACE).%s" (include "quorate.name" .)) }}
+          {{- $env := empty .Values.backup.existingClaim | ternary dict $prefix }}
+          {{- include "quorate.commandPod" (dict "root" . "args" $args "env" $env "resources" .Values.resources "claim" (include "quorate.backupClaim" .)) | nindent 10 }}
 {{- if not .Values.backup.existingClaim }}
 ---
 apiVersion: v1
@@ -31,6 +34,7 @@ metadata:
     {{- include "quorate.toolLabels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
 spec:
   accessModes:
     - {{ .Values.backup.accessMode }}

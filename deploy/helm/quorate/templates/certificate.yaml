@@ -17,6 +17,9 @@ spec:
   dnsNames:
     - {{ $name }}
     - {{ $name }}.{{ $.Release.Namespace }}.svc
+    {{- range until 3 }}
+    - {{ $name }}-{{ . }}.{{ $.Release.Namespace }}.svc
+    {{- end }}
     {{- range until 5 }}
     - {{ $name }}-{{ . }}.{{ $name }}-peers.{{ $.Release.Namespace }}.svc
     {{- end }}

@@ -6,9 +6,13 @@ metadata:
   {{- include "quorate.metadata" (list . "") | nindent 2 }}
 data:
   group-size: {{ .Values.replicas | quote }}
+  # The next upgrade compares its values with these.
+  restore.file: {{ .Values.restore.file | quote }}
+  recover.from: {{ .Values.recover.from | quote }}
+  rebuild: {{ include "quorate.rebuildName" . | quote }}
 ---
 {{ end -}}
-# The reconciler records here which pods a restore or a recovery has reached, so that it never runs twice.
+# The reconciler records here which pods a restore or a recovery has reached, and which members it is removing.
 apiVersion: v1
 kind: ConfigMap
 metadata:

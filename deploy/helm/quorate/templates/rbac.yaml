@@ -23,6 +23,11 @@ rules:
     resources: [pods/eviction]
     resourceNames: [{{ join ", " $pods }}]
     verbs: [create]
+  # It annotates the claims, so that Argo CD keeps them.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    resourceNames: [data-{{ join ", data-" $pods }}]
+    verbs: [get, patch]
   # The claims of members that it has removed.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]

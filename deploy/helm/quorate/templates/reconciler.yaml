@@ -1,7 +1,18 @@
 {{- $name := include "quorate.name" . }}
+{{- $rebuild := include "quorate.rebuildName" . }}
 {{- $pod := dict "root" . "kubernetes" true "resources" .Values.reconciler.resources }}
+{{- if not .Values.kustomizeBase }}{{ $_ := set $pod "env" (dict "QUORATE_REPLICA_SETTINGS" (include "quorate.settings" .)) }}{{ end }}
 {{- $reconcile := list "kubernetes" "reconcile" (print "--statefulset=" $name) }}
 {{- if .Values.auth.rootSecretName }}{{ $reconcile = append $reconcile "--enable-auth" }}{{ end }}
+{{- /* The flags and the pod with which the reconciler may start the restore or the recovery. */}}
+{{- $start := list }}
+{{- $startPod := $pod }}
+{{- if $rebuild }}{{ $start = list (print "--rebuild=" $rebuild) }}{{ end }}
+{{- if .Values.restore.id }}
+{{- $start = append $start (print "--restore=" (include "quorate.restorePath" .)) }}
+{{- /* Verifying the file loads the whole state, so it needs a replica's memory. */}}
+{{- $startPod = merge (dict "claim" (include "quorate.restoreClaim" .) "readOnly" true "resources" .Values.resources) (omit $pod "resources") }}
+{{- end }}
 {{- if .Values.reconciler.continuous -}}
 # Makes the members match the StatefulSet's size, and replaces its outdated pods.
 apiVersion: apps/v1
@@ -22,15 +33,18 @@ spec:
         {{- include "quorate.toolLabels" . | nindent 8 }}
         app.kubernetes.io/component: reconciler
     spec:
-      {{- include "quorate.commandPod" (merge (dict "args" (append $reconcile "--watch")) $pod) | nindent 6 }}
+      {{- include "quorate.commandPod" (merge (dict "args" (concat $reconcile $start (list "--watch"))) $startPod) | nindent 6 }}
 {{- else }}
 {{- $preflight := list "kubernetes" "preflight" (print "--statefulset=" $name) (print "--replicas=" .Values.replicas) }}
-{{- if .Values.recover.id }}{{ $preflight = append $preflight (print "--recovery=" (include "quorate.rebuildKey" .)) }}{{ end }}
-{{- $before := dict "hook" "pre-upgrade,pre-rollback" "args" $preflight "optionalSecrets" true }}
-{{- $after := dict "hook" "post-install,post-upgrade,post-rollback" "args" $reconcile }}
-{{- range list $before $after }}
+{{- $recovery := empty .Values.recover.id | ternary list (list (print "--recovery=" $rebuild)) }}
+{{- $before := merge (dict "hook" "pre-upgrade" "args" (concat $preflight $start $recovery) "optionalSecrets" true) $startPod }}
+{{- $after := merge (dict "hook" "post-install,post-upgrade" "args" (concat $reconcile $start)) $startPod }}
+{{- $rollback := empty $rebuild | ternary list (list "--rollback") }}
+{{- $beforeRollback := merge (dict "hook" "pre-rollback" "args" (concat $preflight $rollback) "optionalSecrets" true) $pod }}
+{{- $afterRollback := merge (dict "hook" "post-rollback" "args" (concat $reconcile $rollback)) $pod }}
+{{- range list $before $after $beforeRollback $afterRollback }}
 ---
-# Both hooks have one name, so that each replaces a Job that still works towards earlier values.
+# All hooks have one name, so that each replaces a Job that still works towards earlier values.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -52,6 +66,6 @@ spec:
         {{- include "quorate.toolLabels" $ | nindent 8 }}
     spec:
       restartPolicy: Never
-      {{- include "quorate.commandPod" (merge . $pod) | nindent 6 }}
+      {{- include "quorate.commandPod" . | nindent 6 }}
 {{- end }}
 {{- end }}

@@ -13,6 +13,7 @@ spec:
     - {name: peers, port: 2380, targetPort: peers}
     - {name: liveness, port: 2382, targetPort: liveness}
     - {name: http, port: 9091, targetPort: http}
+{{- $protocol := include "quorate.tlsSecret" . | empty | ternary ", appProtocol: kubernetes.io/h2c" "" }}
 ---
 # One address for all ready replicas.
 apiVersion: v1
@@ -24,4 +25,22 @@ spec:
   selector:
     {{- include "quorate.selector" . | nindent 4 }}
   ports:
-    - {name: clients, port: 2379, targetPort: clients{{ if not (include "quorate.tlsSecret" .) }}, appProtocol: kubernetes.io/h2c{{ end }}}
+    - {name: clients, port: 2379, targetPort: clients{{ $protocol }}}
+{{- /* Three are enough for five replicas too, of which only two may fail. */}}
+{{- range until 3 }}
+---
+# One replica's address, which outlasts its pod. After a drain, DNS caches still have the old address of every pod.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "quorate.metadata" (list $ (print "-" .)) | nindent 2 }}
+spec:
+  type: ClusterIP
+  # A client whose connections are refused backs off, and so returns late.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "quorate.selector" $ | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ include "quorate.name" $ }}-{{ . }}
+  ports:
+    - {name: clients, port: 2379, targetPort: clients{{ $protocol }}}
+{{- end }}

@@ -4,11 +4,16 @@
 {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9091" "prometheus.io/path" "/metrics" }}
 {{- $annotations = mergeOverwrite $annotations .Values.podAnnotations }}
 {{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild" $rebuild }}{{ end }}
+{{- if $rebuild }}{{ $_ := set $annotations "quorate/rebuild-name" (include "quorate.rebuildName" .) }}{{ end }}
 {{- if .Values.recover.id }}{{ $_ := set $annotations "quorate/survivor" .Values.recover.from }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "quorate.metadata" (list . "") | nindent 2 }}
+  {{- if .Values.backup.enabled }}
+  annotations:
+    quorate/backups: enabled
+  {{- end }}
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ .Values.replicas }}
@@ -63,7 +68,7 @@ spec:
             - --key={{ $rebuild }}
             - --progress=$(PROGRESS)
             {{- if .Values.restore.id }}
-            - {{ printf "--restore=/backup/%s" (trimPrefix "/backup/" .Values.restore.file) | quote }}
+            - {{ print "--restore=" (include "quorate.restorePath" .) | quote }}
             - --bump-revision={{ int64 .Values.restore.bumpRevision }}
             {{- else }}
             - --survivor={{ .Values.recover.from }}
@@ -75,7 +80,7 @@ spec:
               valueFrom:
                 configMapKeyRef:
                   name: {{ $name }}-rebuilds
-                  key: {{ $rebuild }}
+                  key: {{ include "quorate.rebuildName" . }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
@@ -128,10 +133,9 @@ spec:
             - name: QUORATE_REQUIRE_LOGIN
               value: "true"
             {{- end }}
-            {{- range $key, $value := .Values.settings }}
-            - name: QUORATE_{{ $key | upper | replace "." "_" }}
-              {{- /* toString would write a large number with an exponent. */}}
-              value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+            {{- range $variable, $value := include "quorate.settings" . | fromJson }}
+            - name: {{ $variable }}
+              value: {{ $value | quote }}
             {{- end }}
           ports:
             - {name: clients, containerPort: 2379}
@@ -181,7 +185,7 @@ spec:
         {{- if .Values.restore.id }}
         - name: backup
           persistentVolumeClaim:
-            claimName: {{ .Values.restore.existingClaim | default (include "quorate.backupClaim" .) | quote }}
+            claimName: {{ include "quorate.restoreClaim" . | quote }}
             readOnly: true
         {{- end }}
       {{- end }}

@@ -1,4 +1,6 @@
-# `helm test`: every pod is a voter, is connected to the leader, and serves linearizable reads.
+{{- /* Helm knows the kinds only when it talks to a cluster. The output of `helm template` is applied whole, hooks and all. */}}
+{{- if .Capabilities.APIVersions.Has "v1/Pod" -}}
+# `helm test`: every pod is a voter, is connected to the leader, serves linearizable reads and accepts puts.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -12,3 +14,4 @@ spec:
   restartPolicy: Never
   {{- $args := list "kubernetes" "reconcile" (print "--statefulset=" (include "quorate.name" .)) "--check" "--deadline-ms=60s" }}
   {{- include "quorate.commandPod" (dict "root" . "args" $args "kubernetes" true "resources" .Values.reconciler.resources) | nindent 2 }}
+{{- end }}

@@ -1,13 +1,36 @@
 {{- /* Rules that span several values. values.schema.json has the rest. */ -}}
 {{- $name := include "quorate.name" . }}
 {{- if and .Values.restore.id .Values.recover.id }}
-{{- fail "set only one of restore.id and recover.id; clear the other with --set restore.id= or --set recover.id=" }}
+{{- fail "set only one of restore.id and recover.id; clear the other with --set restore.id=,restore.file= or --set recover.id=,recover.from=" }}
 {{- end }}
 {{- if and .Values.restore.id (not .Values.restore.file) }}
 {{- fail "restore.id needs restore.file" }}
 {{- end }}
+{{- /*
+Half a request is an error: Helm drops the id of a failed upgrade, and a corrected file alone would restore nothing. Only
+the value that an earlier request has left behind may stay. The chart of 0.2.0 did not store it.
+*/}}
+{{- $live := dict }}
+{{- $records := dict }}
+{{- if .Release.IsUpgrade }}
+{{- $live = (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default dict }}
+{{- $records = (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-rebuilds")).data | default dict }}
+{{- end }}
+{{- $hasFailed := get $records (get $live "rebuild") | contains `"failure":` }}
+{{- range $kind, $field := dict "restore" "file" "recover" "from" }}
+{{- $request := get $.Values $kind }}
+{{- $key := print $kind "." $field }}
+{{- $isUnchanged := and (eq (get $live $key) (get $request $field)) (not $hasFailed) }}
+{{- $isFromEarlierChart := and (not (hasKey $live $key)) (keys $records | join " " | contains (print $kind "-")) }}
+{{- if and (get $request $field) (not $request.id) (not $isUnchanged) (not $isFromEarlierChart) }}
+{{- fail (printf "%s needs %s.id; set both, or clear both with --set %s.id=,%s=" $key $kind $kind $key) }}
+{{- end }}
+{{- end }}
 {{- if and .Values.restore.id (not (or .Values.restore.existingClaim .Values.backup.existingClaim .Values.backup.enabled)) }}
 {{- fail "a restore needs a claim with the file: set restore.existingClaim" }}
+{{- end }}
+{{- if and .Values.restore.id $live (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quorate.restoreClaim" .))) }}
+{{- fail (printf "the claim %s, from which to restore, does not exist" (include "quorate.restoreClaim" .)) }}
 {{- end }}
 {{- if and .Values.recover.id (not (regexMatch (printf "^%s-[0-4]$" $name) .Values.recover.from)) }}
 {{- fail (printf "recover.id needs recover.from, the name of a pod such as %s-1" $name) }}
@@ -21,8 +44,13 @@
 {{- if and .Values.tls.clientSecretName (not (include "quorate.tlsSecret" .)) }}
 {{- fail "tls.clientSecretName needs tls.secretName or tls.certManager.issuerRef" }}
 {{- end }}
-{{- range $key, $_ := .Values.settings }}
-{{- if regexMatch "^(name|replicas|peers_dns|group_size|join|data_dir|http|require_login|tls_.*)$" (replace "." "_" $key) }}
+{{- $settings := include "quorate.settings" . | fromJson }}
+{{- range $variable, $_ := $settings }}
+{{- $key := trimPrefix "QUORATE_" $variable | lower }}
+{{- if regexMatch "^(name|replicas|peers_dns|group_size|join|data_dir|http|require_login|tls_.*)$" $key }}
 {{- fail (printf "settings.%s is set by the chart" $key) }}
 {{- end }}
+{{- end }}
+{{- if and (regexMatch "(?i)^(true|yes|on|1)$" (get $settings "QUORATE_AUTH_CLIENT_CERT_USER")) (not .Values.tls.clientSecretName) }}
+{{- fail "settings.auth.client_cert_user needs tls.clientSecretName" }}
 {{- end }}

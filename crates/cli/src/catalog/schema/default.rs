@@ -1,22 +1,21 @@
-//! A field's default value: on the command line, in JSON, and in a message.
+//! Converts a field's default value between the command line, JSON and protobuf.
 //!
-//! Promises: a value that the field's type cannot have is refused with the reason. Left out on purpose: the range of
-//! small integers, which the cluster checks.
+//! A value of the wrong type is rejected. The cluster checks the ranges of the small integer types.
 
 use quorate_client::v1::{DataType, DefaultValue, default_value::Kind};
 use serde_json::{Number, Value};
 
 /// A default for a field of this type, from the command line.
 pub(super) fn from_text(data_type: DataType, text: &str) -> Result<DefaultValue, String> {
-    let wrong = |what: &str| format!("the default {text:?} is {what}");
+    let invalid = |what: &str| format!("the default {text:?} is {what}");
     let kind = match shape(data_type)? {
-        Shape::Bool => Kind::BoolValue(text.parse().map_err(|_| wrong("neither true nor false"))?),
-        Shape::Int => Kind::IntValue(text.parse().map_err(|_| wrong("not a 64-bit integer"))?),
+        Shape::Bool => Kind::BoolValue(text.parse().map_err(|_| invalid("neither true nor false"))?),
+        Shape::Int => Kind::IntValue(text.parse().map_err(|_| invalid("not a 64-bit integer"))?),
         Shape::Float => {
-            let value: f64 = text.parse().map_err(|_| wrong("not a number"))?;
-            Kind::FloatValue(narrowed(value).ok_or_else(|| wrong("too large for a float"))?)
+            let value: f64 = text.parse().map_err(|_| invalid("not a number"))?;
+            Kind::FloatValue(to_f32(value).ok_or_else(|| invalid("too large for a float"))?)
         }
-        Shape::Double => Kind::DoubleValue(text.parse().map_err(|_| wrong("not a number"))?),
+        Shape::Double => Kind::DoubleValue(text.parse().map_err(|_| invalid("not a number"))?),
         Shape::String => Kind::StringValue(text.to_owned()),
     };
     Ok(DefaultValue { kind: Some(kind) })
@@ -24,16 +23,16 @@ pub(super) fn from_text(data_type: DataType, text: &str) -> Result<DefaultValue,
 
 /// A default for a field of this type, from a file.
 pub(super) fn from_json(data_type: DataType, value: &Value) -> Result<DefaultValue, String> {
-    let wrong = |what: &str| format!("the default {value} is {what}");
+    let invalid = |what: &str| format!("the default {value} is {what}");
     let kind = match shape(data_type)? {
-        Shape::Bool => Kind::BoolValue(value.as_bool().ok_or_else(|| wrong("neither true nor false"))?),
-        Shape::Int => Kind::IntValue(value.as_i64().ok_or_else(|| wrong("not a 64-bit integer"))?),
+        Shape::Bool => Kind::BoolValue(value.as_bool().ok_or_else(|| invalid("neither true nor false"))?),
+        Shape::Int => Kind::IntValue(value.as_i64().ok_or_else(|| invalid("not a 64-bit integer"))?),
         Shape::Float => {
-            let value = number(value).ok_or_else(|| wrong("not a number"))?;
-            Kind::FloatValue(narrowed(value).ok_or_else(|| wrong("too large for a float"))?)
+            let value = number(value).ok_or_else(|| invalid("not a number"))?;
+            Kind::FloatValue(to_f32(value).ok_or_else(|| invalid("too large for a float"))?)
         }
-        Shape::Double => Kind::DoubleValue(number(value).ok_or_else(|| wrong("not a number"))?),
-        Shape::String => Kind::StringValue(value.as_str().ok_or_else(|| wrong("not a string"))?.to_owned()),
+        Shape::Double => Kind::DoubleValue(number(value).ok_or_else(|| invalid("not a number"))?),
+        Shape::String => Kind::StringValue(value.as_str().ok_or_else(|| invalid("not a string"))?.to_owned()),
     };
     Ok(DefaultValue { kind: Some(kind) })
 }
@@ -44,20 +43,22 @@ pub(super) fn to_json(default: &DefaultValue) -> Value {
         None => Value::Null,
         Some(Kind::BoolValue(value)) => Value::Bool(*value),
         Some(Kind::IntValue(value)) => Value::from(*value),
-        // Through its shortest text: 0.1 is to be shown as 0.1, not as the nearest double of the float.
-        Some(Kind::FloatValue(value)) => real(value.to_string().parse().unwrap_or(f64::from(*value))),
-        Some(Kind::DoubleValue(value)) => real(*value),
+        // Convert through text, so that `0.1_f32` prints as 0.1 and not as 0.10000000149011612.
+        Some(Kind::FloatValue(value)) => {
+            float_to_json(value.to_string().parse().unwrap_or(f64::from(*value)))
+        }
+        Some(Kind::DoubleValue(value)) => float_to_json(*value),
         Some(Kind::StringValue(value)) => Value::String(value.clone()),
     }
 }
 
-/// The default for people.
+/// Formats the default for a table.
 pub(crate) fn show(default: &DefaultValue) -> String {
     to_json(default).to_string()
 }
 
-/// JSON has no number for these; their names stand in.
-fn real(value: f64) -> Value {
+/// JSON has no NaN or infinity, so those become strings.
+fn float_to_json(value: f64) -> Value {
     Number::from_f64(value).map_or_else(|| Value::String(value.to_string()), Value::Number)
 }
 
@@ -68,9 +69,9 @@ fn number(value: &Value) -> Option<f64> {
     }
 }
 
-/// The float next to it; `None` when it is beyond the largest.
-fn narrowed(value: f64) -> Option<f32> {
-    #[allow(clippy::cast_possible_truncation)] // That is what a float is.
+/// The nearest `f32`, or `None` if the value overflows it.
+fn to_f32(value: f64) -> Option<f32> {
+    #[allow(clippy::cast_possible_truncation)] // Rounding is intended.
     let float = value as f32;
     (float.is_finite() || !value.is_finite()).then_some(float)
 }
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_on_the_command_line_and_back() {
+    fn defaults_round_trip_from_text_through_json() {
         let cases = [
             (DataType::Bool, "true", Ok("true")),
             (
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn json_of_another_kind_is_refused() {
+    fn json_of_the_wrong_type_is_rejected() {
         let cases = [
             (DataType::Bool, "1", "the default 1 is neither true nor false"),
             (DataType::Int32, "1.5", "the default 1.5 is not a 64-bit integer"),

@@ -1,8 +1,7 @@
-//! A field on the command line: `NAME:TYPE[,OPTION]...`.
+//! Parses a field on the command line: `NAME:TYPE[,OPTION]...`.
 //!
-//! Promises: any text is a field or an error that says what is wrong; nothing is guessed. A value with a comma is put
-//! in double quotes, in which `\"` and `\\` stand for the characters themselves. Left out on purpose: Milvus's rules,
-//! which the cluster checks.
+//! A value that contains a comma goes in double quotes, inside which `\"` and `\\` are the only escapes. The
+//! cluster checks Milvus's rules for fields.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,7 +10,6 @@ use quorate_client::v1;
 
 use super::{data_type, default};
 
-/// Reads one field.
 pub(crate) fn parse(text: &str) -> Result<v1::Field, String> {
     let (name, rest) = text.split_once(':').ok_or_else(|| {
         "missing type; write NAME:TYPE[,OPTION]..., for example id:int64,primary or \
@@ -49,30 +47,30 @@ fn set(
     key: &str,
     value: Option<String>,
 ) -> Result<(), String> {
-    let wanted = |value: Option<String>| value.ok_or_else(|| format!("{key:?} needs a value: {key}=..."));
+    let required = |value: Option<String>| value.ok_or_else(|| format!("{key:?} needs a value: {key}=..."));
     match key {
         "primary" => flag(&mut field.primary_key, key, value),
         "auto_id" => flag(&mut field.auto_id, key, value),
         "partition_key" => flag(&mut field.partition_key, key, value),
         "nullable" => flag(&mut field.nullable, key, value),
-        "dim" => number(&mut field.dimension, key, &wanted(value)?),
-        "max_length" => number(&mut field.max_length, key, &wanted(value)?),
-        "max_capacity" => number(&mut field.max_capacity, key, &wanted(value)?),
+        "dim" => number(&mut field.dimension, key, &required(value)?),
+        "max_length" => number(&mut field.max_length, key, &required(value)?),
+        "max_capacity" => number(&mut field.max_capacity, key, &required(value)?),
         "element" => {
-            field.set_element_type(self::data_type(&wanted(value)?)?);
+            field.set_element_type(self::data_type(&required(value)?)?);
             Ok(())
         }
         "default" => {
-            field.default_value = Some(default::from_text(data_type, &wanted(value)?)?);
+            field.default_value = Some(default::from_text(data_type, &required(value)?)?);
             Ok(())
         }
         "description" => {
-            field.description = wanted(value)?;
+            field.description = required(value)?;
             Ok(())
         }
         _ => match key.strip_prefix("property.") {
             Some(name) => {
-                field.properties.insert(name.to_owned(), wanted(value)?);
+                field.properties.insert(name.to_owned(), required(value)?);
                 Ok(())
             }
             None => Err(format!(
@@ -100,7 +98,7 @@ fn number<N: FromStr>(field: &mut N, key: &str, value: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// What stands between two commas.
+/// One comma-separated item: `KEY` or `KEY=VALUE`.
 #[derive(Debug, Default, PartialEq)]
 struct Part {
     key: String,
@@ -248,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_field_says_why() {
+    fn invalid_field_is_rejected_with_the_reason() {
         let cases = [
             ("", "missing type; write NAME:TYPE"),
             ("id", "missing type; write NAME:TYPE"),
@@ -298,8 +296,8 @@ mod tests {
         ];
         for (text, want) in cases {
             let error = parse(text).expect_err(text);
-            let shown = error.to_lowercase();
-            assert!(shown.starts_with(&want.to_lowercase()), "{text}: {error}");
+            let lowercase = error.to_lowercase();
+            assert!(lowercase.starts_with(&want.to_lowercase()), "{text}: {error}");
         }
         let huge = format!("a:int8,{}", "x=\"".repeat(1 << 20));
         assert!(parse(&huge).is_err());

@@ -1,13 +1,12 @@
-//! Lines of a screen: pieces of text, each with a tone. Pure.
+//! A line of styled text.
 //!
-//! Promises: a cut line is exactly as wide as asked or narrower; nothing in it can steer a terminal.
+//! Control characters are replaced, so a line cannot contain terminal escape sequences.
 
 use super::super::event::Tone;
 
-/// One line.
+/// A sequence of text pieces, each with its own tone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in super::super) struct Line {
-    /// Its pieces from left to right.
     pub(in super::super) pieces: Vec<(Tone, String)>,
 }
 
@@ -17,9 +16,9 @@ impl Line {
         Self::default().then(tone, text)
     }
 
-    /// The line and another piece.
+    /// Appends a piece.
     pub(super) fn then(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
-        // Texts come from replicas and files, too.
+        // The text may come from a replica or a file.
         let text = text
             .as_ref()
             .chars()
@@ -29,7 +28,7 @@ impl Line {
         self
     }
 
-    /// The same line, `width` columns at most.
+    /// Truncates the line to `width` columns.
     pub(super) fn cut(self, width: usize) -> Self {
         let mut left = width;
         let mut pieces = Vec::new();
@@ -43,26 +42,26 @@ impl Line {
         Self { pieces }
     }
 
-    /// How many columns it takes.
+    /// The width in columns.
     pub(super) fn width(&self) -> usize {
         self.pieces.iter().map(|(_, text)| text.chars().count()).sum()
     }
 
-    /// Without tones.
+    /// The text without styles.
     pub(in super::super) fn plain(&self) -> String {
         let text: String = self.pieces.iter().map(|(_, text)| text.as_str()).collect();
         text.trim_end().to_owned()
     }
 }
 
-/// `text` in a cell of this width, on the left, cut when it is longer.
+/// Left-aligns `text` in a cell of `width` columns, and truncates it to fit.
 pub(super) fn left(text: &str, width: usize) -> String {
     let cut: String = text.chars().take(width).collect();
     format!("{cut:<width$}")
 }
 
-/// `text` in a cell of this width, on the right. One that is longer loses its beginning: of a number that grows, the end
-/// is what moves.
+/// Right-aligns `text` in a cell of `width` columns. Longer text loses its beginning, because the last digits
+/// of a counter are the ones that change.
 pub(super) fn right(text: &str, width: usize) -> String {
     let skip = text.chars().count().saturating_sub(width);
     let cut: String = text.chars().skip(skip).collect();

@@ -1,22 +1,23 @@
-//! The screen: a state in, lines out. Pure.
+//! Renders the state as lines. No I/O.
 //!
-//! Promises: at most as many lines, of at most as many columns, as asked for; with five replicas everything fits 80x24.
-//! Left out on purpose: colours and cursors; see [`super::terminal`].
+//! The screen never exceeds the requested size, and five replicas fit in 80x24. Colours and cursor movement
+//! are in [`super::terminal`].
 
 mod line;
 mod table;
 
 use super::event::{Stage, Tone};
-use super::moment::Moment;
-use super::state::{News, State};
+use super::moment::MonotonicTime;
+use super::state::{Message, State};
 use super::words::{clock, count, short};
 
 pub(super) use line::Line;
 
-/// Writes that are not acknowledged for this long are a sign of something.
+/// The time since the last acknowledged write is highlighted beyond this.
 const QUIET_MS: u128 = 300;
-/// Names of steps where there is little room. The last step tells most, so it must not be cut.
-const BRIEF: [(&str, &str); 6] = [
+/// Abbreviations of the failover steps for narrow screens. The last step matters most, and must not be cut
+/// off.
+const ABBREVIATIONS: [(&str, &str); 6] = [
     ("detected", "det."),
     ("witnessed", "wit."),
     ("candidate", "cand."),
@@ -26,7 +27,7 @@ const BRIEF: [(&str, &str); 6] = [
 ];
 const KEYS: &str = "1-5  k kill  K leader  w worker  s stop  c cont  t term  r start  l lead  q quit";
 
-/// The whole screen.
+/// Renders the whole screen.
 pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     let mut lines = head(state);
     lines.push(seeds(state, width));
@@ -40,16 +41,16 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     lines.extend(failover(state, width));
     lines.push(Line::default());
     lines.truncate(height.saturating_sub(1));
-    let room = height.saturating_sub(lines.len() + 1);
-    let skip = state.news.len().saturating_sub(room);
-    let told: Vec<Line> = state
-        .news
+    let free_rows = height.saturating_sub(lines.len() + 1);
+    let skip = state.messages.len().saturating_sub(free_rows);
+    let recent: Vec<Line> = state
+        .messages
         .iter()
         .skip(skip)
-        .map(|news| news_line(state, news))
+        .map(|message| message_line(state, message))
         .collect();
-    let empty = room - told.len();
-    lines.extend(told);
+    let empty = free_rows - recent.len();
+    lines.extend(recent);
     lines.extend(std::iter::repeat_n(Line::default(), empty));
     if height > 0 {
         lines.push(Line::of(Tone::Dim, KEYS));
@@ -57,7 +58,7 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
     lines.into_iter().map(|line| line.cut(width)).collect()
 }
 
-/// Everything that stands still in the screen, for those who print lines.
+/// Renders the `status` report of line mode: the state without the messages and the key help.
 pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
     let mut lines = head(state);
     lines.extend(table::table(state, width, false));
@@ -68,15 +69,15 @@ pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
     lines
 }
 
-/// A line of news with the time since the start, in seconds.
-pub(super) fn news_line(state: &State, news: &News) -> Line {
-    let since = news.at.since(state.setting.began).as_secs_f64();
-    Line::of(Tone::Dim, format!("{since:8.3}  ")).then(news.tone, &news.text)
+/// Renders a message after its time, in seconds since the start.
+pub(super) fn message_line(state: &State, message: &Message) -> Line {
+    let since = message.at.since(state.settings.started_at).as_secs_f64();
+    Line::of(Tone::Dim, format!("{since:8.3}  ")).then(message.tone, &message.text)
 }
 
 fn head(state: &State) -> Vec<Line> {
-    let setting = &state.setting;
-    let up = clock(state.now.since(setting.began));
+    let settings = &state.settings;
+    let up = clock(state.now.since(settings.started_at));
     let what = match state.replicas.len() {
         0 => String::new(),
         1 => "  1 replica".to_owned(),
@@ -85,9 +86,9 @@ fn head(state: &State) -> Vec<Line> {
     let title = Line::of(Tone::Bold, "quorate dev")
         .then(
             Tone::Plain,
-            format!("{what}  profile {}  up {up}  ", setting.profile),
+            format!("{what}  profile {}  up {up}  ", settings.profile),
         )
-        .then(Tone::Dim, &setting.directory);
+        .then(Tone::Dim, &settings.directory);
     vec![title, leader(state)]
 }
 
@@ -97,9 +98,9 @@ fn leader(state: &State) -> Line {
         (Stage::Starting(what), ..) => Line::of(Tone::Warn, format!("starting: {what}")),
         (Stage::Running, Some((leader, since)), _) => {
             let time = clock(state.now.since(since));
-            // Clients believe in it until they hear of another.
-            let answers = state.answers(leader.node);
-            let (tone, silent) = if answers {
+            // The client reports this leader until it learns of another.
+            let is_responding = state.is_responding(leader.node);
+            let (tone, silent) = if is_responding {
                 (Tone::Good, "")
             } else {
                 (Tone::Warn, " does not respond")
@@ -113,7 +114,7 @@ fn leader(state: &State) -> Line {
             )
         }
         (Stage::Running, None, since) => {
-            let since: Moment = since.unwrap_or(state.setting.began);
+            let since: MonotonicTime = since.unwrap_or(state.settings.started_at);
             Line::of(
                 Tone::Bad,
                 format!("no leader for {}", short(state.now.since(since))),
@@ -126,7 +127,7 @@ fn leader(state: &State) -> Line {
 fn seeds(state: &State, width: usize) -> Line {
     let mut text = String::new();
     for replica in &state.replicas {
-        let next = &replica.place.client_address;
+        let next = &replica.info.client_address;
         if "etcd endpoints ".len() + text.len() + next.len() + 1 > width {
             break;
         }
@@ -139,43 +140,43 @@ fn seeds(state: &State, width: usize) -> Line {
 }
 
 fn selected(state: &State) -> Option<Line> {
-    let place = &state.replicas.get(state.selected)?.place;
+    let info = &state.replicas.get(state.selected)?.info;
     let text = format!(
         "    {}: console http://{}  log {}",
-        place.name, place.http_address, place.log
+        info.name, info.http_address, info.log
     );
     Some(Line::of(Tone::Dim, text))
 }
 
-/// What the replicas warn of, in one line; empty when all is well.
+/// The replicas' warnings in one line, which is empty if there are none.
 fn warnings(state: &State) -> Line {
     let running = state
         .replicas
         .iter()
         .filter_map(|replica| Some((replica, replica.fresh(state.now)?)));
-    let warned = running.flat_map(|(replica, status)| {
-        let name = &replica.place.name;
+    let texts = running.flat_map(|(replica, status)| {
+        let name = &replica.info.name;
         status.warnings.iter().map(move |text| format!("{name}: {text}"))
     });
-    let warned: Vec<String> = warned.collect();
-    match warned.as_slice() {
+    let texts: Vec<String> = texts.collect();
+    match texts.as_slice() {
         [] => Line::default(),
-        warned => Line::of(Tone::Warn, format!("    ! {}", warned.join("; "))),
+        texts => Line::of(Tone::Warn, format!("    ! {}", texts.join("; "))),
     }
 }
 
 fn load(state: &State) -> Vec<Line> {
     let counts = state.workers.counts();
-    let unwell = |number: usize, tone| if number > 0 { tone } else { Tone::Plain };
+    let if_nonzero = |number: usize, tone| if number > 0 { tone } else { Tone::Plain };
     let workers = Line::of(Tone::Dim, "SESSIONS ")
         .then(Tone::Good, format!("Ready {}", counts.ready))
         .then(Tone::Plain, format!(" of {}", state.workers.len()))
         .then(
-            unwell(counts.jeopardy, Tone::Warn),
+            if_nonzero(counts.jeopardy, Tone::Warn),
             format!("  Jeopardy {}", counts.jeopardy),
         )
         .then(
-            unwell(counts.fenced, Tone::Bad),
+            if_nonzero(counts.fenced, Tone::Bad),
             format!("  Fenced {}", counts.fenced),
         )
         .then(Tone::Plain, format!("  Connecting {}", counts.connecting))
@@ -204,7 +205,7 @@ fn load(state: &State) -> Vec<Line> {
     vec![workers, writes, reads]
 }
 
-/// What each worker holds, as far as there is room: channels, and segments after a plus; of index nodes the tasks that they are at.
+/// The assignment counts of as many workers as fit: `CHANNELS+SEGMENTS`, or the tasks of an index node.
 fn work(state: &State, width: usize) -> Line {
     let mut text = String::new();
     for (name, held) in state.workers.held() {
@@ -221,7 +222,7 @@ fn work(state: &State, width: usize) -> Line {
     Line::of(Tone::Dim, "WORK     ").then(Tone::Plain, text)
 }
 
-/// Three lines, whether there was one or not, so that nothing jumps. A story that does not fit goes on in the last line.
+/// The last failover. It always takes three lines, so that the layout does not shift.
 fn failover(state: &State, width: usize) -> Vec<Line> {
     let heading = Line::of(Tone::Dim, "LAST FAILOVER ");
     let Some(failover) = &state.failover else {
@@ -231,9 +232,9 @@ fn failover(state: &State, width: usize) -> Vec<Line> {
     let ago = short(state.now.since(failover.seen));
     let (from, to) = (state.name(failover.from), state.name(failover.to.node));
     let took = failover
-        .account
+        .election
         .as_ref()
-        .map(|account| format!(", election {}", short(account.took)));
+        .map(|election| format!(", election {}", short(election.took)));
     let what = format!(
         "{from} -> {to}  term {}  {}{}  {ago} ago",
         failover.to.term,
@@ -243,15 +244,19 @@ fn failover(state: &State, width: usize) -> Vec<Line> {
     let fenced = format!("; sessions lost {}", failover.fenced);
     let waited = Line::of(Tone::Bold, format!("  {}", failover.waited())).then(Tone::Plain, fenced);
     let steps = Line::of(Tone::Plain, format!("  {}", failover.steps()));
-    vec![heading.then(Tone::Plain, what), waited, briefly(steps, width)]
+    vec![
+        heading.then(Tone::Plain, what),
+        waited,
+        abbreviate_to_fit(steps, width),
+    ]
 }
 
-fn briefly(steps: Line, width: usize) -> Line {
+fn abbreviate_to_fit(steps: Line, width: usize) -> Line {
     if steps.width() <= width {
         return steps;
     }
     let mut text = steps.plain();
-    for (long, brief) in BRIEF {
+    for (long, brief) in ABBREVIATIONS {
         text = text.replace(long, brief);
     }
     Line::of(Tone::Plain, text)

@@ -1,21 +1,27 @@
-//! The table of replicas. Pure.
+//! Renders the table of replicas.
 
 use std::time::Duration;
 
-use super::super::event::{Life, Tone};
+use super::super::event::{RunState, Tone};
 use super::super::state::{Replica, State};
 use super::super::words::clock;
 use super::line::{Line, left, right};
 
-/// Columns from which on the wide table fits.
+/// The narrowest screen that fits the wide table.
 const WIDE: usize = 116;
 
-/// The heading and one line per replica, the selected one marked when `marks`.
-pub(super) fn table(state: &State, width: usize, marks: bool) -> Vec<Line> {
+/// The heading and one line per replica. If `mark_selected`, the selected replica is marked.
+pub(super) fn table(state: &State, width: usize, mark_selected: bool) -> Vec<Line> {
     let wide = width >= WIDE;
     let mut lines = vec![heading(wide)];
-    for (place, replica) in state.replicas.iter().enumerate() {
-        lines.push(row(state, replica, place, marks && place == state.selected, wide));
+    for (index, replica) in state.replicas.iter().enumerate() {
+        lines.push(row(
+            state,
+            replica,
+            index,
+            mark_selected && index == state.selected,
+            wide,
+        ));
     }
     lines
 }
@@ -53,20 +59,20 @@ fn heading(wide: bool) -> Line {
     Line::of(Tone::Dim, text)
 }
 
-fn row(state: &State, replica: &Replica, place: usize, selected: bool, wide: bool) -> Line {
+fn row(state: &State, replica: &Replica, index: usize, selected: bool, wide: bool) -> Line {
     let mark = if selected { '>' } else { ' ' };
     let role = replica.role(state.now);
-    let tone = match (&replica.life, role) {
+    let tone = match (&replica.run_state, role) {
         (_, "leader") => Tone::Good,
-        (Life::Running, "no reply" | "fault") | (Life::Ended(_), _) => Tone::Bad,
-        (Life::Paused, _) => Tone::Warn,
+        (RunState::Running, "no reply" | "fault") | (RunState::Exited(_), _) => Tone::Bad,
+        (RunState::Paused, _) => Tone::Warn,
         _ => Tone::Plain,
     };
-    let name = format!("{mark} {} {}", place + 1, left(&replica.place.name, 8));
+    let name = format!("{mark} {} {}", index + 1, left(&replica.info.name, 8));
     let line = Line::of(if selected { Tone::Bold } else { Tone::Plain }, name)
         .then(Tone::Plain, format!(" {}", left(&replica.process(), 11)))
         .then(tone, format!(" {}", left(role, 9)));
-    // An old answer is still a hint of where the log stood, so it is shown, but dimly.
+    // A stale status still shows how far the log was, so it is dimmed instead of hidden.
     let Some((_, status)) = &replica.status else {
         return line;
     };
@@ -88,11 +94,11 @@ fn row(state: &State, replica: &Replica, place: usize, selected: bool, wide: boo
         return line.then(tone, cells.concat());
     }
     let term = status.topology.as_ref().map_or(0, |topology| topology.term);
-    let farthest = state
+    let highest_commit = state
         .replicas
         .iter()
         .filter_map(|replica| replica.status.as_ref());
-    let farthest = farthest
+    let highest_commit = highest_commit
         .map(|(_, status)| status.committed_index)
         .max()
         .unwrap_or_default();
@@ -103,7 +109,7 @@ fn row(state: &State, replica: &Replica, place: usize, selected: bool, wide: boo
         number(status.committed_index, 11),
         number(status.applied_index, 10),
         number(status.snapshot_index, 10),
-        number(farthest.saturating_sub(status.applied_index), 8),
+        number(highest_commit.saturating_sub(status.applied_index), 8),
         " ".to_owned(),
         right(
             &format!("{}/{}", ms(status.flush_p50_us), ms(status.flush_p99_us)),

@@ -1,23 +1,23 @@
-//! Screens as people see them.
+//! Tests of the rendered screen.
 
-use super::super::event::{Deed, Event, Held, Leading, Life, Session};
-use super::super::state::{Place, Setting};
+use super::super::event::{Action, AssignmentCounts, Event, LeaderTerm, RunState, Session};
+use super::super::state::{ReplicaInfo, Settings};
 use super::*;
 use quorate_client::v1;
 
-fn ms(ms: u64) -> Moment {
-    Moment(ms * 1_000_000)
+fn ms(ms: u64) -> MonotonicTime {
+    MonotonicTime(ms * 1_000_000)
 }
 
 fn state(replicas: usize) -> State {
-    let mut state = State::new(Setting {
-        began: ms(0),
+    let mut state = State::new(Settings {
+        started_at: ms(0),
         profile: "zone".to_owned(),
         directory: "/tmp/quorate-dev-Abc123".to_owned(),
         workers: 4,
     });
     let names = ["a", "b", "c", "d", "e"];
-    state.settled_in((1..).zip(&names[..replicas]).map(|(node, name)| Place {
+    state.set_replicas((1..).zip(&names[..replicas]).map(|(node, name)| ReplicaInfo {
         node,
         name: (*name).to_owned(),
         client_address: format!("127.0.0.1:{}", 15_000 + 4 * node),
@@ -52,7 +52,7 @@ fn status(node: u64, role: v1::Role, index: u64) -> Event {
         .to_vec(),
         ..Default::default()
     });
-    let answer = v1::StatusResponse {
+    let response = v1::StatusResponse {
         topology: Some(topology),
         role: role.into(),
         boot_count: 1,
@@ -66,15 +66,15 @@ fn status(node: u64, role: v1::Role, index: u64) -> Event {
         last_leader_change: change,
         ..Default::default()
     };
-    let replica = usize::try_from(node - 1).expect("few");
+    let replica = usize::try_from(node - 1).expect("the node id is small");
     Event::Status {
         replica,
-        answer: Ok(Box::new(answer)),
+        response: Ok(Box::new(response)),
     }
 }
 
-/// A minute of a cluster's life, with a killed leader and a paused follower.
-fn lived(replicas: usize) -> State {
+/// The state after a minute, with a killed leader and a paused follower.
+fn after_failover(replicas: usize) -> State {
     let mut state = state(replicas);
     for replica in 0..replicas {
         let pid = u32::try_from(replica).ok().map(|pid| 4_000 + pid);
@@ -83,11 +83,11 @@ fn lived(replicas: usize) -> State {
             Event::Process {
                 replica,
                 pid,
-                life: Life::Running,
+                run_state: RunState::Running,
             },
         );
     }
-    state.apply(ms(500), Event::Leader(Some(Leading { node: 1, term: 1 })));
+    state.apply(ms(500), Event::Leader(Some(LeaderTerm { node: 1, term: 1 })));
     state.apply(ms(600), Event::Stage(Stage::Running));
     for number in 0..4 {
         state.apply(
@@ -98,14 +98,14 @@ fn lived(replicas: usize) -> State {
             },
         );
     }
-    // The first one is a proxy.
+    // Worker 0 is a proxy, and has no assignments.
     for (number, channels, segments, tasks) in [(1, 7, 24, 0), (2, 7, 0, 0), (3, 0, 0, 2)] {
-        let held = Held {
+        let held = AssignmentCounts {
             channels,
             segments,
             tasks,
         };
-        state.apply(ms(750), Event::Holds { number, held });
+        state.apply(ms(750), Event::Assignments { number, held });
     }
     state.apply(ms(800), status(1, v1::Role::Leader, 11_900));
     for at in (60_000..=61_000).step_by(5) {
@@ -114,21 +114,21 @@ fn lived(replicas: usize) -> State {
     }
     state.apply(
         ms(61_000),
-        Event::Deed {
+        Event::Action {
             replica: 0,
-            deed: Deed::Kill,
+            action: Action::Kill,
         },
     );
-    let ended = Life::Ended("signal: 9 (SIGKILL)".to_owned());
+    let ended = RunState::Exited("signal: 9 (SIGKILL)".to_owned());
     state.apply(
         ms(61_001),
         Event::Process {
             replica: 0,
             pid: None,
-            life: ended,
+            run_state: ended,
         },
     );
-    state.apply(ms(61_011), Event::Leader(Some(Leading { node: 2, term: 2 })));
+    state.apply(ms(61_011), Event::Leader(Some(LeaderTerm { node: 2, term: 2 })));
     state.apply(ms(61_013), Event::WriteAcknowledged);
     state.apply(
         ms(61_014),
@@ -139,7 +139,7 @@ fn lived(replicas: usize) -> State {
     );
     state.apply(ms(61_990), status(2, v1::Role::Leader, 12_345));
     for node in 3..=replicas {
-        let node = u64::try_from(node).expect("few");
+        let node = u64::try_from(node).expect("the node id is small");
         state.apply(ms(61_990), status(node, v1::Role::Follower, 12_340));
     }
     state.apply(
@@ -147,14 +147,14 @@ fn lived(replicas: usize) -> State {
         Event::Process {
             replica: 2,
             pid: Some(4_002),
-            life: Life::Paused,
+            run_state: RunState::Paused,
         },
     );
     state.apply(ms(62_000), Event::Tick);
     state
 }
 
-fn shown(state: &State, width: usize, height: usize) -> Vec<String> {
+fn rendered(state: &State, width: usize, height: usize) -> Vec<String> {
     screen(state, width, height).iter().map(Line::plain).collect()
 }
 
@@ -181,7 +181,7 @@ fn a_screen_of_three_replicas_at_80_columns() {
         "  kill -> det. 1.0, wit. 2.0, cand. 3.0, elect. 8.0, commit 10.0, ack 13.0 ms",
         "",
     ];
-    let lines = shown(&lived(3), 80, 24);
+    let lines = rendered(&after_failover(3), 80, 24);
     for (number, (line, want)) in lines.iter().zip(want).enumerate() {
         assert_eq!(line, want, "line {number} of\n{}", lines.join("\n"));
     }
@@ -196,19 +196,19 @@ fn a_wide_screen_shows_more_of_each_replica() {
         "> 1 a        signal 9    -             2     11900      11899     11899     10000     445           1.2/5.7    1:02    1",
         "  2 b        pid 4001    leader        2     12345      12344     12344     10000       0           1.2/5.7    1:02    1",
     ];
-    let lines = shown(&lived(3), 120, 40);
+    let lines = rendered(&after_failover(3), 120, 40);
     for (line, want) in lines[4..].iter().zip(want) {
         assert_eq!(line, want, "\n{}", lines.join("\n"));
     }
 }
 
 #[test]
-fn every_size_is_kept_to() {
+fn screen_never_exceeds_the_terminal_size() {
     for replicas in [0, 1, 3, 5] {
         let state = if replicas < 3 {
             state(replicas)
         } else {
-            lived(replicas)
+            after_failover(replicas)
         };
         for (width, height) in [
             (0, 0),
@@ -232,13 +232,13 @@ fn every_size_is_kept_to() {
 }
 
 #[test]
-fn five_replicas_leave_room_for_news_at_80x24() {
-    let lines = shown(&lived(5), 80, 24);
-    let told = lines
+fn five_replicas_leave_space_for_messages_at_80x24() {
+    let lines = rendered(&after_failover(5), 80, 24);
+    let matching = lines
         .iter()
         .filter(|line| line.contains("failover a -> b"))
         .count();
-    assert_eq!(told, 1, "\n{}", lines.join("\n"));
+    assert_eq!(matching, 1, "\n{}", lines.join("\n"));
     assert!(
         lines[2].len() <= 80 && lines[2].ends_with("127.0.0.1:15016"),
         "{}",
@@ -247,15 +247,15 @@ fn five_replicas_leave_room_for_news_at_80x24() {
 }
 
 #[test]
-fn the_second_line_says_what_the_cluster_does() {
-    let mut state = lived(3);
+fn second_line_shows_the_leader_or_the_stage() {
+    let mut state = after_failover(3);
     let cases = [
         (None, "leader b  term 2  for 0:00  failovers 1"),
         (
             Some(Event::Process {
                 replica: 1,
                 pid: Some(4_001),
-                life: Life::Paused,
+                run_state: RunState::Paused,
             }),
             "leader b does not respond  term 2  for 0:01  failovers 1",
         ),
@@ -271,15 +271,15 @@ fn the_second_line_says_what_the_cluster_does() {
             state.apply(ms(62_000), event);
             state.apply(ms(62_500), Event::Tick);
         }
-        let lines = shown(&state, 80, 24);
+        let lines = rendered(&state, 80, 24);
         assert_eq!(lines[1], want);
     }
 }
 
 #[test]
-fn warnings_are_shown_while_they_are_news() {
-    let mut state = lived(3);
-    let answer = v1::StatusResponse {
+fn warnings_are_shown_until_the_status_is_stale() {
+    let mut state = after_failover(3);
+    let response = v1::StatusResponse {
         warnings: vec!["node 1 cannot be reached".to_owned()],
         ..Default::default()
     };
@@ -287,18 +287,18 @@ fn warnings_are_shown_while_they_are_news() {
         ms(62_000),
         Event::Status {
             replica: 1,
-            answer: Ok(Box::new(answer)),
+            response: Ok(Box::new(response)),
         },
     );
-    let line = |state: &State| shown(state, 80, 24)[9].clone();
+    let line = |state: &State| rendered(state, 80, 24)[9].clone();
     assert_eq!(line(&state), "    ! b: node 1 cannot be reached");
     state.apply(ms(70_000), Event::Tick);
     assert_eq!(line(&state), "");
 }
 
 #[test]
-fn a_report_for_lines_holds_the_same() {
-    let report: Vec<String> = report(&lived(3), 120).iter().map(Line::plain).collect();
+fn line_mode_report_has_the_same_content_as_the_screen() {
+    let report: Vec<String> = report(&after_failover(3), 120).iter().map(Line::plain).collect();
     for want in [
         "leader b  term 2",
         "2 b        pid 4001    leader",
@@ -314,10 +314,13 @@ fn a_report_for_lines_holds_the_same() {
 }
 
 #[test]
-fn nothing_that_a_replica_says_steers_the_terminal() {
-    let mut state = lived(3);
-    state.apply(ms(62_000), Event::Said(Tone::Bad, "evil \u{1b}[2J\n".to_owned()));
-    let lines = shown(&state, 80, 24);
+fn control_characters_in_messages_are_replaced() {
+    let mut state = after_failover(3);
+    state.apply(
+        ms(62_000),
+        Event::Message(Tone::Bad, "evil \u{1b}[2J\n".to_owned()),
+    );
+    let lines = rendered(&state, 80, 24);
     assert!(
         lines.iter().any(|line| line.ends_with("evil ?[2J?")),
         "\n{}",

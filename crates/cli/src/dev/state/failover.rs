@@ -1,70 +1,70 @@
-//! One change of leader: why, in which steps, and how long clients waited. Pure.
+//! One leader change: its reason, its steps, and how long clients waited.
 //!
-//! Promises: steps are told from the moment of the user's own deed when there was one, otherwise from the first step;
-//! what is not known yet is left out and not guessed.
+//! Steps are timed from the user's action that caused the change, or else from the first step. A failover has
+//! *settled* once its figures are final.
 
 use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::super::event::{Deed, Leading};
-use super::super::moment::Moment;
+use super::super::event::{Action, LeaderTerm};
+use super::super::moment::MonotonicTime;
 use super::super::words::short;
 use super::load::{Gap, Load};
 
-/// Acknowledgements are looked at this long after the new leader is known: the gap has ended by then.
+/// A failover settles no sooner than this after the new leader is known, so that the gap in writes has ended.
 const SETTLES_AFTER: Duration = Duration::from_millis(400);
-/// What happens to acknowledgements later than this is not of this change.
+/// A gap that begins more than this after the new leader is known does not belong to the failover.
 const GAP_ENDS_WITHIN: Duration = Duration::from_millis(50);
-/// The new leader's own account is waited for this long.
-const ACCOUNT_WITHIN: Duration = Duration::from_secs(3);
-/// Without any acknowledgement, it is told this long after.
-const SILENT_AFTER: Duration = Duration::from_secs(10);
-/// A gap that ended this long before the new leader was known, and nobody's deed explains, is another matter.
+/// How long to wait for the new leader to report its election.
+const ELECTION_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A failover settles after this even if no write is acknowledged.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Without a user action as its cause, a failover ignores gaps that ended this long before the new leader was
+/// known.
 const LOOK_BACK: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// What is known of one leader change.
 #[derive(Debug, Clone)]
 pub(in super::super) struct Failover {
-    /// Who led before.
+    /// The node id of the previous leader.
     pub(in super::super) from: u64,
-    /// Who leads since.
-    pub(in super::super) to: Leading,
-    /// When clients knew the new leader.
-    pub(in super::super) seen: Moment,
-    /// What the user did to cause it, and when.
-    pub(in super::super) cause: Option<(Moment, Deed)>,
-    /// The new leader's account: its reason and its steps.
-    pub(in super::super) account: Option<Account>,
-    /// How long clients waited, once it has settled.
+    /// The new leader.
+    pub(in super::super) to: LeaderTerm,
+    /// When the client learned of the new leader.
+    pub(in super::super) seen: MonotonicTime,
+    /// The user's action that caused the change, and its time.
+    pub(in super::super) cause: Option<(MonotonicTime, Action)>,
+    /// The new leader's report of its election.
+    pub(in super::super) election: Option<Election>,
+    /// The longest gap between acknowledged writes. Set when the failover settles.
     pub(in super::super) gap: Option<Gap>,
-    /// When it had settled: nothing changes any more.
-    pub(in super::super) settled: Option<Moment>,
-    /// Workers' sessions that were fenced, before it.
+    /// When the failover settled.
+    pub(in super::super) settled: Option<MonotonicTime>,
+    /// How many worker sessions had been fenced before the failover.
     pub(super) fenced_before: u64,
-    /// Workers' sessions that were fenced meanwhile.
+    /// How many worker sessions were fenced during the failover.
     pub(in super::super) fenced: u64,
-    /// Another leader followed before it had settled.
-    overtaken: bool,
-    /// Gaps count from here.
-    since: Moment,
+    /// The leader changed again before this failover settled.
+    superseded: bool,
+    /// Only gaps that end after this time count.
+    since: MonotonicTime,
 }
 
-/// What the new leader says of its election.
+/// An election, as the new leader's status reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Account {
+pub(in super::super) struct Election {
     /// Why there was an election.
     pub(in super::super) reason: v1::LeaderChangeReason,
-    /// From its first sign of the end of the old leader.
+    /// The time from the new leader's first sign that the old leader was gone.
     pub(in super::super) took: Duration,
-    /// Steps and their moments.
-    pub(in super::super) phases: Vec<(String, Moment)>,
+    /// The name and time of each step.
+    pub(in super::super) phases: Vec<(String, MonotonicTime)>,
 }
 
-impl Account {
-    /// Reads the last change of leader from a status.
+impl Election {
     pub(super) fn read(change: &v1::LeaderChange) -> Self {
-        let phase = |phase: &v1::Phase| (phase.name.clone(), Moment(phase.monotonic_ns));
+        let phase = |phase: &v1::Phase| (phase.name.clone(), MonotonicTime(phase.monotonic_ns));
         Self {
             reason: change.reason(),
             took: Duration::from_micros(change.took_us),
@@ -74,13 +74,13 @@ impl Account {
 }
 
 impl Failover {
-    /// `earlier` is when the failover before this one had settled.
+    /// `earlier` is when the previous failover settled.
     pub(super) fn new(
         from: u64,
-        to: Leading,
-        seen: Moment,
-        cause: Option<(Moment, Deed)>,
-        earlier: Option<Moment>,
+        to: LeaderTerm,
+        seen: MonotonicTime,
+        cause: Option<(MonotonicTime, Action)>,
+        earlier: Option<MonotonicTime>,
     ) -> Self {
         let since = cause.map_or(seen.before(LOOK_BACK), |(at, _)| at);
         Self {
@@ -88,50 +88,50 @@ impl Failover {
             to,
             seen,
             cause,
-            account: None,
+            election: None,
             gap: None,
             settled: None,
             fenced_before: 0,
             fenced: 0,
-            overtaken: false,
+            superseded: false,
             since: since.max(earlier.unwrap_or_default()),
         }
     }
 
-    /// Looks whether all is known by now; true when it has just settled.
-    pub(super) fn settle(&mut self, now: Moment, load: &Load) -> bool {
+    /// Settles the failover if its figures are complete or overdue. Returns true if this call settled it.
+    pub(super) fn settle(&mut self, now: MonotonicTime, load: &Load) -> bool {
         if self.settled.is_some() {
             return false;
         }
         let after = now.since(self.seen);
         let acknowledged = load.last_acknowledged.is_some_and(|last| last > self.seen);
-        let told = self.account.is_some() || after >= ACCOUNT_WITHIN;
-        if (acknowledged && told && after >= SETTLES_AFTER) || after >= SILENT_AFTER {
+        let is_reported = self.election.is_some() || after >= ELECTION_REPORT_TIMEOUT;
+        if (acknowledged && is_reported && after >= SETTLES_AFTER) || after >= SETTLE_TIMEOUT {
             self.close(now, load);
             return true;
         }
         false
     }
 
-    /// Another leader follows before it has settled.
-    pub(super) fn overtake(&mut self, now: Moment, load: &Load) {
+    /// Settles the failover early, because the leader has changed again.
+    pub(super) fn supersede(&mut self, now: MonotonicTime, load: &Load) {
         self.close(now, load);
-        self.overtaken = true;
+        self.superseded = true;
     }
 
-    /// Takes what is known now.
-    fn close(&mut self, now: Moment, load: &Load) {
+    /// Makes the current figures final.
+    fn close(&mut self, now: MonotonicTime, load: &Load) {
         self.gap = load.longest(self.since, self.seen.after(GAP_ENDS_WITHIN));
         self.settled = Some(now);
     }
 
-    /// Its reason in a word: what the new leader says, or, when it said nothing, what the user did.
+    /// The reason in one word: the one that the new leader reported, or else the user's action.
     pub(in super::super) fn reason(&self) -> &'static str {
         use v1::LeaderChangeReason as Reason;
-        match self.account.as_ref().map(|account| account.reason) {
+        match self.election.as_ref().map(|election| election.reason) {
             None | Some(Reason::Unspecified) => {
-                let deed = self.cause.filter(|_| self.settled.is_some());
-                deed.map_or("reason unknown", |(_, deed)| deed_word(deed))
+                let action = self.cause.filter(|_| self.settled.is_some());
+                action.map_or("reason unknown", |(_, action)| action_name(action))
             }
             Some(Reason::Formation) => "formation",
             Some(Reason::Crash) => "crash",
@@ -140,7 +140,7 @@ impl Failover {
         }
     }
 
-    /// How long clients waited, in words.
+    /// Describes how long clients waited.
     pub(in super::super) fn waited(&self) -> String {
         match (self.gap, self.settled) {
             (Some(gap), _) => format!(
@@ -148,20 +148,20 @@ impl Failover {
                 short(gap.length)
             ),
             (None, None) => "measuring how long clients wait".to_owned(),
-            (None, Some(_)) if self.overtaken => "clients waited past another leader change".to_owned(),
+            (None, Some(_)) if self.superseded => "clients waited past another leader change".to_owned(),
             (None, Some(_)) => "no writes were acknowledged around this time".to_owned(),
         }
     }
 
-    /// Its steps in words, from the cause on; empty when nothing is known of them.
+    /// Describes the steps since the cause. Empty if none are known.
     pub(in super::super) fn steps(&self) -> String {
-        let phases = self.account.iter().flat_map(|account| &account.phases);
-        let mut steps: Vec<(&str, Moment)> = phases.map(|(name, at)| (name.as_str(), *at)).collect();
+        let phases = self.election.iter().flat_map(|election| &election.phases);
+        let mut steps: Vec<(&str, MonotonicTime)> = phases.map(|(name, at)| (name.as_str(), *at)).collect();
         if let Some(gap) = self.gap {
             steps.push(("acknowledged", gap.end));
         }
         let origin = match self.cause {
-            Some((at, deed)) => Some((deed_word(deed), at)),
+            Some((at, action)) => Some((action_name(action), at)),
             None => steps.first().copied(),
         };
         let Some((first, origin)) = origin else {
@@ -169,26 +169,26 @@ impl Failover {
         };
         // A step of an attempt before the cause is not part of this failover.
         let later = steps.into_iter().filter(|(_, at)| *at > origin);
-        let told: Vec<String> = later
+        let texts: Vec<String> = later
             .map(|(name, at)| format!("{name} {}", ms(at.since(origin))))
             .collect();
-        if told.is_empty() {
+        if texts.is_empty() {
             String::new()
         } else {
-            format!("{first} -> {} ms", told.join(", "))
+            format!("{first} -> {} ms", texts.join(", "))
         }
     }
 }
 
-/// What was done, as the origin of steps.
-fn deed_word(deed: Deed) -> &'static str {
-    match deed {
-        Deed::Kill => "kill",
-        Deed::Pause => "pause",
-        Deed::Resume => "resume",
-        Deed::Terminate => "stop",
-        Deed::Start => "start",
-        Deed::Transfer => "transfer",
+/// The name of an action in the list of steps.
+fn action_name(action: Action) -> &'static str {
+    match action {
+        Action::Kill => "kill",
+        Action::Pause => "pause",
+        Action::Resume => "resume",
+        Action::Terminate => "stop",
+        Action::Start => "start",
+        Action::Transfer => "transfer",
     }
 }
 
@@ -205,21 +205,21 @@ fn ms(duration: Duration) -> String {
 mod tests {
     use super::*;
 
-    fn at(us: u64) -> Moment {
-        Moment(us * 1_000)
+    fn at(us: u64) -> MonotonicTime {
+        MonotonicTime(us * 1_000)
     }
 
-    fn failover(cause: Option<(Moment, Deed)>) -> Failover {
-        Failover::new(1, Leading { node: 2, term: 3 }, at(5_012_000), cause, None)
+    fn failover(cause: Option<(MonotonicTime, Action)>) -> Failover {
+        Failover::new(1, LeaderTerm { node: 2, term: 3 }, at(5_012_000), cause, None)
     }
 
-    fn account() -> Account {
+    fn election() -> Election {
         let phases = [
             ("candidate", 4_000_000),
             ("detected", 5_001_200),
             ("elected", 5_008_000),
         ];
-        Account {
+        Election {
             reason: v1::LeaderChangeReason::Crash,
             took: Duration::from_millis(9),
             phases: phases.map(|(name, us)| (name.to_owned(), at(us))).to_vec(),
@@ -235,20 +235,26 @@ mod tests {
     }
 
     #[test]
-    fn it_settles_when_writes_flow_and_the_leader_has_told() {
+    fn settles_once_writes_resume_and_the_leader_reports_its_election() {
         let flowing = acknowledged(&[4_995_000, 5_013_000, 5_018_000]);
         let stuck = acknowledged(&[4_995_000]);
         let cases = [
             ("at once", &flowing, true, 5_100_000, false),
             ("a little later", &flowing, true, 5_412_000, true),
-            ("the leader has not told yet", &flowing, false, 5_412_000, false),
-            ("it never tells", &flowing, false, 8_012_000, true),
+            (
+                "the leader has not reported yet",
+                &flowing,
+                false,
+                5_412_000,
+                false,
+            ),
+            ("the leader never reports", &flowing, false, 8_012_000, true),
             ("no write is acknowledged", &stuck, true, 8_012_000, false),
             ("for too long", &stuck, true, 15_012_000, true),
         ];
-        for (name, load, told, now, want) in cases {
-            let mut failover = failover(Some((at(5_000_000), Deed::Kill)));
-            failover.account = told.then(account);
+        for (name, load, is_reported, now, want) in cases {
+            let mut failover = failover(Some((at(5_000_000), Action::Kill)));
+            failover.election = is_reported.then(election);
             assert_eq!(failover.settle(at(now), load), want, "{name}");
             assert_eq!(failover.settled.is_some(), want, "{name}");
             assert!(!failover.settle(at(now), load), "{name}: it settles once");
@@ -256,12 +262,12 @@ mod tests {
     }
 
     #[test]
-    fn it_tells_the_gap_and_the_steps() {
+    fn reports_the_gap_and_the_steps() {
         let load = acknowledged(&[4_990_000, 4_995_000, 5_013_000, 5_018_000]);
-        let mut killed = failover(Some((at(5_000_000), Deed::Kill)));
+        let mut killed = failover(Some((at(5_000_000), Action::Kill)));
         assert_eq!((killed.reason(), killed.steps().as_str()), ("reason unknown", ""));
         assert_eq!(killed.waited(), "measuring how long clients wait");
-        killed.account = Some(account());
+        killed.election = Some(election());
         killed.close(at(6_000_000), &load);
         assert_eq!(killed.reason(), "crash");
         assert_eq!(
@@ -274,9 +280,9 @@ mod tests {
         );
 
         let mut unexplained = failover(None);
-        unexplained.account = Some(Account {
-            phases: account().phases[1..].to_vec(),
-            ..account()
+        unexplained.election = Some(Election {
+            phases: election().phases[1..].to_vec(),
+            ..election()
         });
         unexplained.close(at(6_000_000), &load);
         assert_eq!(
@@ -288,7 +294,7 @@ mod tests {
     #[test]
     fn the_gap_of_an_earlier_failover_is_not_counted_again() {
         let load = acknowledged(&[1_000_000, 4_500_000, 5_013_000]);
-        let to = Leading { node: 2, term: 3 };
+        let to = LeaderTerm { node: 2, term: 3 };
         let mut second = Failover::new(1, to, at(5_012_000), None, Some(at(4_900_000)));
         second.close(at(6_000_000), &load);
         assert_eq!(second.gap.map(|gap| gap.length), Some(Duration::from_millis(513)));

@@ -1,7 +1,7 @@
-//! What is known of the cluster: a pure model, fed by events.
+//! The displayed state of the cluster, which only events change.
 //!
-//! Promises: no clock and no IO; every event carries its moment; everything that grows is bounded. Whatever is worth a
-//! line is said once, in [`State::unsaid`], for those who print lines, and kept for a while for those who show a screen.
+//! It reads no clock and does no I/O: every event carries its time. [`State::take_unprinted`] returns each
+//! message once, for line mode, and the latest messages are kept for the screen.
 
 mod failover;
 mod load;
@@ -13,90 +13,81 @@ use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::event::{Deed, Event, Leading, Life, Session, Stage, Tone};
-use super::moment::Moment;
+use super::event::{Action, Event, LeaderTerm, RunState, Session, Stage, Tone};
+use super::moment::MonotonicTime;
 use super::verbs::Target;
 
 pub(super) use failover::Failover;
 pub(super) use load::Load;
-pub(super) use replica::{Place, Replica};
+pub(super) use replica::{Replica, ReplicaInfo};
 pub(super) use workers::Workers;
 
-use failover::Account;
+use failover::Election;
 
-/// Lines that a screen can show.
-const NEWS_MAX: usize = 64;
-/// Between two failures that are told.
-const FAILURES_EVERY: Duration = Duration::from_secs(5);
-/// A deed explains a change of leader for this long.
-const EXPLAINS: Duration = Duration::from_secs(120);
-/// A wish to hand over does so for this long; it may have been refused.
-const TRANSFER_EXPLAINS: Duration = Duration::from_secs(15);
+/// How many messages are kept for the screen.
+const MESSAGES_MAX: usize = 64;
+/// The shortest time between two messages about failed requests.
+const FAILURE_MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
+/// A user's action counts as the cause of a leader change for this long.
+const CAUSE_WINDOW: Duration = Duration::from_secs(120);
+/// The same for a leadership transfer. It is shorter, because the transfer may have been rejected.
+const TRANSFER_CAUSE_WINDOW: Duration = Duration::from_secs(15);
 
-/// A line of news.
+/// A message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct News {
-    /// When.
-    pub(super) at: Moment,
-    /// How it is meant.
+pub(super) struct Message {
+    pub(super) at: MonotonicTime,
     pub(super) tone: Tone,
-    /// What.
     pub(super) text: String,
 }
 
-/// What does not change.
+/// Values that are fixed at startup.
 #[derive(Debug, Clone)]
-pub(super) struct Setting {
-    /// When the program began.
-    pub(super) began: Moment,
+pub(super) struct Settings {
+    pub(super) started_at: MonotonicTime,
     /// The profile's name.
     pub(super) profile: String,
     /// Where data and logs are.
     pub(super) directory: String,
-    /// Workers.
+    /// The number of workers.
     pub(super) workers: usize,
 }
 
-/// See the module.
+/// Everything that `quorate dev` displays.
 #[derive(Debug)]
 pub(super) struct State {
-    /// What does not change.
-    pub(super) setting: Setting,
+    pub(super) settings: Settings,
     /// The replicas, in the order of their names.
     pub(super) replicas: Vec<Replica>,
-    /// Who leads, and since when that is known.
-    pub(super) leader: Option<(Leading, Moment)>,
-    /// Since when nobody leads.
-    pub(super) leaderless: Option<Moment>,
-    /// The load.
+    /// The leader, and when it became known.
+    pub(super) leader: Option<(LeaderTerm, MonotonicTime)>,
+    /// Since when there has been no leader.
+    pub(super) leaderless: Option<MonotonicTime>,
     pub(super) load: Load,
-    /// The workers' sessions.
     pub(super) workers: Workers,
-    /// The last change of leader.
+    /// The last leader change.
     pub(super) failover: Option<Failover>,
-    /// Changes of leader so far.
+    /// The number of leader changes so far.
     pub(super) failovers: u64,
-    /// How far the program is.
     pub(super) stage: Stage,
-    /// The place of the selected replica.
+    /// The index of the selected replica.
     pub(super) selected: usize,
-    /// The latest news, oldest first.
-    pub(super) news: VecDeque<News>,
-    /// The moment of the last event.
-    pub(super) now: Moment,
-    last_leader: Option<Leading>,
-    deed: Option<(Moment, u64, Deed)>,
-    failure_told: Option<Moment>,
-    unsaid: Vec<News>,
+    /// The latest messages, oldest first.
+    pub(super) messages: VecDeque<Message>,
+    /// The time of the latest event.
+    pub(super) now: MonotonicTime,
+    last_leader: Option<LeaderTerm>,
+    action: Option<(MonotonicTime, u64, Action)>,
+    failure_reported_at: Option<MonotonicTime>,
+    unprinted: Vec<Message>,
 }
 
 impl State {
-    /// Nothing has happened yet.
-    pub(super) fn new(setting: Setting) -> Self {
+    pub(super) fn new(settings: Settings) -> Self {
         Self {
-            now: setting.began,
-            workers: Workers::new(setting.workers),
-            setting,
+            now: settings.started_at,
+            workers: Workers::new(settings.workers),
+            settings,
             replicas: Vec::new(),
             leader: None,
             leaderless: None,
@@ -105,47 +96,46 @@ impl State {
             failovers: 0,
             stage: Stage::Starting("starting".to_owned()),
             selected: 0,
-            news: VecDeque::new(),
+            messages: VecDeque::new(),
             last_leader: None,
-            deed: None,
-            failure_told: None,
-            unsaid: Vec::new(),
+            action: None,
+            failure_reported_at: None,
+            unprinted: Vec::new(),
         }
     }
 
-    /// The replicas are known from here on.
-    pub(super) fn settled_in(&mut self, places: impl IntoIterator<Item = Place>) {
-        self.replicas = places.into_iter().map(Replica::new).collect();
+    pub(super) fn set_replicas(&mut self, replicas: impl IntoIterator<Item = ReplicaInfo>) {
+        self.replicas = replicas.into_iter().map(Replica::new).collect();
     }
 
-    /// News that were not said yet.
-    pub(super) fn unsaid(&mut self) -> Vec<News> {
-        std::mem::take(&mut self.unsaid)
+    /// Takes the messages that were added since the last call.
+    pub(super) fn take_unprinted(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.unprinted)
     }
 
-    /// The place of the replica that is meant.
-    pub(super) fn place_of(&self, target: &Target) -> Result<usize, String> {
+    /// The index of the replica that `target` refers to.
+    pub(super) fn index_of(&self, target: &Target) -> Result<usize, String> {
         match target {
             Target::Selected => Ok(self.selected),
             Target::Leader => {
                 let leader = self.leader.ok_or("there is no leader right now")?;
-                self.place_of_node(leader.0.node)
+                self.index_of_node(leader.0.node)
                     .ok_or_else(|| "the leader is not one of these replicas".to_owned())
             }
             Target::Named(name) => {
                 let found = self
                     .replicas
                     .iter()
-                    .position(|replica| replica.place.name == *name);
+                    .position(|replica| replica.info.name == *name);
                 found.ok_or_else(|| {
                     let names: Vec<&str> = self
                         .replicas
                         .iter()
-                        .map(|replica| replica.place.name.as_str())
+                        .map(|replica| replica.info.name.as_str())
                         .collect();
                     format!(
                         "there is no replica {:?}; the replicas are {}",
-                        super::verbs::shown(name),
+                        super::verbs::printable_prefix(name),
                         names.join(", ")
                     )
                 })
@@ -153,62 +143,66 @@ impl State {
         }
     }
 
-    /// Selects the replica in this place, when there is one.
-    pub(super) fn select(&mut self, place: usize) {
-        if place < self.replicas.len() {
-            self.selected = place;
+    /// Selects the replica at `index`, if there is one.
+    pub(super) fn select(&mut self, index: usize) {
+        if index < self.replicas.len() {
+            self.selected = index;
         }
     }
 
-    /// Selects the replica so many places further, round and round.
+    /// Moves the selection by `by` rows, and wraps around.
     pub(super) fn step(&mut self, by: isize) {
         let length = self.replicas.len().max(1);
         self.selected = (self.selected + length).saturating_add_signed(by) % length;
     }
 
-    /// The replica with this id has answered lately.
-    pub(super) fn answers(&self, node: u64) -> bool {
-        let place = self
-            .place_of_node(node)
-            .and_then(|place| self.replicas.get(place));
-        place.is_some_and(|replica| replica.fresh(self.now).is_some())
+    /// Whether the replica with this node id is running and has a recent status.
+    pub(super) fn is_responding(&self, node: u64) -> bool {
+        let replica = self
+            .index_of_node(node)
+            .and_then(|index| self.replicas.get(index));
+        replica.is_some_and(|replica| replica.fresh(self.now).is_some())
     }
 
-    /// The name of the replica with this id.
+    /// The name of the replica with this node id.
     pub(super) fn name(&self, node: u64) -> String {
-        let place = self
-            .place_of_node(node)
-            .and_then(|place| self.replicas.get(place));
-        place.map_or_else(|| format!("node {node}"), |replica| replica.place.name.clone())
+        let replica = self
+            .index_of_node(node)
+            .and_then(|index| self.replicas.get(index));
+        replica.map_or_else(|| format!("node {node}"), |replica| replica.info.name.clone())
     }
 
-    /// `event` happened.
-    pub(super) fn apply(&mut self, at: Moment, event: Event) {
+    /// Applies an event that happened at `at`.
+    pub(super) fn apply(&mut self, at: MonotonicTime, event: Event) {
         self.now = self.now.max(at);
         match event {
-            Event::Process { replica, pid, life } => self.lives(at, replica, pid, life),
-            Event::Status { replica, answer } => self.answered(at, replica, answer),
-            Event::Leader(leader) => self.led_by(at, leader),
+            Event::Process {
+                replica,
+                pid,
+                run_state,
+            } => self.on_process(at, replica, pid, run_state),
+            Event::Status { replica, response } => self.on_status(at, replica, response),
+            Event::Leader(leader) => self.on_leader(at, leader),
             Event::WriteSent => self.load.sent += 1,
             Event::WriteAcknowledged => self.load.acknowledge(at),
             Event::WriteFailed(why) => {
                 self.load.failed += 1;
-                self.failed(at, "a write", why);
+                self.on_failure(at, "a write", why);
             }
-            Event::ReadAnswered => self.load.reads += 1,
+            Event::ReadCompleted => self.load.reads += 1,
             Event::ReadFailed(why) => {
                 self.load.reads_failed += 1;
-                self.failed(at, "a read", why);
+                self.on_failure(at, "a read", why);
             }
-            Event::Worker { number, session } => self.session(at, number, session),
-            Event::Holds { number, held } => self.workers.holds(number, held),
-            Event::Deed { replica, deed } => self.done(at, replica, deed),
-            Event::Said(tone, text) => self.say(at, tone, text),
+            Event::Worker { number, session } => self.on_session(at, number, session),
+            Event::Assignments { number, held } => self.workers.set_assignments(number, held),
+            Event::Action { replica, action } => self.on_action(at, replica, action),
+            Event::Message(tone, text) => self.add_message(at, tone, text),
             Event::Stage(stage) => {
                 if let Stage::Starting(text) = &stage
                     && self.stage != stage
                 {
-                    self.say(at, Tone::Dim, text.clone());
+                    self.add_message(at, Tone::Dim, text.clone());
                 }
                 self.stage = stage;
             }
@@ -217,69 +211,75 @@ impl State {
         self.settle();
     }
 
-    fn say(&mut self, at: Moment, tone: Tone, text: impl Into<String>) {
-        let news = News {
+    fn add_message(&mut self, at: MonotonicTime, tone: Tone, text: impl Into<String>) {
+        let message = Message {
             at,
             tone,
             text: text.into(),
         };
-        if self.news.len() == NEWS_MAX {
-            self.news.pop_front();
+        if self.messages.len() == MESSAGES_MAX {
+            self.messages.pop_front();
         }
-        self.news.push_back(news.clone());
-        self.unsaid.push(news);
+        self.messages.push_back(message.clone());
+        self.unprinted.push(message);
     }
 
-    fn lives(&mut self, at: Moment, place: usize, pid: Option<u32>, life: Life) {
-        let Some(replica) = self.replicas.get_mut(place) else {
+    fn on_process(&mut self, at: MonotonicTime, index: usize, pid: Option<u32>, run_state: RunState) {
+        let Some(replica) = self.replicas.get_mut(index) else {
             return;
         };
-        if replica.life == life && replica.pid == pid {
+        if replica.run_state == run_state && replica.pid == pid {
             return;
         }
-        let name = replica.place.name.clone();
-        let born = matches!(life, Life::Running) && !matches!(replica.life, Life::Running | Life::Paused);
-        let news = match &life {
-            Life::Running if born => {
+        let name = replica.info.name.clone();
+        let has_started = matches!(run_state, RunState::Running)
+            && !matches!(replica.run_state, RunState::Running | RunState::Paused);
+        let message = match &run_state {
+            RunState::Running if has_started => {
                 replica.announced = false;
-                replica.lives += 1;
+                replica.starts += 1;
                 Some((
                     Tone::Dim,
                     format!("replica {name} started, pid {}", pid.unwrap_or_default()),
                 ))
             }
-            Life::Ended(how) => Some((Tone::Warn, format!("replica {name} exited: {how}"))),
-            Life::Running | Life::Paused | Life::Unborn => None,
+            RunState::Exited(status) => Some((Tone::Warn, format!("replica {name} exited: {status}"))),
+            RunState::Running | RunState::Paused | RunState::NotStarted => None,
         };
-        let node = replica.place.node;
-        let ended = matches!(life, Life::Ended(_));
-        replica.life = life;
+        let node = replica.info.node;
+        let has_exited = matches!(run_state, RunState::Exited(_));
+        replica.run_state = run_state;
         replica.pid = pid;
-        if let Some((tone, text)) = news
+        if let Some((tone, text)) = message
             && self.stage != Stage::Stopping
         {
-            self.say(at, tone, text);
+            self.add_message(at, tone, text);
         }
-        // Clients believe in a leader until they hear of another, and a process that is gone tells them nothing.
-        if ended && self.leader.is_some_and(|(leader, _)| leader.node == node) {
-            self.led_by(at, None);
+        // The client keeps reporting a dead leader until it learns of another.
+        if has_exited && self.leader.is_some_and(|(leader, _)| leader.node == node) {
+            self.on_leader(at, None);
         }
     }
 
-    fn answered(&mut self, at: Moment, place: usize, answer: Result<Box<v1::StatusResponse>, String>) {
-        let Some(replica) = self.replicas.get_mut(place) else {
+    fn on_status(
+        &mut self,
+        at: MonotonicTime,
+        index: usize,
+        response: Result<Box<v1::StatusResponse>, String>,
+    ) {
+        let Some(replica) = self.replicas.get_mut(index) else {
             return;
         };
-        // Why a replica does not answer is in its process and in its log.
-        let Ok(status) = answer else { return };
-        let name = replica.place.name.clone();
-        let mut news = Vec::new();
+        // Ignore the error: the replica's process state and its log explain it.
+        let Ok(status) = response else { return };
+        let name = replica.info.name.clone();
+        let mut messages = Vec::new();
         let known_fault = replica
             .status
             .as_ref()
             .is_some_and(|(_, known)| !known.fault.is_empty());
         if !status.fault.is_empty() && !known_fault {
-            news.push((
+            messages.push((
                 Tone::Bad,
                 format!("replica {name} was stopped by a fault: {}", status.fault),
             ));
@@ -288,40 +288,40 @@ impl State {
             status.role(),
             v1::Role::Leader | v1::Role::Follower | v1::Role::Learner
         );
-        if takes_part && !replica.announced && replica.life == Life::Running {
+        if takes_part && !replica.announced && replica.run_state == RunState::Running {
             replica.announced = true;
-            if replica.lives > 1 {
-                let role = replica::role_word(status.role());
-                news.push((Tone::Good, format!("replica {name} is back as {role}")));
+            if replica.starts > 1 {
+                let role = replica::role_name(status.role());
+                messages.push((Tone::Good, format!("replica {name} is back as {role}")));
             }
         }
-        let node = replica.place.node;
+        let node = replica.info.node;
         let term = status.topology.as_ref().map_or(0, |topology| topology.term);
-        let leads = (status.role() == v1::Role::Leader).then_some(Leading { node, term });
+        let leads = (status.role() == v1::Role::Leader).then_some(LeaderTerm { node, term });
         if let Some(change) = &status.last_leader_change
             && let Some(failover) = &mut self.failover
             && failover.settled.is_none()
             && (failover.to.node, failover.to.term) == (node, change.term)
             && change.node_id == node
         {
-            failover.account = Some(Account::read(change));
+            failover.election = Some(Election::read(change));
         }
         replica.status = Some((at, status));
-        for (tone, text) in news {
-            self.say(at, tone, text);
+        for (tone, text) in messages {
+            self.add_message(at, tone, text);
         }
         if self.leader.is_none() && leads.is_some() && leads == self.last_leader {
-            // It leads on in its term, which is no news to clients.
-            self.led_by(at, leads);
+            // The leader and its term are unchanged, so the client will not report it again.
+            self.on_leader(at, leads);
         }
     }
 
-    fn led_by(&mut self, at: Moment, leader: Option<Leading>) {
+    fn on_leader(&mut self, at: MonotonicTime, leader: Option<LeaderTerm>) {
         let Some(new) = leader else {
             if self.leader.take().is_some() {
                 self.leaderless = Some(at);
                 if self.stage != Stage::Stopping {
-                    self.say(at, Tone::Warn, "no leader");
+                    self.add_message(at, Tone::Warn, "no leader");
                 }
             }
             return;
@@ -333,99 +333,101 @@ impl State {
         self.leader = Some((new, at));
         let Some(last) = self.last_leader.replace(new) else {
             let name = self.name(new.node);
-            self.say(at, Tone::Good, format!("leader {name}, term {}", new.term));
+            self.add_message(at, Tone::Good, format!("leader {name}, term {}", new.term));
             return;
         };
         if last == new {
             let name = self.name(new.node);
-            self.say(at, Tone::Good, format!("leader {name} again, term {}", new.term));
+            self.add_message(at, Tone::Good, format!("leader {name} again, term {}", new.term));
             return;
         }
         if matches!(self.stage, Stage::Starting(_)) {
-            // A group that forms may need more than one election; no client saw that.
+            // A new cluster may need several elections, which no client has seen.
             let name = self.name(new.node);
-            self.say(at, Tone::Good, format!("leader {name}, term {}", new.term));
+            self.add_message(at, Tone::Good, format!("leader {name}, term {}", new.term));
             return;
         }
-        self.failed_over(at, last, new);
+        self.on_leader_change(at, last, new);
     }
 
-    fn failed_over(&mut self, at: Moment, last: Leading, new: Leading) {
+    fn on_leader_change(&mut self, at: MonotonicTime, last: LeaderTerm, new: LeaderTerm) {
         if let Some(mut open) = self.failover.take() {
             if open.settled.is_none() {
-                open.overtake(at, &self.load);
-                self.tell(&open);
+                open.supersede(at, &self.load);
+                self.report_failover(&open);
             }
             self.failover = Some(open);
         }
         let earlier = self.failover.as_ref().and_then(|failover| failover.settled);
-        let explains = |(done, node, deed): &(Moment, u64, Deed)| {
-            let explains = if *deed == Deed::Transfer {
-                TRANSFER_EXPLAINS
+        let explains = |(acted_at, node, action): &(MonotonicTime, u64, Action)| {
+            let window = if *action == Action::Transfer {
+                TRANSFER_CAUSE_WINDOW
             } else {
-                EXPLAINS
+                CAUSE_WINDOW
             };
-            at.since(*done) < explains && *node == last.node
+            at.since(*acted_at) < window && *node == last.node
         };
         let cause = self
-            .deed
-            .take_if(|deed| explains(deed))
-            .map(|(done, _, deed)| (done, deed));
+            .action
+            .take_if(|action| explains(action))
+            .map(|(acted_at, _, action)| (acted_at, action));
         let mut failover = Failover::new(last.node, new, at, cause, earlier);
         failover.fenced_before = self.workers.fenced;
         self.failover = Some(failover);
         self.failovers += 1;
         let (name, was) = (self.name(new.node), self.name(last.node));
-        self.say(
+        self.add_message(
             at,
             Tone::Good,
             format!("leader {name}, term {} (was {was})", new.term),
         );
     }
 
-    fn done(&mut self, at: Moment, place: usize, deed: Deed) {
-        let Some(replica) = self.replicas.get(place) else {
+    fn on_action(&mut self, at: MonotonicTime, index: usize, action: Action) {
+        let Some(replica) = self.replicas.get(index) else {
             return;
         };
-        let (name, node) = (replica.place.name.clone(), replica.place.node);
+        let (name, node) = (replica.info.name.clone(), replica.info.node);
         let led = self.leader.is_some_and(|(leader, _)| leader.node == node);
         let leader = if led { " (the leader)" } else { "" };
-        let text = match deed {
-            Deed::Kill => format!("kill -9 {name}{leader}"),
-            Deed::Pause => format!("pause {name}{leader}"),
-            Deed::Resume => format!("resume {name}"),
-            Deed::Terminate => format!("stop {name}{leader}"),
-            Deed::Start => format!("start {name}"),
-            Deed::Transfer => "leadership transfer requested".to_owned(),
+        let text = match action {
+            Action::Kill => format!("kill -9 {name}{leader}"),
+            Action::Pause => format!("pause {name}{leader}"),
+            Action::Resume => format!("resume {name}"),
+            Action::Terminate => format!("stop {name}{leader}"),
+            Action::Start => format!("start {name}"),
+            Action::Transfer => "leadership transfer requested".to_owned(),
         };
-        if deed == Deed::Transfer || (led && matches!(deed, Deed::Kill | Deed::Pause | Deed::Terminate)) {
-            self.deed = Some((at, node, deed));
-        }
-        self.say(at, Tone::Bold, text);
-    }
-
-    fn failed(&mut self, at: Moment, what: &str, why: String) {
-        // Failures come in crowds: one is told now and then, and the counts show them all.
-        if self
-            .failure_told
-            .is_none_or(|told| at.since(told) >= FAILURES_EVERY)
+        if action == Action::Transfer
+            || (led && matches!(action, Action::Kill | Action::Pause | Action::Terminate))
         {
-            self.failure_told = Some(at);
-            self.say(at, Tone::Bad, format!("{what} failed: {why}"));
+            self.action = Some((at, node, action));
+        }
+        self.add_message(at, Tone::Bold, text);
+    }
+
+    fn on_failure(&mut self, at: MonotonicTime, what: &str, why: String) {
+        // Failures come in bursts, so their messages are rate-limited. The counters include them all.
+        if self
+            .failure_reported_at
+            .is_none_or(|reported_at| at.since(reported_at) >= FAILURE_MESSAGE_INTERVAL)
+        {
+            self.failure_reported_at = Some(at);
+            self.add_message(at, Tone::Bad, format!("{what} failed: {why}"));
         }
     }
 
-    fn session(&mut self, at: Moment, number: usize, session: Session) {
+    fn on_session(&mut self, at: MonotonicTime, number: usize, session: Session) {
         if self.workers.changed(number, session) {
             let workers = self.workers.len();
-            self.say(
+            self.add_message(
                 at,
                 Tone::Good,
                 format!("all {workers} workers have their sessions"),
             );
         }
         if session == Session::Fenced {
-            self.say(
+            self.add_message(
                 at,
                 Tone::Warn,
                 format!("the session of worker {number} was fenced; the worker is opening a new one"),
@@ -438,7 +440,7 @@ impl State {
             return;
         };
         if failover.settle(self.now, &self.load) {
-            self.tell(&failover);
+            self.report_failover(&failover);
         }
         if failover.settled.is_none() {
             failover.fenced = self.workers.fenced - failover.fenced_before;
@@ -446,8 +448,8 @@ impl State {
         self.failover = Some(failover);
     }
 
-    /// The whole story of a failover in a line.
-    fn tell(&mut self, failover: &Failover) {
+    /// Adds a one-line summary of a failover.
+    fn report_failover(&mut self, failover: &Failover) {
         let (from, to) = (self.name(failover.from), self.name(failover.to.node));
         let mut text = format!(
             "failover {from} -> {to}, term {}, {}: {}",
@@ -459,13 +461,11 @@ impl State {
         if !steps.is_empty() {
             text = format!("{text}; {steps}");
         }
-        self.say(self.now, Tone::Bold, text);
+        self.add_message(self.now, Tone::Bold, text);
     }
 
-    fn place_of_node(&self, node: u64) -> Option<usize> {
-        self.replicas
-            .iter()
-            .position(|replica| replica.place.node == node)
+    fn index_of_node(&self, node: u64) -> Option<usize> {
+        self.replicas.iter().position(|replica| replica.info.node == node)
     }
 }
 

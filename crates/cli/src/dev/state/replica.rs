@@ -1,90 +1,85 @@
-//! One replica as it is known from outside: its process, and what it last said of itself. Pure.
+//! One replica: the state of its process, and its latest status.
 
 use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::super::event::Life;
-use super::super::moment::Moment;
+use super::super::event::RunState;
+use super::super::moment::MonotonicTime;
 
-/// A status older than this says nothing about now.
-const FRESH: Duration = Duration::from_millis(1_500);
+/// A status older than this is stale.
+const STATUS_AGE_MAX: Duration = Duration::from_millis(1_500);
 
-/// What is fixed about a replica.
+/// The identity and addresses of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Place {
-    /// Its id in the group.
+pub(in super::super) struct ReplicaInfo {
     pub(in super::super) node: u64,
-    /// Its name.
     pub(in super::super) name: String,
     /// `host:port` for clients.
     pub(in super::super) client_address: String,
     /// `host:port` of its console.
     pub(in super::super) http_address: String,
-    /// Its log file.
+    /// The path of its log file.
     pub(in super::super) log: String,
 }
 
-/// See the module.
+/// What is known of one replica.
 #[derive(Debug)]
 pub(in super::super) struct Replica {
-    /// What is fixed.
-    pub(in super::super) place: Place,
-    /// What its process does.
-    pub(in super::super) life: Life,
-    /// Its process id while there is one.
+    pub(in super::super) info: ReplicaInfo,
+    pub(in super::super) run_state: RunState,
+    /// The process id, if the process exists.
     pub(in super::super) pid: Option<u32>,
-    /// Its last answer and when it came.
-    pub(in super::super) status: Option<(Moment, Box<v1::StatusResponse>)>,
-    /// It was told that this life of it takes part.
+    /// The latest status, and when it arrived.
+    pub(in super::super) status: Option<(MonotonicTime, Box<v1::StatusResponse>)>,
+    /// The current process has been seen as a leader, follower or learner.
     pub(super) announced: bool,
-    /// How many lives it has had.
-    pub(super) lives: u64,
+    /// How many times the process has been started.
+    pub(super) starts: u64,
 }
 
 impl Replica {
-    pub(super) fn new(place: Place) -> Self {
+    pub(super) fn new(info: ReplicaInfo) -> Self {
         Self {
-            place,
-            life: Life::Unborn,
+            info,
+            run_state: RunState::NotStarted,
             pid: None,
             status: None,
             announced: false,
-            lives: 0,
+            starts: 0,
         }
     }
 
-    /// Its last answer, while that is news.
-    pub(in super::super) fn fresh(&self, now: Moment) -> Option<&v1::StatusResponse> {
+    /// The latest status, if it is recent and the process is running.
+    pub(in super::super) fn fresh(&self, now: MonotonicTime) -> Option<&v1::StatusResponse> {
         let (at, status) = self.status.as_ref()?;
-        (now.since(*at) < FRESH && matches!(self.life, Life::Running)).then_some(status)
+        (now.since(*at) < STATUS_AGE_MAX && matches!(self.run_state, RunState::Running)).then_some(status)
     }
 
-    /// Its role in a word.
-    pub(in super::super) fn role(&self, now: Moment) -> &'static str {
-        match (&self.life, self.fresh(now)) {
-            (Life::Unborn | Life::Ended(_), _) => "-",
-            (_, Some(status)) => role_word(status.role()),
-            (Life::Paused, None) => "silent",
-            (Life::Running, None) => "no reply",
+    /// The text of the ROLE column.
+    pub(in super::super) fn role(&self, now: MonotonicTime) -> &'static str {
+        match (&self.run_state, self.fresh(now)) {
+            (RunState::NotStarted | RunState::Exited(_), _) => "-",
+            (_, Some(status)) => role_name(status.role()),
+            (RunState::Paused, None) => "silent",
+            (RunState::Running, None) => "no reply",
         }
     }
 
-    /// Its process in a few words.
+    /// The text of the PROCESS column.
     pub(in super::super) fn process(&self) -> String {
-        match &self.life {
-            Life::Unborn => "not started".to_owned(),
-            Life::Running => self
+        match &self.run_state {
+            RunState::NotStarted => "not started".to_owned(),
+            RunState::Running => self
                 .pid
                 .map_or_else(|| "running".to_owned(), |pid| format!("pid {pid}")),
-            Life::Paused => "paused".to_owned(),
-            Life::Ended(how) => ended_word(how),
+            RunState::Paused => "paused".to_owned(),
+            RunState::Exited(status) => short_exit_status(status),
         }
     }
 }
 
-/// The word for a role.
-pub(super) fn role_word(role: v1::Role) -> &'static str {
+pub(super) fn role_name(role: v1::Role) -> &'static str {
     match role {
         v1::Role::Unspecified => "unknown",
         v1::Role::Leader => "leader",
@@ -96,12 +91,12 @@ pub(super) fn role_word(role: v1::Role) -> &'static str {
     }
 }
 
-/// `signal: 9 (SIGKILL)` and `exit status: 0`, shorter.
-fn ended_word(how: &str) -> String {
+/// Shortens `signal: 9 (SIGKILL)` to `signal 9`, and `exit status: 0` to `exit 0`.
+fn short_exit_status(status: &str) -> String {
     let number = |rest: &str| rest.split_whitespace().next().unwrap_or_default().to_owned();
-    if let Some(rest) = how.strip_prefix("signal: ") {
+    if let Some(rest) = status.strip_prefix("signal: ") {
         format!("signal {}", number(rest))
-    } else if let Some(rest) = how.strip_prefix("exit status: ") {
+    } else if let Some(rest) = status.strip_prefix("exit status: ") {
         format!("exit {}", number(rest))
     } else {
         "exited".to_owned()
@@ -113,31 +108,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_are_told_in_a_few_words() {
-        let place = Place {
+    fn process_and_role_columns_follow_the_run_state() {
+        let info = ReplicaInfo {
             node: 1,
             name: "a".to_owned(),
             client_address: String::new(),
             http_address: String::new(),
             log: String::new(),
         };
-        let ended = |how: &str| Life::Ended(how.to_owned());
+        let exited = |status: &str| RunState::Exited(status.to_owned());
         let cases = [
-            (Life::Unborn, None, "not started", "-"),
-            (Life::Running, Some(77), "pid 77", "no reply"),
-            (Life::Paused, Some(77), "paused", "silent"),
-            (ended("signal: 9 (SIGKILL)"), None, "signal 9", "-"),
-            (ended("exit status: 0"), None, "exit 0", "-"),
-            (ended("its end was not seen"), None, "exited", "-"),
+            (RunState::NotStarted, None, "not started", "-"),
+            (RunState::Running, Some(77), "pid 77", "no reply"),
+            (RunState::Paused, Some(77), "paused", "silent"),
+            (exited("signal: 9 (SIGKILL)"), None, "signal 9", "-"),
+            (exited("exit status: 0"), None, "exit 0", "-"),
+            (exited("its end was not seen"), None, "exited", "-"),
         ];
-        for (life, pid, process, role) in cases {
+        for (run_state, pid, process, role) in cases {
             let replica = Replica {
-                life,
+                run_state,
                 pid,
-                ..Replica::new(place.clone())
+                ..Replica::new(info.clone())
             };
             assert_eq!(
-                (replica.process().as_str(), replica.role(Moment(0))),
+                (replica.process().as_str(), replica.role(MonotonicTime(0))),
                 (process, role)
             );
         }

@@ -1,15 +1,15 @@
-//! Stories of a cluster, event by event.
+//! Tests that feed sequences of events to the state.
 
 use super::*;
 
-fn ms(ms: u64) -> Moment {
-    Moment(ms * 1_000_000)
+fn ms(ms: u64) -> MonotonicTime {
+    MonotonicTime(ms * 1_000_000)
 }
 
-fn place(node: u64) -> Place {
-    Place {
+fn replica_info(node: u64) -> ReplicaInfo {
+    ReplicaInfo {
         node,
-        name: char::from(b'a' + u8::try_from(node).expect("few") - 1).to_string(),
+        name: char::from(b'a' + u8::try_from(node).expect("the node id is small") - 1).to_string(),
         client_address: format!("127.0.0.1:{}", 20_000 + node * 4),
         http_address: format!("127.0.0.1:{}", 20_003 + node * 4),
         log: "/tmp/x/log".to_owned(),
@@ -17,14 +17,14 @@ fn place(node: u64) -> Place {
 }
 
 fn cluster(workers: usize) -> State {
-    let setting = Setting {
-        began: ms(0),
+    let settings = Settings {
+        started_at: ms(0),
         profile: "zone".to_owned(),
         directory: "/tmp/x".to_owned(),
         workers,
     };
-    let mut state = State::new(setting);
-    state.settled_in((1..=3).map(place));
+    let mut state = State::new(settings);
+    state.set_replicas((1..=3).map(replica_info));
     state.apply(ms(1), Event::Stage(Stage::Running));
     for replica in 0..3 {
         let pid = u32::try_from(replica).ok().map(|pid| pid + 100);
@@ -33,20 +33,24 @@ fn cluster(workers: usize) -> State {
             Event::Process {
                 replica,
                 pid,
-                life: Life::Running,
+                run_state: RunState::Running,
             },
         );
     }
-    state.apply(ms(2), Event::Leader(Some(Leading { node: 1, term: 1 })));
-    state.unsaid();
+    state.apply(ms(2), Event::Leader(Some(LeaderTerm { node: 1, term: 1 })));
+    state.take_unprinted();
     state
 }
 
-fn said(state: &mut State) -> Vec<String> {
-    state.unsaid().into_iter().map(|news| news.text).collect()
+fn new_messages(state: &mut State) -> Vec<String> {
+    state
+        .take_unprinted()
+        .into_iter()
+        .map(|message| message.text)
+        .collect()
 }
 
-fn told_by(node: u64, term: u64) -> Event {
+fn status_after_election(node: u64, term: u64) -> Event {
     let phases = [("detected", 1_001), ("elected", 1_008)];
     let phases = phases.map(|(name, at)| v1::Phase {
         name: name.to_owned(),
@@ -60,170 +64,185 @@ fn told_by(node: u64, term: u64) -> Event {
         phases: phases.to_vec(),
         ..Default::default()
     };
-    let answer = v1::StatusResponse {
+    let response = v1::StatusResponse {
         role: v1::Role::Leader.into(),
         last_leader_change: Some(change),
         ..Default::default()
     };
-    let replica = usize::try_from(node - 1).expect("few");
+    let replica = usize::try_from(node - 1).expect("the node id is small");
     Event::Status {
         replica,
-        answer: Ok(Box::new(answer)),
+        response: Ok(Box::new(response)),
     }
 }
 
 #[test]
-fn a_killed_leader_is_told_from_the_kill_to_the_gap() {
+fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
     let mut state = cluster(0);
     for at in [980, 990, 999] {
         state.apply(ms(at), Event::WriteSent);
         state.apply(ms(at), Event::WriteAcknowledged);
     }
-    let leader = state.place_of(&Target::Leader).expect("there is one");
+    let leader = state.index_of(&Target::Leader).expect("there is one");
     state.apply(
         ms(1_000),
-        Event::Deed {
+        Event::Action {
             replica: leader,
-            deed: Deed::Kill,
+            action: Action::Kill,
         },
     );
-    assert_eq!(said(&mut state), ["kill -9 a (the leader)"]);
-    let ended = Life::Ended("signal: 9 (SIGKILL)".to_owned());
+    assert_eq!(new_messages(&mut state), ["kill -9 a (the leader)"]);
+    let ended = RunState::Exited("signal: 9 (SIGKILL)".to_owned());
     state.apply(
         ms(1_001),
         Event::Process {
             replica: 0,
             pid: None,
-            life: ended,
+            run_state: ended,
         },
     );
     assert_eq!(
-        said(&mut state),
+        new_messages(&mut state),
         ["replica a exited: signal: 9 (SIGKILL)", "no leader"]
     );
     state.apply(ms(1_002), Event::Leader(None));
-    assert!(said(&mut state).is_empty(), "that is known");
-    assert!(state.place_of(&Target::Leader).is_err());
-    state.apply(ms(1_010), Event::Leader(Some(Leading { node: 3, term: 2 })));
-    assert_eq!(said(&mut state), ["leader c, term 2 (was a)"]);
+    assert!(
+        new_messages(&mut state).is_empty(),
+        "the loss of the leader was already reported"
+    );
+    assert!(state.index_of(&Target::Leader).is_err());
+    state.apply(ms(1_010), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
+    assert_eq!(new_messages(&mut state), ["leader c, term 2 (was a)"]);
     state.apply(ms(1_012), Event::WriteAcknowledged);
-    state.apply(ms(1_100), told_by(3, 2));
+    state.apply(ms(1_100), status_after_election(3, 2));
     state.apply(ms(1_400), Event::Tick);
-    assert!(said(&mut state).is_empty(), "it may not be over yet");
+    assert!(new_messages(&mut state).is_empty(), "it may not be over yet");
     state.apply(ms(1_420), Event::Tick);
     let want = "failover a -> c, term 2, crash: clients waited 13.0 ms between two acknowledged writes; \
                 kill -> detected 1.0, elected 8.0, acknowledged 12.0 ms";
-    assert_eq!(said(&mut state), [want]);
+    assert_eq!(new_messages(&mut state), [want]);
     state.apply(ms(60_000), Event::Tick);
-    assert!(said(&mut state).is_empty(), "it is told once");
+    assert!(
+        new_messages(&mut state).is_empty(),
+        "the failover is reported once"
+    );
     assert_eq!(state.failovers, 1);
 }
 
 #[test]
-fn an_account_of_another_election_is_not_taken() {
+fn report_of_another_election_is_ignored() {
     let mut state = cluster(0);
-    state.apply(ms(1_010), Event::Leader(Some(Leading { node: 3, term: 2 })));
-    for event in [told_by(3, 1), told_by(2, 2)] {
+    state.apply(ms(1_010), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
+    for event in [status_after_election(3, 1), status_after_election(2, 2)] {
         state.apply(ms(1_020), event);
         assert_eq!(
-            state.failover.as_ref().map(|failover| failover.account.is_none()),
+            state
+                .failover
+                .as_ref()
+                .map(|failover| failover.election.is_none()),
             Some(true)
         );
     }
 }
 
 #[test]
-fn a_failover_that_another_overtakes_is_told_before_it() {
+fn superseded_failover_is_reported_before_the_next_leader() {
     let written = "clients waited 20.0 ms between two acknowledged writes";
     let cases = [
         (None, true, format!("reason unknown: {written}")),
         (
-            Some(Deed::Transfer),
+            Some(Action::Transfer),
             true,
             format!("transfer: {written}; transfer -> acknowledged 15.0 ms"),
         ),
         (
-            Some(Deed::Transfer),
+            Some(Action::Transfer),
             false,
             "transfer: clients waited past another leader change".to_owned(),
         ),
     ];
-    for (deed, is_written, want) in cases {
+    for (action, is_written, want) in cases {
         let mut state = cluster(0);
         state.apply(ms(1_000), Event::WriteAcknowledged);
-        if let Some(deed) = deed {
-            state.apply(ms(1_005), Event::Deed { replica: 0, deed });
+        if let Some(action) = action {
+            state.apply(ms(1_005), Event::Action { replica: 0, action });
         }
-        state.apply(ms(1_010), Event::Leader(Some(Leading { node: 3, term: 2 })));
+        state.apply(ms(1_010), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
         if is_written {
             state.apply(ms(1_020), Event::WriteAcknowledged);
         }
-        state.unsaid();
-        state.apply(ms(1_100), Event::Leader(Some(Leading { node: 2, term: 3 })));
+        state.take_unprinted();
+        state.apply(ms(1_100), Event::Leader(Some(LeaderTerm { node: 2, term: 3 })));
         let want = [
             format!("failover a -> c, term 2, {want}"),
             "leader b, term 3 (was c)".to_owned(),
         ];
-        assert_eq!(said(&mut state), want);
+        assert_eq!(new_messages(&mut state), want);
         assert_eq!(state.failovers, 2);
     }
 }
 
 #[test]
-fn only_what_was_done_to_the_leader_explains_a_change() {
+fn only_a_recent_action_on_the_leader_counts_as_the_cause() {
     let cases = [
-        ("the leader was killed", 0, Deed::Kill, 5_000, Some(Deed::Kill)),
-        ("it was paused", 0, Deed::Pause, 5_000, Some(Deed::Pause)),
-        ("a follower was killed", 1, Deed::Kill, 5_000, None),
-        ("the leader was resumed", 0, Deed::Resume, 5_000, None),
+        (
+            "the leader was killed",
+            0,
+            Action::Kill,
+            5_000,
+            Some(Action::Kill),
+        ),
+        ("it was paused", 0, Action::Pause, 5_000, Some(Action::Pause)),
+        ("a follower was killed", 1, Action::Kill, 5_000, None),
+        ("the leader was resumed", 0, Action::Resume, 5_000, None),
         (
             "leadership was handed over",
             0,
-            Deed::Transfer,
+            Action::Transfer,
             5_000,
-            Some(Deed::Transfer),
+            Some(Action::Transfer),
         ),
-        ("long ago", 0, Deed::Kill, 500_000, None),
+        ("long ago", 0, Action::Kill, 500_000, None),
     ];
-    for (name, replica, deed, later, want) in cases {
+    for (name, replica, action, later, want) in cases {
         let mut state = cluster(0);
-        state.apply(ms(1_000), Event::Deed { replica, deed });
-        state.apply(ms(later), Event::Leader(Some(Leading { node: 3, term: 2 })));
+        state.apply(ms(1_000), Event::Action { replica, action });
+        state.apply(ms(later), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
         let cause = state.failover.as_ref().and_then(|failover| failover.cause);
-        assert_eq!(cause.map(|(_, deed)| deed), want, "{name}");
+        assert_eq!(cause.map(|(_, action)| action), want, "{name}");
     }
 }
 
 #[test]
-fn elections_of_the_start_are_no_failovers() {
+fn elections_during_startup_are_not_failovers() {
     let mut state = cluster(0);
     state.apply(ms(3), Event::Stage(Stage::Starting("waiting".to_owned())));
-    state.apply(ms(4), Event::Leader(Some(Leading { node: 1, term: 2 })));
-    assert_eq!(said(&mut state), ["waiting", "leader a, term 2"]);
+    state.apply(ms(4), Event::Leader(Some(LeaderTerm { node: 1, term: 2 })));
+    assert_eq!(new_messages(&mut state), ["waiting", "leader a, term 2"]);
     assert_eq!((state.failovers, state.failover.is_none()), (0, true));
 }
 
 #[test]
-fn the_same_leader_is_no_failover() {
+fn rediscovering_the_same_leader_is_not_a_failover() {
     let mut state = cluster(0);
-    let a = Some(Leading { node: 1, term: 1 });
+    let a = Some(LeaderTerm { node: 1, term: 1 });
     state.apply(ms(10), Event::Leader(a));
     state.apply(ms(20), Event::Leader(None));
     state.apply(ms(30), Event::Leader(None));
     state.apply(ms(40), Event::Leader(a));
-    assert_eq!(said(&mut state), ["no leader", "leader a again, term 1"]);
+    assert_eq!(new_messages(&mut state), ["no leader", "leader a again, term 1"]);
     assert_eq!((state.failovers, state.failover.is_none()), (0, true));
 }
 
 #[test]
-fn a_leader_that_leads_on_in_its_term_is_told() {
+fn status_restores_a_leader_that_kept_its_term() {
     let mut state = cluster(0);
     state.apply(
         ms(10),
         Event::Process {
             replica: 0,
             pid: None,
-            life: Life::Ended("exit status: 0".to_owned()),
+            run_state: RunState::Exited("exit status: 0".to_owned()),
         },
     );
     let leads = |term| {
@@ -231,48 +250,51 @@ fn a_leader_that_leads_on_in_its_term_is_told() {
             term,
             ..Default::default()
         });
-        let answer = v1::StatusResponse {
+        let response = v1::StatusResponse {
             role: v1::Role::Leader.into(),
             topology,
             ..Default::default()
         };
         Event::Status {
             replica: 0,
-            answer: Ok(Box::new(answer)),
+            response: Ok(Box::new(response)),
         }
     };
     state.apply(ms(20), leads(7));
-    assert_eq!(state.leader, None, "of another term, clients will tell");
+    assert_eq!(state.leader, None, "only the client reports a new term");
     state.apply(ms(30), leads(1));
     let want = [
         "replica a exited: exit status: 0",
         "no leader",
         "leader a again, term 1",
     ];
-    assert_eq!(said(&mut state), want);
+    assert_eq!(new_messages(&mut state), want);
 }
 
 #[test]
-fn a_replica_that_comes_back_is_told_once() {
+fn restarted_replica_is_reported_once() {
     let mut state = cluster(0);
     let follower = || {
-        let answer = v1::StatusResponse {
+        let response = v1::StatusResponse {
             role: v1::Role::Follower.into(),
             ..Default::default()
         };
         Event::Status {
             replica: 1,
-            answer: Ok(Box::new(answer)),
+            response: Ok(Box::new(response)),
         }
     };
     state.apply(ms(10), follower());
-    assert!(said(&mut state).is_empty(), "the first start is not a return");
+    assert!(
+        new_messages(&mut state).is_empty(),
+        "the first start is not a return"
+    );
     state.apply(
         ms(20),
         Event::Process {
             replica: 1,
             pid: None,
-            life: Life::Ended("exit status: 0".to_owned()),
+            run_state: RunState::Exited("exit status: 0".to_owned()),
         },
     );
     state.apply(ms(30), follower());
@@ -281,7 +303,7 @@ fn a_replica_that_comes_back_is_told_once() {
         Event::Process {
             replica: 1,
             pid: Some(7),
-            life: Life::Running,
+            run_state: RunState::Running,
         },
     );
     let forming = v1::StatusResponse {
@@ -292,7 +314,7 @@ fn a_replica_that_comes_back_is_told_once() {
         ms(50),
         Event::Status {
             replica: 1,
-            answer: Ok(Box::new(forming)),
+            response: Ok(Box::new(forming)),
         },
     );
     state.apply(ms(60), follower());
@@ -302,11 +324,11 @@ fn a_replica_that_comes_back_is_told_once() {
         "replica b started, pid 7",
         "replica b is back as follower",
     ];
-    assert_eq!(said(&mut state), want);
+    assert_eq!(new_messages(&mut state), want);
 }
 
 #[test]
-fn sessions_that_are_lost_in_a_failover_are_counted_with_it() {
+fn sessions_fenced_during_a_failover_are_counted() {
     let mut state = cluster(2);
     let ready = Session::Ready { epoch: 1 };
     for number in 0..2 {
@@ -325,7 +347,7 @@ fn sessions_that_are_lost_in_a_failover_are_counted_with_it() {
             session: Session::Fenced,
         },
     );
-    state.apply(ms(30), Event::Leader(Some(Leading { node: 3, term: 2 })));
+    state.apply(ms(30), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
     state.apply(
         ms(40),
         Event::Worker {
@@ -334,43 +356,48 @@ fn sessions_that_are_lost_in_a_failover_are_counted_with_it() {
         },
     );
     assert_eq!(state.failover.as_ref().map(|failover| failover.fenced), Some(1));
-    assert_eq!(said(&mut state)[0], "all 2 workers have their sessions");
+    assert_eq!(new_messages(&mut state)[0], "all 2 workers have their sessions");
 }
 
 #[test]
-fn a_crowd_of_failures_is_told_once_in_a_while() {
+fn failure_messages_are_rate_limited() {
     let mut state = cluster(0);
     for at in 10..100 {
         state.apply(ms(at), Event::WriteFailed(format!("no answer within {at} ms")));
     }
     state.apply(ms(5_010), Event::ReadFailed("refused".to_owned()));
     let want = ["a write failed: no answer within 10 ms", "a read failed: refused"];
-    assert_eq!(said(&mut state), want);
+    assert_eq!(new_messages(&mut state), want);
     assert_eq!((state.load.failed, state.load.reads_failed), (90, 1));
 }
 
 #[test]
-fn everything_that_grows_is_bounded() {
+fn only_the_latest_messages_are_kept() {
     let mut state = cluster(0);
     for number in 0..1_000 {
-        state.apply(ms(number), Event::Said(Tone::Plain, number.to_string()));
-        state.unsaid();
+        state.apply(ms(number), Event::Message(Tone::Plain, number.to_string()));
+        state.take_unprinted();
     }
-    assert_eq!(state.news.len(), NEWS_MAX);
-    assert_eq!(state.news.back().map(|news| news.text.as_str()), Some("999"));
+    assert_eq!(state.messages.len(), MESSAGES_MAX);
+    assert_eq!(
+        state.messages.back().map(|message| message.text.as_str()),
+        Some("999")
+    );
 }
 
 #[test]
 fn replicas_are_found_and_selected() {
     let mut state = cluster(0);
     let named = |name: &str| Target::Named(name.to_owned());
-    assert_eq!(state.place_of(&named("c")), Ok(2));
-    assert_eq!(state.place_of(&Target::Leader), Ok(0));
-    let unknown = state.place_of(&named("z\u{7}")).expect_err("nobody");
+    assert_eq!(state.index_of(&named("c")), Ok(2));
+    assert_eq!(state.index_of(&Target::Leader), Ok(0));
+    let unknown = state
+        .index_of(&named("z\u{7}"))
+        .expect_err("no replica has this name");
     assert_eq!(unknown, "there is no replica \"z?\"; the replicas are a, b, c");
     for (by, want) in [(1, 1), (1, 2), (1, 0), (-1, 2)] {
         state.step(by);
-        assert_eq!(state.place_of(&Target::Selected), Ok(want));
+        assert_eq!(state.index_of(&Target::Selected), Ok(want));
     }
     state.select(9);
     assert_eq!(state.selected, 2);

@@ -1,16 +1,16 @@
-//! The workers: their sessions and what they hold, counted. Pure.
+//! The workers' session states and assignment counts.
 
-use super::super::event::{Held, Session};
+use super::super::event::{AssignmentCounts, Session};
 use super::super::workload::workers::name;
 
-/// See the module.
+/// The state of every worker, by index.
 #[derive(Debug, Default)]
 pub(in super::super) struct Workers {
-    workers: Vec<(Session, Held)>,
-    /// Sessions that were fenced, over all time.
+    workers: Vec<(Session, AssignmentCounts)>,
+    /// How many sessions have been fenced since the start.
     pub(in super::super) fenced: u64,
-    /// Not all have been ready since they were last told to be.
-    disturbed: bool,
+    /// Some worker was not ready after the last session change.
+    any_unready: bool,
 }
 
 /// How many sessions are in which state.
@@ -25,13 +25,13 @@ pub(in super::super) struct Counts {
 impl Workers {
     pub(super) fn new(workers: usize) -> Self {
         Self {
-            workers: vec![(Session::Connecting, Held::default()); workers],
+            workers: vec![(Session::Connecting, AssignmentCounts::default()); workers],
             fenced: 0,
-            disturbed: true,
+            any_unready: true,
         }
     }
 
-    /// A worker's session changed; true when now all are ready that were not before.
+    /// Records a session's state. Returns true if this makes all workers ready.
     pub(super) fn changed(&mut self, number: usize, session: Session) -> bool {
         let Some((known, _)) = self.workers.get_mut(number) else {
             return false;
@@ -41,19 +41,17 @@ impl Workers {
             self.fenced += 1;
         }
         let all_ready = self.counts().ready == self.workers.len();
-        let news = all_ready && self.disturbed;
-        self.disturbed = !all_ready;
-        news
+        let became_all_ready = all_ready && self.any_unready;
+        self.any_unready = !all_ready;
+        became_all_ready
     }
 
-    /// A worker holds this now.
-    pub(super) fn holds(&mut self, number: usize, held: Held) {
+    pub(super) fn set_assignments(&mut self, number: usize, held: AssignmentCounts) {
         if let Some((_, known)) = self.workers.get_mut(number) {
             *known = held;
         }
     }
 
-    /// How many are in which state.
     pub(in super::super) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for (session, _) in &self.workers {
@@ -72,22 +70,22 @@ impl Workers {
         self.workers.len()
     }
 
-    /// The worker of this name.
+    /// The index of the worker with this name.
     pub(in super::super) fn named(&self, text: &str) -> Option<usize> {
         (0..self.len()).find(|number| name(*number).to_string() == text)
     }
 
-    /// The worker that holds the most; `None` when nobody holds anything.
+    /// The worker with the most assignments, or `None` if no worker has any.
     pub(in super::super) fn busiest(&self) -> Option<usize> {
         let busy = self.workers.iter().enumerate();
-        let busy = busy.filter(|(_, (_, held))| held.all() > 0);
-        // The first of equals.
-        let busiest = busy.rev().max_by_key(|(_, (_, held))| held.all());
+        let busy = busy.filter(|(_, (_, held))| held.total() > 0);
+        // Reversed, so that the first worker wins a tie.
+        let busiest = busy.rev().max_by_key(|(_, (_, held))| held.total());
         busiest.map(|(number, _)| number)
     }
 
-    /// Those that take work with what they hold, kind by kind.
-    pub(in super::super) fn held(&self) -> Vec<(String, Held)> {
+    /// The name and assignment counts of every worker except the proxies, sorted by kind and number.
+    pub(in super::super) fn held(&self) -> Vec<(String, AssignmentCounts)> {
         let mut names: Vec<_> = self
             .workers
             .iter()
@@ -108,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_ready_is_news_once_after_each_disturbance() {
+    fn all_ready_is_reported_once_after_each_interruption() {
         let ready = Session::Ready { epoch: 1 };
         let mut workers = Workers::new(2);
         let steps = [
@@ -136,18 +134,18 @@ mod tests {
     }
 
     #[test]
-    fn the_busiest_is_found_and_all_are_shown_by_kind() {
+    fn busiest_worker_is_found_and_workers_are_sorted_by_kind() {
         let mut workers = Workers::new(7);
         assert_eq!(workers.busiest(), None);
-        let channels = |channels| Held {
+        let channels = |channels| AssignmentCounts {
             channels,
-            ..Held::default()
+            ..AssignmentCounts::default()
         };
-        workers.holds(2, channels(3));
-        workers.holds(6, channels(3));
-        workers.holds(9, channels(9));
+        workers.set_assignments(2, channels(3));
+        workers.set_assignments(6, channels(3));
+        workers.set_assignments(9, channels(9));
         assert_eq!((workers.busiest(), workers.named("data-2")), (Some(2), Some(6)));
-        let shown: Vec<_> = workers.held().into_iter().map(|(name, _)| name).collect();
-        assert_eq!(shown, ["data-1", "data-2", "index-1", "query-1", "query-2"]);
+        let names: Vec<_> = workers.held().into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names, ["data-1", "data-2", "index-1", "query-1", "query-2"]);
     }
 }

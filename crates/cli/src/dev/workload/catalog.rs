@@ -1,14 +1,11 @@
-//! The demo catalog.
-//!
-//! Promises: creating it again changes nothing, so a directory can be used again.
+//! The demo catalog. Creating it is idempotent, so a cluster can be resumed from its directory.
 
 use quorate_client::{Client, Error, v1};
 
-/// The database.
 pub(in super::super) const DATABASE: &str = "demo";
-/// An alias that stays, for those who read and write.
+/// The alias of [`COLLECTION`] that the read and write loads use.
 pub(in super::super) const ALIAS: &str = "news";
-/// The collection behind it, to which partitions come and go.
+/// The collection in which the write load creates and drops partitions.
 pub(in super::super) const COLLECTION: &str = "articles";
 
 /// A collection of the demo.
@@ -17,7 +14,7 @@ struct Demo {
     description: &'static str,
     shards: u32,
     dimension: u32,
-    /// Partitions by a field of this name; then there are no named ones.
+    /// The name of the partition key field. A collection with one has no named partitions.
     partition_key: Option<&'static str>,
     partitions: &'static [&'static str],
     aliases: &'static [&'static str],
@@ -58,17 +55,17 @@ pub(super) fn collections() -> impl Iterator<Item = &'static str> {
     DEMOS.iter().map(|demo| demo.name)
 }
 
-/// Creates what is missing, and says what there is.
+/// Creates whatever is missing, and returns a summary of the catalog.
 pub(in super::super) async fn create(client: &Client) -> Result<String, Error> {
     let root = client.root();
     let database = v1::CreateDatabaseRequest {
         name: DATABASE.to_owned(),
         ..Default::default()
     };
-    unless_there(root.create_database(database).await)?;
+    ignore_already_exists(root.create_database(database).await)?;
     let (mut partitions, mut aliases) = (0, 0);
     for demo in &DEMOS {
-        unless_there(root.create_collection(demo.request()).await)?;
+        ignore_already_exists(root.create_collection(demo.request()).await)?;
         for name in demo.partitions {
             let partition = v1::CreatePartitionRequest {
                 database: DATABASE.to_owned(),
@@ -76,7 +73,7 @@ pub(in super::super) async fn create(client: &Client) -> Result<String, Error> {
                 name: (*name).to_owned(),
                 request: None,
             };
-            unless_there(root.create_partition(partition).await)?;
+            ignore_already_exists(root.create_partition(partition).await)?;
             partitions += 1;
         }
         for alias in demo.aliases {
@@ -86,7 +83,7 @@ pub(in super::super) async fn create(client: &Client) -> Result<String, Error> {
                 alias: (*alias).to_owned(),
                 request: None,
             };
-            unless_there(root.create_alias(alias).await)?;
+            ignore_already_exists(root.create_alias(alias).await)?;
             aliases += 1;
         }
     }
@@ -96,8 +93,8 @@ pub(in super::super) async fn create(client: &Client) -> Result<String, Error> {
     ))
 }
 
-/// What is there already, from an earlier run, is as good as made.
-pub(super) fn unless_there<T>(result: Result<T, Error>) -> Result<(), Error> {
+/// Treats an "already exists" rejection as success.
+pub(super) fn ignore_already_exists<T>(result: Result<T, Error>) -> Result<(), Error> {
     use v1::Reason;
     match result {
         Ok(_) => Ok(()),

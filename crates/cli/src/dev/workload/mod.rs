@@ -1,7 +1,6 @@
-//! The simulated users of a cluster: a catalog, workers with sessions, writes and reads.
+//! The simulated load: a catalog, workers with sessions, writes and reads.
 //!
-//! Left out on purpose: speed. This load is gentle, so that a laptop shows a cluster at work and not at its limits; see
-//! `quorate bench` for those.
+//! The load is light enough for a laptop. `quorate bench` measures a cluster's limits.
 
 pub(super) mod catalog;
 pub(super) mod reads;

@@ -1,4 +1,4 @@
-//! The readers: linearizable reads, one after the other.
+//! The read load: linearizable reads, one at a time.
 
 use std::time::Duration;
 
@@ -6,31 +6,29 @@ use quorate_client::{Client, v1};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::super::event::Event;
-use super::super::poll::{Events, tell};
+use super::super::poll::{Events, emit};
 use super::catalog::{ALIAS, DATABASE};
 
-/// Between two reads.
-const EVERY: Duration = Duration::from_millis(25);
-/// A read is given up after this.
-const PATIENCE: Duration = Duration::from_secs(30);
+const INTERVAL: Duration = Duration::from_millis(25);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Reads until nobody listens.
+/// Reads until the event receiver is gone.
 pub(in super::super) async fn run(client: Client, events: Events) {
-    let root = client.with_deadline(PATIENCE).root();
-    let mut turns = interval(EVERY);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let root = client.with_deadline(REQUEST_TIMEOUT).root();
+    let mut ticker = interval(INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        turns.tick().await;
+        ticker.tick().await;
         let request = v1::DescribeCollectionRequest {
             database: DATABASE.to_owned(),
             name: ALIAS.to_owned(),
             collection_id: 0,
         };
         let event = match root.describe_collection(request).await {
-            Ok(_) => Event::ReadAnswered,
+            Ok(_) => Event::ReadCompleted,
             Err(error) => Event::ReadFailed(error.to_string()),
         };
-        if !tell(&events, event).await {
+        if !emit(&events, event).await {
             return;
         }
     }

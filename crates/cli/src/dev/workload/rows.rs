@@ -1,7 +1,7 @@
-//! Rows for the demo collections, as proxies would bring them: room for them is asked for, and now and then what has come is
-//! flushed, so that there are segments to be indexed and served.
+//! Simulates inserts into the demo collections, so that there are segments to index and serve.
 //!
-//! Promises: the number of segments stays bounded: the oldest make room for new ones. Left out on purpose: the rows.
+//! Like a proxy, it reserves space for rows in segments; no actual rows exist. It flushes periodically, and
+//! drops the oldest segments to keep their number bounded.
 
 use std::time::Duration;
 
@@ -11,19 +11,18 @@ use quorate_host::entropy;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::super::event::{Event, Tone};
-use super::super::poll::{Events, tell};
+use super::super::poll::{Events, emit};
 use super::catalog::{DATABASE, collections};
 
-/// Between two batches of rows.
-const EVERY: Duration = Duration::from_millis(500);
-/// After so many batches one collection is flushed.
+/// The interval between batches of rows.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// One collection is flushed after this many batches.
 const FLUSH_EVERY: usize = 10;
-/// Rows of a batch.
+/// Rows per batch.
 const ROWS: u64 = 20_000;
-/// Flushed segments of a collection; older ones are dropped.
+/// The most flushed segments per collection. Older ones are dropped.
 const SEGMENTS_MAX: usize = 12;
-/// A call is given up after this.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A collection to write to.
 struct Sink {
@@ -32,35 +31,35 @@ struct Sink {
     partitions: Vec<u64>,
 }
 
-/// Brings rows until nobody listens.
+/// Inserts rows until the event receiver is gone.
 pub(in super::super) async fn run(client: Client, events: Events) {
-    let client = client.with_deadline(PATIENCE);
+    let client = client.with_deadline(REQUEST_TIMEOUT);
     let sinks = match prepare(&client).await {
         Ok(sinks) => sinks,
         Err(error) => {
             let text = format!("cannot index and load the demo collections: {error}");
-            // Nobody listens when the end has begun.
-            tell(&events, Event::Said(Tone::Warn, text)).await;
+            // This fails only during shutdown.
+            emit(&events, Event::Message(Tone::Warn, text)).await;
             return;
         }
     };
     let text = "the demo collections are indexed and loaded; simulated inserts are running".to_owned();
-    if !tell(&events, Event::Said(Tone::Dim, text)).await {
+    if !emit(&events, Event::Message(Tone::Dim, text)).await {
         return;
     }
-    let mut turns = interval(EVERY);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    for turn in 0.. {
-        turns.tick().await;
-        let sink = &sinks[turn % sinks.len()];
-        let mut brought = bring(&client, sink).await;
-        if turn % FLUSH_EVERY == FLUSH_EVERY - 1 {
-            brought = brought.and(turn_over(&client, &sinks[turn / FLUSH_EVERY % sinks.len()]).await);
+    let mut ticker = interval(INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for batch in 0.. {
+        ticker.tick().await;
+        let sink = &sinks[batch % sinks.len()];
+        let mut result = insert_batch(&client, sink).await;
+        if batch % FLUSH_EVERY == FLUSH_EVERY - 1 {
+            result = result.and(flush_and_trim(&client, &sinks[batch / FLUSH_EVERY % sinks.len()]).await);
         }
-        if let Err(error) = brought
-            && !tell(
+        if let Err(error) = result
+            && !emit(
                 &events,
-                Event::Said(Tone::Warn, format!("a simulated insert failed: {error}")),
+                Event::Message(Tone::Warn, format!("a simulated insert failed: {error}")),
             )
             .await
         {
@@ -69,7 +68,7 @@ pub(in super::super) async fn run(client: Client, events: Events) {
     }
 }
 
-/// Has the collections indexed and loaded, and finds out where rows may go.
+/// Indexes and loads the collections, and looks up their shards and partitions.
 async fn prepare(client: &Client) -> Result<Vec<Sink>, Error> {
     let mut sinks = Vec::new();
     for name in collections() {
@@ -100,20 +99,20 @@ async fn prepare(client: &Client) -> Result<Vec<Sink>, Error> {
         sinks.push(Sink {
             id: described.id,
             shards: u32::try_from(described.shards.len()).unwrap_or(1).max(1),
-            // Others come and go.
+            // The write load creates and drops the other partitions.
             partitions: partitions.take(2).try_collect().await?,
         });
     }
     Ok(sinks)
 }
 
-/// Asks for room for a batch of rows; the data node of the shard writes them.
-async fn bring(client: &Client, sink: &Sink) -> Result<(), Error> {
+/// Reserves space for a batch of rows, which the shard's data node then writes.
+async fn insert_batch(client: &Client, sink: &Sink) -> Result<(), Error> {
     let random = entropy::random_u64();
-    let place = usize::try_from(random >> 32).unwrap_or_default() % sink.partitions.len().max(1);
+    let index = usize::try_from(random >> 32).unwrap_or_default() % sink.partitions.len().max(1);
     let wanted = v1::WantedRows {
         collection_id: sink.id,
-        partition_id: sink.partitions.get(place).copied().unwrap_or_default(),
+        partition_id: sink.partitions.get(index).copied().unwrap_or_default(),
         shard: (random as u32) % sink.shards,
         rows: ROWS,
     };
@@ -124,8 +123,8 @@ async fn bring(client: &Client, sink: &Sink) -> Result<(), Error> {
     client.data().assign_segment(request).await.map(drop)
 }
 
-/// Has what is growing flushed, and drops the oldest of what was.
-async fn turn_over(client: &Client, sink: &Sink) -> Result<(), Error> {
+/// Flushes the growing segments, and drops the oldest flushed ones.
+async fn flush_and_trim(client: &Client, sink: &Sink) -> Result<(), Error> {
     let flush = v1::FlushRequest {
         collection_id: sink.id,
         ..Default::default()

@@ -1,7 +1,8 @@
-//! The workers: proxies, query nodes, data nodes and index nodes, which take work and can be killed.
+//! The simulated workers: proxies, query nodes, data nodes and index nodes.
 //!
-//! Promises: a worker whose session is fenced begins anew, as a supervisor would have it; so does one that was killed, but late enough
-//! that others have its work by then. At the end every session is closed, as long as somebody leads.
+//! A fenced worker restarts, as it would under a supervisor. A killed one restarts too, but only after its
+//! assignments have had time to move. On a graceful shutdown the workers close their sessions, if there is a
+//! leader.
 
 use std::time::Duration;
 
@@ -10,19 +11,19 @@ use quorate_workers::{Habits, Name};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::super::event::{Event, Held, Session, Tone};
-use super::super::poll::{Events, tell};
+use super::super::event::{AssignmentCounts, Event, Session, Tone};
+use super::super::poll::{Events, emit};
 
-/// Between two attempts to open a session.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// A killed worker is started again after this.
-const DEAD_FOR: Duration = Duration::from_secs(8);
+/// The delay before another attempt to open a session.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The delay before a killed worker restarts.
+const RESTART_DELAY: Duration = Duration::from_secs(8);
 /// How long a session may take to open.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long it may take to close.
-const CLOSE_WITHIN: Duration = Duration::from_secs(1);
-/// Between two looks at what a worker holds.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a session may take to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a worker's assignments are counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const KINDS: [v1::WorkerKind; 4] = [
     v1::WorkerKind::Proxy,
@@ -31,69 +32,71 @@ const KINDS: [v1::WorkerKind; 4] = [
     v1::WorkerKind::IndexNode,
 ];
 
-/// The worker in this place.
+/// The name of the worker at index `number`.
 pub(in super::super) fn name(number: usize) -> Name {
     Name::usual(KINDS[number % KINDS.len()], number / KINDS.len() + 1)
 }
 
-/// What is to become of the workers.
+/// Tells the workers to shut down or to simulate a crash.
 #[derive(Debug, Clone, Default)]
-pub(in super::super) struct Fate {
-    /// All end in order.
-    pub(in super::super) ends: bool,
-    /// How often each was killed.
+pub(in super::super) struct Control {
+    pub(in super::super) is_shutting_down: bool,
+    /// How many times each worker has been killed.
     pub(in super::super) kills: Vec<u64>,
 }
 
-/// One worker's view of [`Fate`].
-struct Own {
+/// One worker's receiver of [`Control`].
+struct ControlReceiver {
     number: usize,
     killed: u64,
-    fate: watch::Receiver<Fate>,
+    control: watch::Receiver<Control>,
 }
 
-/// Why a worker does not go on.
-enum Stopped {
-    Ended,
+/// Why a worker stopped.
+enum StopReason {
+    Shutdown,
     Killed,
-    /// Its session is over.
+    /// The session ended, or could not be opened.
     Fenced,
-    /// Nobody listens any more.
-    Unheard,
+    /// The event receiver is gone.
+    EventsClosed,
 }
 
-impl Own {
-    /// Waits for the end, or for being killed.
-    async fn comes(&mut self) -> Stopped {
+impl ControlReceiver {
+    /// Waits until the worker is shut down or killed.
+    async fn stop_requested(&mut self) -> StopReason {
         let (number, killed) = (self.number, self.killed);
-        let kills = |fate: &Fate| fate.kills.get(number).copied().unwrap_or_default();
-        let comes = self.fate.wait_for(|fate| fate.ends || kills(fate) > killed).await;
-        let comes = comes.map(|fate| (fate.ends, kills(&fate)));
-        match comes {
-            Ok((true, _)) => Stopped::Ended,
+        let kills = |control: &Control| control.kills.get(number).copied().unwrap_or_default();
+        let current = self
+            .control
+            .wait_for(|control| control.is_shutting_down || kills(control) > killed)
+            .await;
+        let current = current.map(|control| (control.is_shutting_down, kills(&control)));
+        match current {
+            Ok((true, _)) => StopReason::Shutdown,
             Ok((false, kills)) => {
                 self.killed = kills;
-                Stopped::Killed
+                StopReason::Killed
             }
-            // Whoever could say so is gone, and this task will be, too.
+            // The sender is gone, so this task is about to be aborted.
             Err(_) => std::future::pending().await,
         }
     }
 }
 
-/// Works until the end, or until nobody listens.
+/// Runs and restarts one worker, until shutdown or until the event receiver is gone.
 pub(in super::super) async fn run(
     client: Client,
     number: usize,
     events: Events,
-    fate: watch::Receiver<Fate>,
+    control: watch::Receiver<Control>,
 ) {
-    let client = client.with_deadline(PATIENCE);
+    let client = client.with_deadline(REQUEST_TIMEOUT);
     let name = name(number);
-    let mut own = Own {
+    let mut receiver = ControlReceiver {
         number,
         killed: 0,
-        fate,
+        control,
     };
     loop {
         let starting = quorate_workers::start(
@@ -103,44 +106,44 @@ pub(in super::super) async fn run(
             |_| {},
             |worker| worker.resource_group("default"),
         );
-        let stopped = tokio::select! {
+        let reason = tokio::select! {
             started = Box::pin(starting) => match started {
-                Ok(worker) => live(worker, &mut own, &events).await,
+                Ok(worker) => monitor(worker, &mut receiver, &events).await,
                 Err(error) => {
                     let text = format!("worker {name} cannot open a session: {error}");
-                    let heard = tell(&events, Event::Said(Tone::Warn, text)).await;
-                    if heard { Stopped::Fenced } else { Stopped::Unheard }
+                    let is_sent = emit(&events, Event::Message(Tone::Warn, text)).await;
+                    if is_sent { StopReason::Fenced } else { StopReason::EventsClosed }
                 }
             },
-            stopped = own.comes() => stopped,
+            reason = receiver.stop_requested() => reason,
         };
-        let rest = match stopped {
-            Stopped::Ended | Stopped::Unheard => return,
-            Stopped::Killed => DEAD_FOR,
-            Stopped::Fenced => AGAIN_AFTER,
+        let delay = match reason {
+            StopReason::Shutdown | StopReason::EventsClosed => return,
+            StopReason::Killed => RESTART_DELAY,
+            StopReason::Fenced => RETRY_DELAY,
         };
         let session = Session::Connecting;
-        let held = Held::default();
-        let heard = tell(&events, Event::Worker { number, session }).await
-            && tell(&events, Event::Holds { number, held }).await;
-        if !heard {
+        let held = AssignmentCounts::default();
+        let is_sent = emit(&events, Event::Worker { number, session }).await
+            && emit(&events, Event::Assignments { number, held }).await;
+        if !is_sent {
             return;
         }
         tokio::select! {
-            () = sleep(rest) => {}
-            Stopped::Ended = own.comes() => return,
+            () = sleep(delay) => {}
+            StopReason::Shutdown = receiver.stop_requested() => return,
         }
     }
 }
 
-/// Tells how a worker stands and what it holds, until it stops.
-async fn live(worker: Worker, own: &mut Own, events: &Events) -> Stopped {
-    let number = own.number;
+/// Reports a worker's session state and assignment counts until it stops.
+async fn monitor(worker: Worker, receiver: &mut ControlReceiver, events: &Events) -> StopReason {
+    let number = receiver.number;
     let epoch = worker.session().epoch().0;
     let mut states = worker.state();
-    let mut known = Held::default();
-    let mut looks = interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut known = AssignmentCounts::default();
+    let mut ticker = interval(POLL_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     states.mark_changed();
     loop {
         let event = tokio::select! {
@@ -154,21 +157,21 @@ async fn live(worker: Worker, own: &mut Own, events: &Events) -> Stopped {
                 };
                 Event::Worker { number, session }
             }
-            _ = looks.tick() => {
+            _ = ticker.tick() => {
                 let held = held(&worker);
                 if held == known {
                     continue;
                 }
                 known = held;
-                Event::Holds { number, held }
+                Event::Assignments { number, held }
             }
-            stopped = own.comes() => {
-                if matches!(stopped, Stopped::Ended) {
+            reason = receiver.stop_requested() => {
+                if matches!(reason, StopReason::Shutdown) {
                     // Without a leader the session expires by itself.
-                    let _ = timeout(CLOSE_WITHIN, worker.close()).await;
+                    let _ = timeout(CLOSE_TIMEOUT, worker.close()).await;
                 }
-                // To the cluster, one that is dropped without a word has crashed.
-                return stopped;
+                // A killed worker is dropped without closing its session, which the cluster sees as a crash.
+                return reason;
             }
         };
         let is_over = matches!(
@@ -178,17 +181,17 @@ async fn live(worker: Worker, own: &mut Own, events: &Events) -> Stopped {
                 ..
             }
         );
-        if !tell(events, event).await {
-            return Stopped::Unheard;
+        if !emit(events, event).await {
+            return StopReason::EventsClosed;
         }
         if is_over {
-            return Stopped::Fenced;
+            return StopReason::Fenced;
         }
     }
 }
 
-fn held(worker: &Worker) -> Held {
-    let mut held = Held::default();
+fn held(worker: &Worker) -> AssignmentCounts {
+    let mut held = AssignmentCounts::default();
     for assignment in worker.held() {
         match assignment.work.map(|work| work.kind()) {
             Some(v1::WorkKind::DataChannel | v1::WorkKind::QueryChannel) => held.channels += 1,
@@ -207,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn workers_are_of_all_kinds_and_differ() {
+    fn worker_names_cycle_through_the_kinds_and_are_unique() {
         let names: Vec<String> = (0..6).map(|number| name(number).to_string()).collect();
         assert_eq!(
             names,

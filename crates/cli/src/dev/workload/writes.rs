@@ -1,5 +1,5 @@
-//! The writers: a write every few milliseconds, whether or not the ones before were answered, so that a failover shows
-//! as what it is to clients: a time without acknowledgements, and then all of them.
+//! The write load: one write every few milliseconds, without waiting for earlier responses. A failover then
+//! appears as clients see it: a gap without acknowledgements, followed by a burst.
 
 use std::time::Duration;
 
@@ -9,36 +9,35 @@ use quorate_client::{Client, Error, v1};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::super::event::Event;
-use super::super::moment::Moment;
-use super::super::poll::{Events, tell};
-use super::catalog::{ALIAS, COLLECTION, DATABASE, unless_there};
+use super::super::moment::MonotonicTime;
+use super::super::poll::{Events, emit};
+use super::catalog::{ALIAS, COLLECTION, DATABASE, ignore_already_exists};
 
-/// Between two writes: 200 a second, and gaps are seen this fine.
-const EVERY: Duration = Duration::from_millis(5);
-/// A write is given up after this.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Writes that wait for their answers; beyond it no more are sent.
-const WAITING_MAX: usize = 512;
-/// Partitions that come and go.
+/// 200 writes a second. This is also the resolution of the measured gaps.
+const INTERVAL: Duration = Duration::from_millis(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// No write is sent while this many are in flight.
+const IN_FLIGHT_MAX: usize = 512;
+/// How many partitions are created and dropped in rotation.
 const PARTITIONS: u64 = 8;
 
-/// Writes until nobody listens.
+/// Writes until the event receiver is gone.
 pub(in super::super) async fn run(client: Client, events: Events) {
-    let client = client.with_deadline(PATIENCE);
-    let mut turns = interval(EVERY);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let client = client.with_deadline(REQUEST_TIMEOUT);
+    let mut ticker = interval(INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut number = 0;
-    let mut waiting = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     loop {
         tokio::select! {
-            _ = turns.tick(), if waiting.len() < WAITING_MAX => {
-                waiting.push(write(client.clone(), number));
+            _ = ticker.tick(), if in_flight.len() < IN_FLIGHT_MAX => {
+                in_flight.push(write(client.clone(), number));
                 number += 1;
-                if !tell(&events, Event::WriteSent).await {
+                if !emit(&events, Event::WriteSent).await {
                     return;
                 }
             }
-            Some(done) = waiting.next() => {
+            Some(done) = in_flight.next() => {
                 if events.send(done).await.is_err() {
                     return;
                 }
@@ -47,20 +46,20 @@ pub(in super::super) async fn run(client: Client, events: Events) {
     }
 }
 
-/// One write and its end. The moment is taken here, where the answer arrives.
-async fn write(client: Client, number: u64) -> (Moment, Event) {
+/// Sends one write. Returns its result with the time at which the response arrived.
+async fn write(client: Client, number: u64) -> (MonotonicTime, Event) {
     let event = match Kind::of(number).send(&client).await {
         Ok(()) => Event::WriteAcknowledged,
         Err(error) => Event::WriteFailed(error.to_string()),
     };
-    (Moment::now(), event)
+    (MonotonicTime::now(), event)
 }
 
-/// What is written. Nothing grows by it, so it can go on for days.
+/// The kinds of write. None makes the state grow, so the load can run for days.
 #[derive(Debug, PartialEq, Eq)]
 enum Kind {
     AllocId,
-    NoteRows(u64),
+    SetProperty(u64),
     CreatePartition(u64),
     DropPartition(u64),
 }
@@ -71,7 +70,7 @@ impl Kind {
         match number % 8 {
             0 => Self::CreatePartition(partition),
             4 => Self::DropPartition((partition + PARTITIONS / 2) % PARTITIONS),
-            2 | 6 => Self::NoteRows(number),
+            2 | 6 => Self::SetProperty(number),
             _ => Self::AllocId,
         }
     }
@@ -81,7 +80,7 @@ impl Kind {
         let name = |number| format!("batch_{number}");
         match self {
             Self::AllocId => client.ids().allocate(100).await.map(drop),
-            Self::NoteRows(rows) => {
+            Self::SetProperty(rows) => {
                 let request = v1::AlterCollectionRequest {
                     database: DATABASE.to_owned(),
                     name: ALIAS.to_owned(),
@@ -97,7 +96,7 @@ impl Kind {
                     name: name(number),
                     request: None,
                 };
-                unless_there(root.create_partition(request).await)
+                ignore_already_exists(root.create_partition(request).await)
             }
             Self::DropPartition(number) => {
                 let request = v1::DropPartitionRequest {
@@ -119,13 +118,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_partition_that_comes_also_goes() {
+    fn every_created_partition_is_also_dropped() {
         let (mut created, mut dropped) = (BTreeSet::new(), BTreeSet::new());
         for number in 0..1_000 {
             match Kind::of(number) {
                 Kind::CreatePartition(partition) => drop(created.insert(partition)),
                 Kind::DropPartition(partition) => drop(dropped.insert(partition)),
-                Kind::AllocId | Kind::NoteRows(_) => {}
+                Kind::AllocId | Kind::SetProperty(_) => {}
             }
         }
         assert_eq!(created.len(), 8);

@@ -1,4 +1,4 @@
-//! A running `quorate dev --plain`, its lines, and what it leaves behind.
+//! Runs `quorate dev --plain`, reads its output, and checks that it cleans up.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Nothing here takes this long; a test that hangs should say so.
-const LONG: Duration = Duration::from_secs(120);
+/// Far longer than any step takes, so that a hang fails the test.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// See the module.
-pub struct Fleet {
+/// A running `quorate dev --plain`.
+pub struct DevProcess {
     child: Child,
     stdin: Option<ChildStdin>,
     lines: Receiver<String>,
-    /// Everything it has said.
-    pub said: Vec<String>,
-    /// Where temporary directories are made.
+    /// Every line that has been read from its output.
+    pub output: Vec<String>,
+    /// The command's `TMPDIR`.
     pub temporary: tempfile::TempDir,
 }
 
-impl Fleet {
-    /// Starts it with these flags, in a temporary directory of its own.
+impl DevProcess {
+    /// Starts the command with these flags and its own `TMPDIR`.
     pub fn start(flags: &[&str]) -> Self {
         let temporary = tempfile::tempdir().unwrap();
         let mut child = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -51,55 +51,62 @@ impl Fleet {
             child,
             stdin,
             lines,
-            said: Vec::new(),
+            output: Vec::new(),
             temporary,
         }
     }
 
-    /// Starts it and waits until everything runs.
+    /// Starts the command, and waits until the cluster and its load are running.
     pub fn running(flags: &[&str]) -> Self {
-        let mut fleet = Self::start(flags);
-        fleet.until("running; try");
-        fleet
+        let mut dev = Self::start(flags);
+        dev.wait_for("running; try");
+        dev
     }
 
-    /// Writes a line to it.
-    pub fn say(&mut self, line: &str) {
+    /// Writes a line to the command's standard input.
+    pub fn send_line(&mut self, line: &str) {
         writeln!(self.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
 
-    /// Its input ends.
-    pub fn hush(&mut self) {
+    pub fn close_stdin(&mut self) {
         drop(self.stdin.take());
     }
 
-    /// Closes the other end of its output, and makes it say something until it has noticed.
-    pub fn look_away(&mut self) {
-        // The reader sees this at the next line.
+    /// Closes the read end of the command's output, and makes the command print until it notices and exits.
+    pub fn close_stdout(&mut self) {
+        // The reader thread closes the pipe when it next fails to send a line.
         let (_, nothing) = channel();
         self.lines = nothing;
-        let began = Instant::now();
+        let started_at = Instant::now();
         while self.child.try_wait().unwrap().is_none() {
-            assert!(began.elapsed() < LONG, "it talks to nobody");
-            // It may end meanwhile.
+            assert!(
+                started_at.elapsed() < TIMEOUT,
+                "the command ignores its closed output"
+            );
+            // The command may have exited meanwhile.
             let _ = writeln!(self.stdin.as_mut().unwrap(), "help");
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// Waits for a line that contains `text`, beyond those that were read, and returns it.
-    pub fn until(&mut self, text: &str) -> String {
-        let began = Instant::now();
+    /// Reads on until a line contains `text`, and returns that line.
+    pub fn wait_for(&mut self, text: &str) -> String {
+        let started_at = Instant::now();
         loop {
-            match self.lines.recv_timeout(LONG.saturating_sub(began.elapsed())) {
+            match self
+                .lines
+                .recv_timeout(TIMEOUT.saturating_sub(started_at.elapsed()))
+            {
                 Ok(line) => {
-                    self.said.push(line.clone());
+                    self.output.push(line.clone());
                     if line.contains(text) {
                         return line;
                     }
                 }
-                Err(RecvTimeoutError::Timeout) => self.fail(&format!("never said {text:?}")),
-                Err(RecvTimeoutError::Disconnected) => self.fail(&format!("ended before it said {text:?}")),
+                Err(RecvTimeoutError::Timeout) => self.fail(&format!("never printed {text:?}")),
+                Err(RecvTimeoutError::Disconnected) => {
+                    self.fail(&format!("exited before it printed {text:?}"))
+                }
             }
         }
     }
@@ -110,60 +117,60 @@ impl Fleet {
         kill_process(pid, signal).unwrap();
     }
 
-    /// Waits for its end.
-    pub fn ended(&mut self) -> ExitStatus {
-        let began = Instant::now();
+    /// Waits for the command to exit.
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        let started_at = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
-                self.said.extend(self.lines.iter());
+                self.output.extend(self.lines.iter());
                 return status;
             }
-            if began.elapsed() > LONG {
-                self.fail("did not end");
+            if started_at.elapsed() > TIMEOUT {
+                self.fail("did not exit");
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// It ends well, and nothing is left of it.
-    pub fn ends_clean(&mut self) {
+    /// Asserts that the command exits with code 0, and leaves no process or file behind.
+    pub fn assert_clean_exit(&mut self) {
         let pids = self.pids();
         assert!(!pids.is_empty());
-        let status = self.ended();
-        assert_eq!(status.code(), Some(0), "{status}\n{}", self.said.join("\n"));
+        let status = self.wait_for_exit();
+        assert_eq!(status.code(), Some(0), "{status}\n{}", self.output.join("\n"));
         assert_eq!(
             alive(&pids),
             Vec::<u32>::new(),
             "processes are left\n{}",
-            self.said.join("\n")
+            self.output.join("\n")
         );
         let left: Vec<PathBuf> = entries(self.temporary.path());
         assert_eq!(left, Vec::<PathBuf>::new(), "files are left");
     }
 
-    /// Process ids of replicas that it has told so far.
+    /// The process ids of the replicas that the output has reported so far.
     pub fn pids(&self) -> Vec<u32> {
-        let told = self
-            .said
+        let started = self
+            .output
             .iter()
             .filter_map(|line| line.split_once("started, pid "));
-        told.map(|(_, pid)| pid.trim().parse().unwrap()).collect()
+        started.map(|(_, pid)| pid.trim().parse().unwrap()).collect()
     }
 
     fn fail(&mut self, why: &str) -> ! {
         let _ = self.child.kill();
-        panic!("{why}; it said:\n{}", self.said.join("\n"));
+        panic!("{why}; the output was:\n{}", self.output.join("\n"));
     }
 }
 
-impl Drop for Fleet {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Which of these are processes of ours that run, or are stopped. A number may have been used again by another program.
+/// Those of `pids` that are `quorate` processes, running or stopped. Another program may have reused an id.
 pub fn alive(pids: &[u32]) -> Vec<u32> {
     let is_ours = |pid: &&u32| {
         let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! `quorate dev` through the real binary, driven by lines as a script drives it.
+//! Tests of `quorate dev` through the real binary.
 #![allow(unreachable_pub)]
 
 mod fleet;

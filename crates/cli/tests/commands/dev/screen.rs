@@ -1,4 +1,4 @@
-//! The screen, on a terminal of its own.
+//! The live screen, on a pseudo-terminal.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,13 +13,13 @@ use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use super::fleet::entries;
 
-/// Nothing here takes this long.
-const LONG: Duration = Duration::from_secs(120);
+/// Far longer than any step takes.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Screen {
     child: Child,
     keys: File,
-    /// Kept open, so that the terminal lives on after the command.
+    /// Kept open, so that the terminal outlives the command.
     terminal: File,
     bytes: Receiver<Vec<u8>>,
     seen: String,
@@ -77,9 +77,9 @@ impl Screen {
         }
     }
 
-    /// Waits until the terminal is told to show this, beyond what was waited for before.
-    fn until(&mut self, text: &str) {
-        let began = Instant::now();
+    /// Reads on until the output contains `text`, and discards everything up to its end.
+    fn wait_for(&mut self, text: &str) {
+        let started_at = Instant::now();
         let mut from = 0;
         loop {
             if let Some(at) = self.seen[from..].find(text) {
@@ -90,45 +90,52 @@ impl Screen {
             while !self.seen.is_char_boundary(from) {
                 from -= 1;
             }
-            self.read_on(text, began);
+            self.read_more(text, started_at);
         }
     }
 
-    /// Takes what the terminal is told next, while `text` is waited for.
-    fn read_on(&mut self, text: &str, began: Instant) {
-        match self.bytes.recv_timeout(LONG.saturating_sub(began.elapsed())) {
+    /// Reads the next chunk of output. `text` is named in the panic on a timeout.
+    fn read_more(&mut self, text: &str, started_at: Instant) {
+        match self
+            .bytes
+            .recv_timeout(TIMEOUT.saturating_sub(started_at.elapsed()))
+        {
             Ok(bytes) => self.seen.push_str(&String::from_utf8_lossy(&bytes)),
             Err(error) => panic!("never showed {text:?} ({error}); at last {:?}", self.seen),
         }
     }
 
-    /// Waits for `text`; gives what stands behind it in its line.
-    fn behind(&mut self, text: &str) -> String {
-        self.until(text);
-        let began = Instant::now();
+    /// Waits for `text`, and returns the piece of text after it.
+    fn text_after(&mut self, text: &str) -> String {
+        self.wait_for(text);
+        let started_at = Instant::now();
         loop {
             if let Some(piece) = piece(&self.seen) {
                 return piece.to_owned();
             }
-            self.read_on(text, began);
+            self.read_more(text, started_at);
         }
     }
 
-    /// Waits until the line WORK shows that the workers hold what it should; `is_so` is given the channels or tasks of each.
-    fn until_work(&mut self, is_so: impl Fn(&BTreeMap<String, usize>) -> bool) {
-        let began = Instant::now();
+    /// Waits until the WORK line satisfies `is_expected`, which gets each worker's number of channels or
+    /// tasks.
+    fn wait_for_work(&mut self, is_expected: impl Fn(&BTreeMap<String, usize>) -> bool) {
+        let started_at = Instant::now();
         loop {
-            let line = self.behind("WORK     ");
+            let line = self.text_after("WORK     ");
             let words: Vec<&str> = line.split_whitespace().collect();
-            // Segments stand behind a plus.
+            // Ignore the segment count after the plus.
             let count = |held: &str| held.split('+').next().unwrap().parse::<usize>().unwrap();
             let held = words
                 .chunks_exact(2)
                 .map(|pair| (pair[0].to_owned(), count(pair[1])));
-            if is_so(&held.collect()) {
+            if is_expected(&held.collect()) {
                 return;
             }
-            assert!(began.elapsed() < LONG, "it stays so: {line}");
+            assert!(
+                started_at.elapsed() < TIMEOUT,
+                "the assignments did not change: {line}"
+            );
         }
     }
 
@@ -136,17 +143,17 @@ impl Screen {
         self.keys.write_all(keys.as_bytes()).unwrap();
     }
 
-    fn ends_clean(mut self) {
-        let began = Instant::now();
+    fn assert_clean_exit(mut self) {
+        let started_at = Instant::now();
         let status = loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 break status;
             }
-            assert!(began.elapsed() < LONG, "it does not end");
+            assert!(started_at.elapsed() < TIMEOUT, "the command does not exit");
             std::thread::sleep(Duration::from_millis(20));
         };
         assert_eq!(status.code(), Some(0));
-        self.until("\u{1b}[?1049l");
+        self.wait_for("\u{1b}[?1049l");
         assert!(echoes(&self.terminal), "the terminal is still raw");
         assert_eq!(entries(self.temporary.path()).len(), 0);
     }
@@ -159,9 +166,9 @@ impl Drop for Screen {
     }
 }
 
-/// The first text, without the changes of colours before it, once it is there whole.
-fn piece(shown: &str) -> Option<&str> {
-    let mut rest = shown;
+/// The first piece of text after any escape sequences, once it has arrived completely.
+fn piece(output: &str) -> Option<&str> {
+    let mut rest = output;
     while let Some(sequence) = rest.strip_prefix("\u{1b}[") {
         let end = sequence.find(|c: char| c.is_ascii_alphabetic())?;
         rest = &sequence[end + 1..];
@@ -170,7 +177,7 @@ fn piece(shown: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// Whether what is typed is shown and taken line by line, as before.
+/// Whether the terminal is in its normal mode, with echo and line editing.
 fn echoes(terminal: &File) -> bool {
     let modes = tcgetattr(terminal).unwrap().local_modes;
     modes.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG)
@@ -179,44 +186,44 @@ fn echoes(terminal: &File) -> bool {
 #[test]
 fn keys_drive_the_screen_and_the_terminal_is_restored() {
     let mut screen = Screen::start(&["--workers", "4"]);
-    screen.until("\u{1b}[?1049h");
-    screen.until("Ready 4");
+    screen.wait_for("\u{1b}[?1049h");
+    screen.wait_for("Ready 4");
     assert!(!echoes(&screen.terminal));
     screen.press("K");
-    screen.until("(the leader)");
-    screen.until("LAST FAILOVER");
-    screen.until("clients waited");
-    screen.until("elect");
+    screen.wait_for("(the leader)");
+    screen.wait_for("LAST FAILOVER");
+    screen.wait_for("clients waited");
+    screen.wait_for("elect");
     screen.press("q");
-    screen.ends_clean();
+    screen.assert_clean_exit();
 }
 
 #[test]
 fn the_work_of_a_killed_worker_moves_and_comes_back_under_another_leader() {
     let mut screen = Screen::start(&[]);
-    // Those of the demo's three collections: each is written by a data node and led by a query node.
-    let is_whole = |work: &BTreeMap<String, usize>| {
+    // The demo collections have seven channels in all. Each is assigned to one data node and one query node.
+    let is_fully_assigned = |work: &BTreeMap<String, usize>| {
         ["data-", "query-"].iter().all(|kind| {
             let of_kind = work.iter().filter(|(name, _)| name.starts_with(*kind));
             of_kind.map(|(_, held)| held).sum::<usize>() == 7
         })
     };
-    screen.until_work(is_whole);
+    screen.wait_for_work(is_fully_assigned);
     screen.press("w");
-    let killed = screen.behind("kill -9 worker ");
-    // It is missed after a second, and back after eight.
-    screen.until_work(|work| work[&killed] == 0 && is_whole(work));
+    let killed = screen.text_after("kill -9 worker ");
+    // The cluster notices the crash after a second, and the worker restarts after eight.
+    screen.wait_for_work(|work| work[&killed] == 0 && is_fully_assigned(work));
     screen.press("K");
-    screen.until("(the leader)");
-    screen.until_work(|work| work[&killed] > 0 && is_whole(work));
+    screen.wait_for("(the leader)");
+    screen.wait_for_work(|work| work[&killed] > 0 && is_fully_assigned(work));
     screen.press("q");
-    screen.ends_clean();
+    screen.assert_clean_exit();
 }
 
 #[test]
 fn control_c_restores_the_terminal() {
     let mut screen = Screen::start(&["--replicas", "1", "--workers", "0"]);
-    screen.until("starting");
+    screen.wait_for("starting");
     screen.press("\u{3}");
-    screen.ends_clean();
+    screen.assert_clean_exit();
 }

@@ -1,13 +1,13 @@
-//! What a user does to the replicas, and what is told of it.
+//! The user's commands, and the messages that they cause.
 
-use super::fleet::{Fleet, leader};
+use super::fleet::{DevProcess, leader};
 
 #[test]
-fn a_killed_leader_is_followed_by_another_and_the_gap_is_told() {
-    let mut fleet = Fleet::running(&[]);
-    fleet.until("all 8 workers have their sessions");
-    fleet.say("kill leader");
-    let killed = fleet.until("kill -9 ");
+fn killed_leader_is_replaced_and_the_gap_is_reported() {
+    let mut dev = DevProcess::running(&[]);
+    dev.wait_for("all 8 workers have their sessions");
+    dev.send_line("kill leader");
+    let killed = dev.wait_for("kill -9 ");
     assert!(killed.ends_with(" (the leader)"), "{killed}");
     let first = killed
         .split_once("kill -9 ")
@@ -17,74 +17,73 @@ fn a_killed_leader_is_followed_by_another_and_the_gap_is_told() {
         .next()
         .unwrap()
         .to_string();
-    let second = leader(&fleet.until("(was "));
+    let second = leader(&dev.wait_for("(was "));
     assert_ne!(first, second);
-    let story = fleet.until(&format!("failover {first} -> {second}"));
+    let summary = dev.wait_for(&format!("failover {first} -> {second}"));
     assert!(
-        story.contains(" crash: clients waited ") && story.contains("kill -> "),
-        "{story}"
+        summary.contains(" crash: clients waited ") && summary.contains("kill -> "),
+        "{summary}"
     );
     for step in ["elected ", "first_commit ", "acknowledged "] {
-        assert!(story.contains(step), "{step} is missing in {story}");
+        assert!(summary.contains(step), "{step} is missing in {summary}");
     }
 
-    fleet.say(&format!("start {first}"));
-    fleet.until(&format!("replica {first} is back as follower"));
-    // Who has just come back may take longer than it is given; then another one leads, and is asked in turn unless it
-    // was overtaken already.
-    let leads = |fleet: &Fleet| leader(fleet.said.iter().rfind(|line| line.contains("(was ")).unwrap());
-    while leads(&fleet) != first {
-        let was = leads(&fleet);
-        fleet.say(&format!("transfer {first}"));
-        let next = leader(&fleet.until("(was "));
-        let story = fleet.until(&format!("failover {was} -> {next}"));
+    dev.send_line(&format!("start {first}"));
+    dev.wait_for(&format!("replica {first} is back as follower"));
+    // A replica that has just restarted may miss the transfer's timeout, and another becomes the leader.
+    // Repeat the transfer until it succeeds.
+    let leads = |dev: &DevProcess| leader(dev.output.iter().rfind(|line| line.contains("(was ")).unwrap());
+    while leads(&dev) != first {
+        let was = leads(&dev);
+        dev.send_line(&format!("transfer {first}"));
+        let next = leader(&dev.wait_for("(was "));
+        let summary = dev.wait_for(&format!("failover {was} -> {next}"));
         assert!(
-            story.contains(" transfer: clients waited "),
-            "{story}, after\n{}",
-            fleet.said.join("\n")
+            summary.contains(" transfer: clients waited "),
+            "{summary}, after\n{}",
+            dev.output.join("\n")
         );
     }
 
-    fleet.say("status");
-    fleet.until("LAST FAILOVER");
+    dev.send_line("status");
+    dev.wait_for("LAST FAILOVER");
     assert!(
-        fleet
-            .said
+        dev.output
             .iter()
             .any(|line| line.contains("WRITES   acknowledged") && line.contains("failed 0"))
     );
-    fleet.say("quit");
-    fleet.ends_clean();
+    dev.send_line("quit");
+    dev.assert_clean_exit();
 }
 
 #[test]
 fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
-    let mut fleet = Fleet::running(&["--profile", "lan", "--workers", "1"]);
-    fleet.say("pause leader");
-    let was = fleet.until("pause ");
+    let mut dev = DevProcess::running(&["--profile", "lan", "--workers", "1"]);
+    dev.send_line("pause leader");
+    let was = dev.wait_for("pause ");
     let (_, was) = was.split_once("pause ").unwrap();
     let was = was.chars().next().unwrap();
-    fleet.until(&format!("(was {was})"));
-    fleet.until("timeout: clients waited ");
-    fleet.say(&format!("resume {was}"));
-    fleet.until(&format!("resume {was}"));
-    fleet.say("quit");
-    fleet.ends_clean();
+    dev.wait_for(&format!("(was {was})"));
+    dev.wait_for("timeout: clients waited ");
+    dev.send_line(&format!("resume {was}"));
+    dev.wait_for(&format!("resume {was}"));
+    dev.send_line("quit");
+    dev.assert_clean_exit();
 }
 
 #[test]
 fn a_stopped_replica_can_be_started_at_once() {
-    let mut fleet = Fleet::running(&["--workers", "0"]);
-    fleet.say("stop b\nstart b");
-    fleet.until("replica b exited: exit status: 0");
-    fleet.until("replica b is back as ");
-    fleet.say("quit");
-    fleet.ends_clean();
+    let mut dev = DevProcess::running(&["--workers", "0"]);
+    dev.send_line("stop b\nstart b");
+    dev.wait_for("replica b exited: exit status: 0");
+    dev.wait_for("replica b is back as ");
+    dev.send_line("quit");
+    dev.assert_clean_exit();
 }
 
 #[test]
-fn what_cannot_be_done_is_told_and_ends_nothing() {
-    let mut fleet = Fleet::running(&["--replicas", "1", "--workers", "0"]);
+fn invalid_commands_are_reported_and_do_not_stop_the_cluster() {
+    let mut dev = DevProcess::running(&["--replicas", "1", "--workers", "0"]);
     let cases = [
         ("explode", "unknown command \"explode\"; the commands are: kill"),
         ("kill", "kill needs a target"),
@@ -94,15 +93,15 @@ fn what_cannot_be_done_is_told_and_ends_nothing() {
         ("help", "kill|pause|resume|stop|start"),
     ];
     for (line, want) in cases {
-        fleet.say(line);
-        fleet.until(want);
+        dev.send_line(line);
+        dev.wait_for(want);
     }
-    fleet.say("kill a");
-    fleet.until("no leader");
-    fleet.say("kill leader");
-    fleet.until("there is no leader right now");
-    fleet.say("resume a");
-    fleet.until("replica a is not running");
-    fleet.say("quit");
-    fleet.ends_clean();
+    dev.send_line("kill a");
+    dev.wait_for("no leader");
+    dev.send_line("kill leader");
+    dev.wait_for("there is no leader right now");
+    dev.send_line("resume a");
+    dev.wait_for("replica a is not running");
+    dev.send_line("quit");
+    dev.assert_clean_exit();
 }

@@ -1,4 +1,4 @@
-//! Wrong flags and places: one clear line, and nothing is started.
+//! Invalid flags, ports and directories cause a clear error, and nothing is started.
 
 use std::process::Command;
 
@@ -16,7 +16,7 @@ fn run(flags: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn wrong_flags_end_with_2_and_say_what_is_right() {
+fn invalid_flags_exit_with_2_and_a_helpful_error() {
     let foreign = tempfile::tempdir().unwrap();
     std::fs::write(foreign.path().join("thesis.tex"), "").unwrap();
     let foreign = foreign.path().to_str().unwrap();
@@ -39,7 +39,7 @@ fn wrong_flags_end_with_2_and_say_what_is_right() {
 }
 
 #[test]
-fn a_port_in_use_ends_with_1() {
+fn port_in_use_exits_with_1() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let (code, error) = run(&["--plain", "--port", &port]);
@@ -51,7 +51,7 @@ fn a_port_in_use_ends_with_1() {
 }
 
 #[test]
-fn a_place_that_cannot_be_used_ends_with_1() {
+fn unusable_directory_exits_with_1() {
     let root = tempfile::tempdir().unwrap();
     let file = root.path().join("file");
     std::fs::write(&file, "").unwrap();

@@ -1,12 +1,14 @@
 //! A mock API server with the StatefulSet `q` in the namespace `test`. An evicted pod is replaced at once.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
+use hyper::http::request::Parts;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
@@ -25,7 +27,13 @@ pub(super) struct State {
     /// The revision of each pod. The template's is `new`.
     pub(super) revisions: Vec<&'static str>,
     pub(super) terminating: Option<usize>,
-    /// Every request but a GET, as `METHOD resource/name`.
+    pub(super) set_annotations: Value,
+    pub(super) template_annotations: Value,
+    /// The data of the ConfigMap `q-rebuilds`.
+    pub(super) records: BTreeMap<String, Value>,
+    /// The metadata of the claims. The uid of a claim is its name.
+    pub(super) claims: BTreeMap<String, Value>,
+    /// Every deletion and eviction, as `METHOD resource/name`.
     pub(super) changes: Vec<String>,
 }
 
@@ -57,11 +65,17 @@ impl ApiServer {
             while let Ok(stream) = listener.accept().await {
                 let state = Arc::clone(&shared);
                 let service = service_fn(move |request: Request<Incoming>| {
-                    let (status, body) = state.lock().unwrap().respond(&request);
-                    let response = Response::builder()
-                        .status(status)
-                        .body(Full::new(Bytes::from(body.to_string())));
-                    std::future::ready(Ok::<_, Infallible>(response.unwrap()))
+                    let state = Arc::clone(&state);
+                    async move {
+                        let (request, body) = request.into_parts();
+                        let body = body.collect().await.unwrap().to_bytes();
+                        let body = serde_json::from_slice(&body).unwrap_or_default();
+                        let (status, body) = state.lock().unwrap().respond(&request, &body);
+                        let response = Response::builder()
+                            .status(status)
+                            .body(Full::new(Bytes::from(body.to_string())));
+                        Ok::<_, Infallible>(response.unwrap())
+                    }
                 });
                 tokio::spawn(
                     http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service),
@@ -97,43 +111,81 @@ impl ApiServer {
 }
 
 impl State {
-    fn respond(&mut self, request: &Request<Incoming>) -> (u16, Value) {
-        if request.headers()["authorization"] != "Bearer secret" {
+    fn respond(&mut self, request: &Parts, body: &Value) -> (u16, Value) {
+        if request.headers["authorization"] != "Bearer secret" {
             return (401, json!({}));
         }
-        let (_, path) = request.uri().path().split_once("/namespaces/test/").unwrap();
-        let ordinal = path
-            .strip_prefix("pods/q-")
-            .map(|rest| rest[..1].parse::<usize>().unwrap());
-        if request.method().as_str() != "GET" {
-            self.changes.push(format!("{} {path}", request.method()));
-            if let Some(ordinal) = ordinal {
-                self.revisions[ordinal] = "new";
-            }
-            return (200, json!({}));
+        let (_, path) = request.uri.path().split_once("/namespaces/test/").unwrap();
+        let method = request.method.as_str();
+        if matches!(method, "DELETE" | "POST") {
+            self.changes.push(format!("{method} {path}"));
         }
-        match ordinal {
-            None if path == "statefulsets/q" => (200, self.stateful_set()),
-            Some(ordinal) if ordinal < self.revisions.len() => (200, self.pod(ordinal)),
+        match path.split_once('/').unwrap() {
+            ("statefulsets", "q") => (200, self.stateful_set()),
+            ("configmaps", "q-rebuilds") => (200, self.config_map(body)),
+            ("persistentvolumeclaims", name) => (200, self.claim(name, method, body)),
+            ("pods", name) => match name[2..3].parse::<usize>().unwrap() {
+                ordinal if ordinal >= self.revisions.len() => (404, json!({})),
+                ordinal if method == "GET" => (200, self.pod(ordinal)),
+                ordinal => {
+                    self.revisions[ordinal] = "new";
+                    self.claims.retain(|claim, metadata| {
+                        *claim != format!("data-q-{ordinal}") || metadata["deletionTimestamp"].is_null()
+                    });
+                    (200, json!({}))
+                }
+            },
             _ => (404, json!({})),
         }
     }
 
     fn stateful_set(&self) -> Value {
         json!({
-            "metadata": {"name": "q", "generation": 1},
-            "spec": {"replicas": self.replicas},
+            "metadata": {"name": "q", "uid": "uid", "generation": 1, "annotations": self.set_annotations},
+            "spec": {"replicas": self.replicas, "template": {"metadata": {"annotations": self.template_annotations}}},
             "status": {"observedGeneration": 1, "updateRevision": "new", "availableReplicas": self.replicas},
         })
+    }
+
+    fn config_map(&mut self, patch: &Value) -> Value {
+        for (key, value) in patch["data"].as_object().into_iter().flatten() {
+            match value.as_str() {
+                Some(text) => self
+                    .records
+                    .insert(key.clone(), serde_json::from_str(text).unwrap()),
+                None => self.records.remove(key),
+            };
+        }
+        let data: BTreeMap<_, _> = self
+            .records
+            .iter()
+            .map(|(key, value)| (key, value.to_string()))
+            .collect();
+        json!({"data": data})
+    }
+
+    fn claim(&mut self, name: &str, method: &str, body: &Value) -> Value {
+        let metadata = self.claims.entry(name.to_owned()).or_insert(json!({"uid": name}));
+        match method {
+            "PATCH" => metadata["annotations"] = body["metadata"]["annotations"].clone(),
+            "DELETE" => {
+                assert_eq!(body["preconditions"]["uid"], name);
+                metadata["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+            }
+            _ => {}
+        }
+        json!({"metadata": metadata})
     }
 
     fn pod(&self, ordinal: usize) -> Value {
         json!({
             "metadata": {
                 "name": format!("q-{ordinal}"),
+                "uid": ordinal.to_string(),
                 "labels": {"controller-revision-hash": self.revisions[ordinal]},
                 "deletionTimestamp": (self.terminating == Some(ordinal)).then_some("2026-01-01T00:00:00Z"),
             },
+            "spec": {"nodeName": "node"},
             "status": {"conditions": [{"type": "Ready", "status": "True"}]},
         })
     }

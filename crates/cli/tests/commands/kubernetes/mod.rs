@@ -2,4 +2,6 @@
 
 mod api_server;
 mod prepare;
+mod rebuild;
 mod reconcile;
+mod replicas;

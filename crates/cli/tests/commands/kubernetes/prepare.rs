@@ -3,28 +3,36 @@
 use std::fs;
 use std::path::Path;
 
-use serde_json::json;
+use quorate::MemberName;
+use quorate::recovery::Recovery;
+use serde_json::{Value, json};
 
 use crate::house::{House, Said, quorate, run};
 
 fn prepare(volume: &Path, key: &str, pod: &str, pending: &[&str], flags: &[&str]) -> Said {
-    let progress = json!({"token": "t", "pods": ["q-0", "q-1", "q-2"], "pending": pending}).to_string();
-    let mut command = quorate(&[
-        "kubernetes",
-        "prepare",
-        "--key",
-        key,
-        "--name",
-        pod,
-        "--progress",
-        &progress,
-    ]);
+    prepare_with(volume, key, pod, json!({"pending": pending}), flags)
+}
+
+/// The pod is in the domain `q.test`, unless the flags name another.
+fn prepare_with(volume: &Path, key: &str, pod: &str, mut progress: Value, flags: &[&str]) -> Said {
+    progress["token"] = json!("t");
+    progress["pods"] = json!(["q-0", "q-1", "q-2"]);
+    let mut command = quorate(&["kubernetes", "prepare", "--key", key, "--name", pod]);
     command
-        .args(["--peers-dns", "q.test"])
+        .args(["--progress", &progress.to_string()])
+        .env("QUORATE_PEERS_DNS", "q.test")
         .args(flags)
         .arg("--data-dir")
         .arg(volume.join("data"));
     run(command)
+}
+
+/// Saves a backup of an empty cluster.
+async fn back_up(file: &Path) {
+    let saved = House::of(1)
+        .await
+        .say(&["snapshot", "save", file.to_str().unwrap()]);
+    assert_eq!(saved.code, Some(0), "{saved:?}");
 }
 
 fn volume_with_data() -> tempfile::TempDir {
@@ -60,7 +68,7 @@ async fn a_volume_is_restored_once_and_recovered_once() {
     let volume = volume.path();
     let missing = prepare(
         volume,
-        "a",
+        "missing",
         "q-0",
         &["q-0"],
         &["--restore", old.to_str().unwrap()],
@@ -117,4 +125,95 @@ fn other_pods_keep_their_data_until_the_survivor_has_been_recovered() {
     assert!(volume.join("data/old").exists());
     assert_eq!(prepare(volume, "k", "q-1", &["q-1"], &survivor).code, Some(0));
     assert!(volume.join("replaced/k/old").exists() && !volume.join("data").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_restore_does_not_run_when_its_file_arrives() {
+    let backups = tempfile::tempdir().unwrap();
+    let file = backups.path().join("late.snap");
+    let restore = ["--restore", file.to_str().unwrap()];
+    let (volume, all) = (volume_with_data(), ["q-0", "q-1", "q-2"]);
+    let volume = volume.path();
+    let first = prepare(volume, "k", "q-0", &all, &restore);
+    assert_eq!(first.code, Some(1));
+
+    back_up(&file).await;
+    let retry = prepare(volume, "k", "q-0", &all, &restore);
+    assert_eq!(
+        (retry.code, retry.err.lines().last()),
+        (Some(1), first.err.lines().last())
+    );
+    assert_eq!(prepare(volume, "k", "q-1", &all, &restore).code, Some(3));
+
+    // Once the reconciler has recorded the failure, a pod starts with its data, but not empty.
+    let failed = |volume| {
+        prepare_with(
+            volume,
+            "k",
+            "q-0",
+            json!({"pending": [], "failure": "no file"}),
+            &restore,
+        )
+    };
+    assert_eq!(failed(volume).code, Some(0));
+    assert!(volume.join("data/old").exists() && !volume.join("k.done").exists());
+    assert_eq!(failed(backups.path()).code, Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_restore_starts_at_a_higher_revision() {
+    let volume = tempfile::tempdir().unwrap();
+    let file = volume.path().join("backup.snap");
+    back_up(&file).await;
+    for (key, started_us, bump, want) in [
+        ("a", 5_000_000, "1000", "5001000"),
+        ("b", 7_000_000, "1000", "7001000"),
+        ("c", 9_000_000, "0", "1"),
+    ] {
+        let progress = json!({"pending": ["q-0"], "started_us": started_us});
+        let flags = ["--restore", file.to_str().unwrap(), "--bump-revision", bump];
+        let output = prepare_with(volume.path(), key, "q-0", progress, &flags);
+        assert!(
+            output.out.contains(&format!("(etcd revision {want})")),
+            "{output:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_volume_is_recovered_at_its_own_address_whatever_its_markers() {
+    let volumes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let [survivor, other] = volumes.each_ref().map(|volume| volume.path());
+    let file = survivor.join("backup.snap");
+    back_up(&file).await;
+    for (volume, pod) in [(survivor, "q-0"), (other, "q-1")] {
+        let restored = prepare(volume, "a", pod, &[pod], &["--restore", file.to_str().unwrap()]);
+        assert_eq!(restored.code, Some(0), "{restored:?}");
+        fs::write(volume.join("k.done"), "").unwrap();
+    }
+    let state = || {
+        let recovery = Recovery::open(&survivor.join("data"), &MemberName::new("q-0").unwrap()).unwrap();
+        (
+            recovery.identity().cluster,
+            recovery.members()[0].peer_address.clone(),
+        )
+    };
+    let recover = |domain| {
+        for (volume, pod) in [(survivor, "q-0"), (other, "q-1")] {
+            let output = prepare(
+                volume,
+                "k",
+                pod,
+                &[pod],
+                &["--survivor", "q-0", "--peers-dns", domain],
+            );
+            assert_eq!(output.code, Some(0), "{output:?}");
+        }
+        (state(), other.join("data").exists())
+    };
+    let original = state();
+    assert_eq!(recover("q.test"), (original.clone(), true));
+    let (copy, has_data) = recover("q.drill");
+    assert!(copy.0 != original.0 && copy.1 == "q-0.q.drill:2380" && !has_data);
+    assert_eq!(recover("q.drill"), (copy, false));
 }

@@ -1,92 +1,17 @@
-//! Scaling, updates and authentication.
+//! Scaling, updates, authentication and the checks.
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::sync::Arc;
 
-use quorate_local::free_ports;
-use serde_json::Value;
-use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::Child;
+use quorate_api::etcdserverpb::PutRequest;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_host::{Tcp, channel_endpoint, connect_lazy};
+use serde_json::json;
 use tokio::time::timeout;
 
 use super::api_server::ApiServer;
+use super::replicas::{Replicas, Running, finish};
 use crate::house::{PATIENCE, quorate, run};
-
-/// The replicas `q-0` and so on. The first three form the cluster.
-struct Replicas {
-    directory: TempDir,
-    ports: Vec<u16>,
-    processes: Vec<Child>,
-}
-
-impl Replicas {
-    fn start(count: usize) -> Self {
-        let mut replicas = Self {
-            directory: tempfile::tempdir().unwrap(),
-            ports: free_ports(15).unwrap(),
-            processes: Vec::new(),
-        };
-        replicas.grow(count);
-        replicas
-    }
-
-    fn grow(&mut self, count: usize) {
-        for own in self.processes.len()..count {
-            let entry = |n: usize| {
-                let ports = &self.ports[3 * n..];
-                format!("q-{n}=127.0.0.1:{}/{}/{}", ports[0], ports[1], ports[2])
-            };
-            let list: Vec<_> = (0..3).chain((own >= 3).then_some(own)).map(entry).collect();
-            let name = format!("q-{own}");
-            let mut command = quorate(&["serve", "--name", &name, "--replicas", &list.join(",")]);
-            command.args(["--bind", "127.0.0.1", "--http", "off", "--log", "off"]);
-            command.args((own >= 3).then_some("--join"));
-            command.arg("--data-dir").arg(self.directory.path().join(name));
-            self.processes.push(spawn(command));
-        }
-    }
-
-    fn connect(&self, mut command: Command) -> Command {
-        command.args([
-            "--seeds",
-            &format!("127.0.0.1:{}", self.ports[0]),
-            "--deadline-ms",
-            "60000",
-        ]);
-        command
-    }
-
-    fn voters(&self) -> Vec<String> {
-        let listed = run(self.connect(quorate(&["member", "list", "--output", "json"])));
-        let members = listed
-            .out
-            .lines()
-            .map(|line| serde_json::from_str::<Value>(line).unwrap());
-        let voters = members.filter(|member| member["voter"] == true);
-        let mut names: Vec<_> = voters
-            .map(|member| member["name"].as_str().unwrap().to_owned())
-            .collect();
-        names.sort();
-        names
-    }
-}
-
-fn spawn(command: Command) -> Child {
-    let mut command = tokio::process::Command::from(command);
-    command.stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
-}
-
-/// Runs a command to its end, checks its exit code, and returns its log.
-async fn finish(command: Command, code: i32) -> String {
-    let output = timeout(PATIENCE, spawn(command).wait_with_output())
-        .await
-        .unwrap()
-        .unwrap();
-    let log = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(code), "{log}");
-    log
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_authentication_the_voters_follow_the_size_from_three_to_five_and_back() {
@@ -122,7 +47,15 @@ async fn with_authentication_the_voters_follow_the_size_from_three_to_five_and_b
         let claims = ["data-q-3", "data-q-4"].map(|claim| format!("DELETE persistentvolumeclaims/{claim}"));
         assert_eq!(api.changes(), claims);
     }
+
+    // The StatefulSet has not shrunk, as when Kubernetes rejects the upgrade.
+    let mut reconciler = Running::start(replicas.connect(as_root(&["reconcile"])));
+    reconciler.logs("q-3 and q-4 must join").await;
+    reconciler.process.kill().await.unwrap();
+    assert_eq!(api.changes()[2..], ["DELETE pods/q-3", "DELETE pods/q-4"]);
+
     api.apply(3, "new");
+    finish(replicas.connect(as_root(&["reconcile"])), 0).await;
     finish(replicas.connect(api.command(&["reconcile", "--check"])), 0).await;
     let recover = ["preflight", "--replicas", "3", "--recovery", "k"];
     let log = finish(replicas.connect(api.command(&recover)), 1).await;
@@ -135,23 +68,13 @@ async fn an_update_waits_for_a_pod_that_is_down_and_then_evicts_each_pod_once() 
     api.apply(3, "old");
     api.state.lock().unwrap().terminating = Some(0);
     let replicas = Replicas::start(3);
-    let mut reconciler = spawn(replicas.connect(api.command(&["reconcile"])));
-    let mut log = BufReader::new(reconciler.stderr.take().unwrap()).lines();
-    let waits = async {
-        while !log
-            .next_line()
-            .await
-            .unwrap()
-            .unwrap()
-            .contains("q-0 is not ready")
-        {}
-    };
-    timeout(PATIENCE, waits).await.unwrap();
+    let mut reconciler = Running::start(replicas.connect(api.command(&["reconcile"])));
+    reconciler.logs("q-0 is not ready").await;
     assert!(api.changes().is_empty());
 
     api.state.lock().unwrap().terminating = None;
     assert!(
-        timeout(PATIENCE, reconciler.wait())
+        timeout(PATIENCE, reconciler.process.wait())
             .await
             .unwrap()
             .unwrap()
@@ -160,4 +83,118 @@ async fn an_update_waits_for_a_pod_that_is_down_and_then_evicts_each_pod_once() 
     let mut changes = api.changes();
     changes.sort();
     assert_eq!(changes, [0, 1, 2].map(|n| format!("POST pods/q-{n}/eviction")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() {
+    let api = ApiServer::start().await;
+    api.apply(3, "new");
+    let mut replicas = Replicas::start(3);
+    let password = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&password, "right").unwrap();
+    let mut command = api.command(&["reconcile", "--watch", "--enable-auth", "--user", "root"]);
+    command.arg("--password-file").arg(password.path());
+    let mut reconciler = Running::start(replicas.connect(command));
+    reconciler.logs("enabled authentication").await;
+    reconciler.logs("every pod is").await;
+    replicas.replace().await;
+    reconciler.logs("enabled authentication").await;
+
+    // A release without the password, as after a rollback.
+    let anonymous = |arguments| replicas.connect(api.command(arguments));
+    finish(anonymous(&["reconcile"]), 0).await;
+    api.state.lock().unwrap().set_annotations = json!({"quorate/backups": "enabled"});
+    for arguments in [&["reconcile"][..], &["reconcile", "--check"]] {
+        let log = finish(anonymous(arguments), 1).await;
+        assert!(log.contains("every backup will fail"), "{log}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_are_protected_and_outlive_a_removal_in_another_cluster() {
+    let api = ApiServer::start().await;
+    api.apply(3, "new");
+    let options = "argocd.argoproj.io/sync-options";
+    {
+        let mut state = api.state.lock().unwrap();
+        let removal = json!({"cluster": "before the recovery", "claim": "data-q-3"});
+        state.records.insert("removal.q-3".to_owned(), removal);
+        let own = json!({"annotations": {options: "Validate=false,Prune=false"}});
+        state.claims.insert("data-q-1".to_owned(), own);
+    }
+    let replicas = Replicas::start(3);
+    finish(replicas.connect(api.command(&["reconcile"])), 0).await;
+    let state = api.state.lock().unwrap();
+    assert!(state.changes.is_empty() && state.records.is_empty());
+    let annotation = |claim: &str| &state.claims[claim]["annotations"][options];
+    assert_eq!(annotation("data-q-0"), "Prune=false,Delete=false");
+    assert_eq!(annotation("data-q-1"), "Validate=false,Prune=false,Delete=false");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_settings_are_rejected_before_a_pod_is_replaced() {
+    let api = ApiServer::start().await;
+    api.apply(3, "old");
+    for (settings, want) in [
+        (
+            json!({"QUORATE_DRAIN_MS": "soon"}),
+            "invalid value \"soon\" for QUORATE_DRAIN_MS",
+        ),
+        (json!({"QUORATE_DRIAN_MS": "1"}), "did you mean QUORATE_DRAIN_MS?"),
+        (
+            json!({"QUORATE_COLOUR": "red"}),
+            "QUORATE_COLOUR is not a setting",
+        ),
+    ] {
+        for arguments in [&["preflight", "--replicas", "3"][..], &["reconcile", "--watch"]] {
+            let mut command = api.command(arguments);
+            command.env("QUORATE_REPLICA_SETTINGS", settings.to_string());
+            let log = finish(command, 2).await;
+            assert!(log.contains(want), "{log}");
+        }
+    }
+    let valid = json!({"QUORATE_LEASE_ORPHAN_GRACE": "2s", "QUORATE_AUTH_CLIENT_CERT_USER": "true"});
+    let preflight = [
+        "preflight",
+        "--replicas",
+        "3",
+        "--replica-settings",
+        &valid.to_string(),
+    ];
+    finish(api.command(&preflight), 0).await;
+    assert!(api.changes().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_quota_fails_the_check_and_shows_in_the_status() {
+    let api = ApiServer::start().await;
+    api.apply(3, "new");
+    let replicas = Replicas::with_flags(3, &["--quota-backend-bytes", "100000"]);
+    finish(replicas.connect(api.command(&["reconcile"])), 0).await;
+    let check = || replicas.connect(api.command(&["reconcile", "--check"]));
+    finish(check(), 0).await;
+
+    let endpoint = channel_endpoint(&replicas.client_address(), PATIENCE).unwrap();
+    let put = PutRequest {
+        key: "large".into(),
+        value: vec![0; 200_000].into(),
+        ..PutRequest::default()
+    };
+    let mut kv = KvClient::new(connect_lazy(&endpoint, Arc::new(Tcp)));
+    kv.put(put).await.unwrap();
+    let log = finish(check(), 1).await;
+    assert!(log.contains("reached the quota of 100000 bytes"), "{log}");
+    let status = run(replicas.connect(quorate(&["status"])));
+    assert!(status.out.contains("puts are rejected"), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scale_down_without_a_leader_gives_up_and_deletes_nothing() {
+    let api = ApiServer::start().await;
+    api.apply(5, "new");
+    let lone = Replicas::start(1);
+    let mut command = api.command(&["preflight", "--replicas", "3", "--give-up-after-ms", "1s"]);
+    command.args(["--seeds", &lone.client_address(), "--deadline-ms", "200"]);
+    let log = finish(command, 1).await;
+    assert!(log.contains("gave up") && api.changes().is_empty(), "{log}");
 }

@@ -22,6 +22,7 @@ async fn the_old_holder_is_gone_before_the_next_one_starts() {
         ("watchdog-killed", |scene| watchdog_fails(scene, Signal::KILL)),
         ("watchdog-frozen", |scene| watchdog_fails(scene, Signal::STOP)),
         ("both-killed", both_killed),
+        ("both-killed-daemon", both_killed_under_a_daemon),
         ("revoked", revoked),
     ])
     .await;
@@ -95,6 +96,31 @@ fn both_killed(scene: &Scene<'_>) {
     kill_process(first.watchdog, Signal::KILL).unwrap();
     a.signal(Signal::KILL);
     scene.start_of("b", first.token);
+}
+
+/// The program closes the descriptors that it inherited, and changes its user if it may.
+fn both_killed_under_a_daemon(scene: &Scene<'_>) {
+    let script = r#"
+        for fd in {3..255}; do eval "exec $fd>&-"; done
+        (exec 9>>escaped; flock 9; exec setsid sh -c 'echo escaped >>events; exec sleep 600') &
+        echo $! >escaped.pid
+        exec 9>>lock; flock 9; echo $PPID >watchdog.pid
+        [ $UID = 0 ] && user='setpriv --reuid=65534'
+        exec $user sh -c 'echo started; sleep 600 & wait' >>events"#;
+    let a = scene.candidate("a", &["--", "bash", "-c", script]);
+    scene.event("escaped");
+    scene.event("started");
+    let pid = |file| Pid::from_raw(scene.read(file).trim().parse().unwrap()).unwrap();
+    a.signal(Signal::STOP);
+    kill_process(pid("watchdog.pid"), Signal::KILL).unwrap();
+    a.signal(Signal::KILL);
+    let wait_for_end = |file| wait_for(file, || File::open(scene.path(file)).unwrap().try_lock().ok());
+    wait_for_end("lock");
+    // Only a cgroup holds a process that has left the group.
+    match a.log().contains("the program gets no cgroup") {
+        true => kill_process(pid("escaped.pid"), Signal::KILL).unwrap(),
+        false => wait_for_end("escaped"),
+    }
 }
 
 fn revoked(scene: &Scene<'_>) {

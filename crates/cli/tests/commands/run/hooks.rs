@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::scene::{Candidate, Scene, play, wait_for};
 use crate::house::run;
@@ -22,6 +22,8 @@ async fn hooks_run_in_order_and_a_stop_is_confirmed_only_after_them() {
         ("failing-standby-hook", failing_standby_hook),
         ("hanging-active-hook", hanging_active_hook),
         ("startup", startup),
+        ("waiting-hook", hooks_wait_for_daemons),
+        ("margin", margin_warning),
     ])
     .await;
 }
@@ -57,6 +59,47 @@ fn orphaned_hook(scene: &Scene<'_>) {
     a.wait_for_log("INFO active");
     a.signal(Signal::KILL);
     scene.event("stopped the daemon");
+}
+
+/// Each hook starts a daemon, and waits until that of the other one is gone, as init scripts do.
+fn hooks_wait_for_daemons(scene: &Scene<'_>) {
+    let hook =
+        "if [ -e daemon ]; then kill $(cat daemon); while kill -0 $(cat daemon); do sleep 0.1; done; fi
+        sleep 600 & echo $! >daemon";
+    let mut a = scene.candidate(
+        "a",
+        &["--on-active", hook, "--on-standby", hook, "--restart", "never"],
+    );
+    a.wait_for_log("INFO active");
+    a.signal(Signal::TERM);
+    assert_eq!(a.exit_code(), Some(0));
+    let last = Pid::from_raw(scene.read("daemon").trim().parse().unwrap()).unwrap();
+    kill_process(last, Signal::KILL).unwrap();
+}
+
+fn margin_warning(scene: &Scene<'_>) {
+    let flags = [
+        "--on-standby",
+        "true",
+        "--ttl",
+        "9s",
+        "--stop-margin",
+        "6s",
+        "--hook-timeout",
+    ];
+    let cases: [(&str, &[&str], bool); 3] = [
+        ("a", &["6s"], false),
+        ("b", &["7s"], true),
+        ("c", &["6s", "--", "sleep", "600"], true),
+    ];
+    for (name, more, is_warned) in cases {
+        let candidate = scene.candidate(name, &[&flags[..], more].concat());
+        assert_eq!(
+            candidate.log().contains("could run on two hosts"),
+            is_warned,
+            "{name}"
+        );
+    }
 }
 
 fn failing_standby_hook(scene: &Scene<'_>) {

@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
 use rustix::process::Signal;
 
 use super::scene::{Scene, play, wait_for};
@@ -19,6 +21,7 @@ async fn signals_and_exit_codes_pass_through() {
         ("backoff", backoff),
         ("preemption", preemption),
         ("broken-primary", broken_primary),
+        ("transfer", transfer),
     ])
     .await;
 }
@@ -95,6 +98,36 @@ fn preemption(scene: &Scene<'_>) {
     scene.start_of("a", second.token);
 }
 
+/// The preferred candidate leaves the role where a transfer put it, and the command warns of others that do not.
+fn transfer(scene: &Scene<'_>) {
+    let preempt = |priority| ["--priority", priority, "--preempt", "--preempt-delay", "0s"];
+    let transfer = |to| {
+        let output = scene
+            .house
+            .say(&["role", "transfer", scene.role, "--to", to, "--deadline-ms", "2m"]);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.err
+    };
+    let _a = scene.with_program("a", &preempt("110"), "");
+    let first = scene.start_of("a", 0);
+    let _b = scene.with_program("b", &preempt("90"), "");
+    scene.wait_for_standbys(1);
+    assert_eq!(transfer("b"), "");
+    let second = scene.start_of("b", first.token);
+    scene.wait_for_standbys(1);
+    let role = scene.house.json(&["role", "show", scene.role]);
+    assert_eq!(role["holder"]["token"], second.token);
+    assert!(role["candidates"][0]["preempt_after_ms"].is_null(), "{role}");
+
+    let _c = scene.with_program(
+        "c",
+        &["--priority", "120", "--preempt", "--preempt-delay", "1h"],
+        "",
+    );
+    scene.wait_for_standbys(2);
+    assert!(transfer("a").contains("c has a higher priority and preempts"));
+}
+
 fn broken_primary(scene: &Scene<'_>) {
     let _a = scene.with_program("a", &[], "");
     scene.start_of("a", 0);
@@ -158,8 +191,45 @@ async fn the_program_gets_its_arguments_unchanged_and_not_the_login() {
             assert!(environment.contains(variable), "{name} lacks {variable}");
         }
     }
-    let denied = run(scene.command("a", &["--user", "root:guess", "--", "true"]));
+    let denied = run(scene.command("a", &["--user", "root:guess", "--on-active", "true"]));
     denied.assert_failed(1, &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_password_in_the_file_does_not_stop_the_program() {
+    let house = House::with_flags(1, &["--require-login=true"]).await;
+    let address = house.cluster.seeds()[0].clone();
+    enable_auth(&address).await;
+    let scene = Scene::new(&house, "password");
+    fs::write(scene.path("password"), "se:cret").unwrap();
+    let login = ["--user", "root", "--password-file", "password"];
+    let _a = scene.with_program(
+        "a",
+        &[&login[..], &["--check", "echo >>checks", "--ttl", "8s"]].concat(),
+        "",
+    );
+    scene.start_of("a", 0);
+
+    fs::write(scene.path("password"), "new").unwrap();
+    let mut auth = AuthClient::connect(format!("http://{address}")).await.unwrap();
+    let login = AuthenticateRequest {
+        name: "root".to_owned(),
+        password: "se:cret".to_owned(),
+    };
+    let token = auth.authenticate(login).await.unwrap().into_inner().token;
+    let mut change = tonic::Request::new(AuthUserChangePasswordRequest {
+        name: "root".to_owned(),
+        password: "new".to_owned(),
+        ..AuthUserChangePasswordRequest::default()
+    });
+    change.metadata_mut().insert("token", token.parse().unwrap());
+    auth.user_change_password(change).await.unwrap();
+    // Ten checks take longer than the TTL.
+    let before = scene.read("checks").len();
+    wait_for("more checks", || {
+        (scene.read("checks").len() > before + 10).then_some(())
+    });
+    assert_eq!(scene.starts().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,7 +251,7 @@ async fn a_change_of_leader_does_not_move_the_role() {
 
 #[test]
 fn wrong_settings_are_reported_at_the_start() {
-    let cases: [(&[&str], &str); 9] = [
+    let cases: [(&[&str], &str); 11] = [
         (&[], "required arguments"),
         (&["--", "./no-such-program"], "cannot find the executable program"),
         (&["--vip", "192.0.2.10/24"], "--interface"),
@@ -207,6 +277,14 @@ fn wrong_settings_are_reported_at_the_start() {
         (&["--ttl", "100ms", "--", "true"], "from 1s to 30s"),
         (&["--stop-margin", "3s", "--", "true"], "two thirds of --ttl"),
         (&["--start-period", "1s", "--", "true"], "--check"),
+        (
+            &["--check", "true", "--check-weight", "5", "--", "true"],
+            "use --host-check",
+        ),
+        (
+            &["--config", "roles.toml", "--priority", "5"],
+            "cannot be used with",
+        ),
     ];
     for (flags, expected) in cases {
         let arguments = [&["run", "--role", "r"][..], flags].concat();

@@ -1,6 +1,9 @@
 //! `quorate run` without addresses, which need root and are tested in tests/faults.
 
+mod config;
 mod exclusion;
+mod health;
 mod hooks;
+mod keepalived;
 mod lifecycle;
 mod scene;

@@ -83,6 +83,20 @@ impl<'a> Scene<'a> {
         File::create(self.path(name)).unwrap();
     }
 
+    /// The priority that the cluster has for a candidate.
+    pub(super) fn priority(&self, candidate: &str) -> Option<u64> {
+        let role = self.house.json(&["role", "show", self.role]);
+        let mut candidates = role["candidates"].as_array()?.iter();
+        candidates.find(|one| one["name"] == candidate)?["priority"].as_u64()
+    }
+
+    pub(super) fn wait_for_standbys(&self, count: usize) {
+        wait_for("the standbys", || {
+            let role = self.house.works(&["role", "show", self.role]);
+            (role.matches(" standby ").count() == count).then_some(())
+        });
+    }
+
     pub(super) fn command(&self, name: &str, arguments: &[impl AsRef<OsStr>]) -> Command {
         let mut command = quorate(&["run", "--role", self.role, "--name", name]);
         command

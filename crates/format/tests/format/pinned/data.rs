@@ -53,7 +53,7 @@ fn rows() {
 }
 
 #[test]
-fn what_a_data_node_wrote_and_room_for_more() {
+fn saved_binlogs_and_segment_assignments() {
     let save = SaveBinlogs {
         session_id: 4,
         epoch: 1,

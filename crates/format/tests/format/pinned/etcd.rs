@@ -1,8 +1,8 @@
-//! What is kept of etcd's keys, leases and users.
+//! The stored forms of etcd's keys, leases and users.
 
 use super::*;
 
-/// A transaction with every field of every operation, and its answer.
+/// A transaction with every field of every operation, and its result.
 #[test]
 fn transactions_on_etcds_keys() {
     let range = KvRange {

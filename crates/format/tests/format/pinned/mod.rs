@@ -1,8 +1,8 @@
-//! The exact bytes of one value of every durable message, both directions.
+//! The exact bytes of one value of every stored message, checked by encoding and by decoding.
 //!
-//! A failure here means that a cluster could no longer read what it wrote. The bytes are never edited to make a test pass:
-//! a format changes only by a new field (which leaves these bytes as they are) or by a new format byte. Pins are added for
-//! what is new.
+//! A failure here means that a cluster could no longer read what it wrote. Never edit the bytes to make a
+//! test pass: a format changes only by a new field, which leaves these bytes as they are, or by a new format
+//! byte. Add a pin for each new message or field.
 
 mod data;
 mod etcd;
@@ -34,7 +34,7 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(digits).collect()
 }
 
-/// Both directions, in the envelope.
+/// Checks that `value` in its envelope encodes to the hexadecimal bytes `want`, and decodes from them.
 fn pin<M: Message + Default + PartialEq + Debug>(value: &M, want: &str) {
     let name = std::any::type_name::<M>();
     assert_eq!(hex(&envelope::seal(value)), want, "{name} writes other bytes");
@@ -159,7 +159,7 @@ fn rows() {
             worker: Some(worker()),
             opened_at_ms: 7,
             ttl_ms: 10_000,
-            // Sessions that take no work have the bytes that they always had.
+            // A session that takes no assignments keeps its original encoding.
             worker_id: 0,
         },
         "01080312290802120271311a03683a3122017a2a0167320a0a066d656d6f72791004320a0a05736c6f747310ac02180720904e",
@@ -440,7 +440,7 @@ fn alarms_and_pending_members() {
 }
 
 #[test]
-fn answers() {
+fn cached_results() {
     let pin = |outcome, want| {
         pin(
             &Answer {

@@ -1,4 +1,4 @@
-//! What is loaded, and where.
+//! Loaded collections, query replicas and resource groups.
 
 use quorate_format::v1::answer::Outcome;
 use quorate_format::v1::entry::Command;
@@ -47,7 +47,7 @@ fn rows() {
 }
 
 #[test]
-fn what_is_to_be_loaded_and_where() {
+fn load_and_transfer_commands() {
     let command = |command| {
         let command = Some(command);
         entry(Command::Query(QueryCommand { command }))

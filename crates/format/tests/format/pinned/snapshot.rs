@@ -1,4 +1,4 @@
-//! What a snapshot is made of.
+//! The records of a snapshot.
 
 use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::*;
@@ -14,6 +14,7 @@ fn snapshot_records() {
         feature_level: 1,
         last_id: 448,
         last_epoch: 3,
+        compacted_revision: None,
         keyspaces: vec![SnapshotKeyspace {
             keyspace: 1,
             revision: 12,

@@ -1,7 +1,8 @@
-//! Room for rows: which segment a proxy writes into.
+//! Reserves space for rows in segments, which tells a proxy where to write.
 //!
-//! Promises: a partition and shard has one growing segment at most, and it is never promised more rows than it takes; rows that were
-//! promised may come until the promise ends, and no segment is flushed before. Left out on purpose: whether the rows do come.
+//! Each partition and shard has at most one growing segment, and its reservations never exceed its capacity.
+//! Reserved rows may arrive until the reservation expires, and the segment cannot be flushed before then.
+//! Nothing checks that they do arrive.
 
 use quorate_types::LogTime;
 use quorate_types::limits::{
@@ -17,10 +18,10 @@ use crate::object_id::SegmentId;
 use crate::refusal::{ParameterRule, Refusal};
 use crate::txn::Txn;
 
-/// What a value of no fixed length is taken for, bytes.
+/// The assumed size of a variable-length value, in bytes.
 const VARIABLE_BYTES: u64 = 256;
 
-/// Promises room to each wish for a place that exists.
+/// Reserves space for each request whose partition and shard exist.
 pub(super) fn assign(txn: &mut Txn<'_>, wanted: &[WantedRows]) -> Result<DataReply, Refusal> {
     if wanted.len() > ASSIGNMENTS_PER_REQUEST_MAX {
         let max = ASSIGNMENTS_PER_REQUEST_MAX as u64;
@@ -33,25 +34,25 @@ pub(super) fn assign(txn: &mut Txn<'_>, wanted: &[WantedRows]) -> Result<DataRep
     }
     let until = LogTime(txn.log_time.0.saturating_add(ASSIGNMENT_MS));
     let mut rows = Vec::with_capacity(wanted.len());
-    for (place, wanted) in (0..).zip(wanted) {
+    for (position, wanted) in (0..).zip(wanted) {
         let mut left = wanted.rows;
         while left > 0 {
-            let Some(segment) = with_room(txn, wanted) else {
+            let Some(segment) = growing_or_new(txn, wanted) else {
                 break;
             };
-            let given = promise(txn, segment, left, until);
-            left -= given.rows;
+            let reserved = reserve(txn, segment, left, until);
+            left -= reserved.rows;
             rows.push(AssignedRows {
-                wanted: place,
-                ..given
+                wanted: position,
+                ..reserved
             });
         }
     }
     Ok(DataReply::Assigned { until, rows })
 }
 
-/// The growing segment of a place, which may be a new one; `None` when there is no such place.
-fn with_room(txn: &mut Txn<'_>, wanted: &WantedRows) -> Option<Segment> {
+/// The growing segment of the requested partition and shard, or a new one. `None` if either does not exist.
+fn growing_or_new(txn: &mut Txn<'_>, wanted: &WantedRows) -> Option<Segment> {
     let &WantedRows {
         collection,
         partition,
@@ -72,8 +73,8 @@ fn with_room(txn: &mut Txn<'_>, wanted: &WantedRows) -> Option<Segment> {
     Some(segment)
 }
 
-/// Promises as many rows as a segment takes; one that is full then is sealed.
-fn promise(txn: &mut Txn<'_>, mut segment: Segment, wanted: u64, until: LogTime) -> AssignedRows {
+/// Reserves as many of the wanted rows as fit, and seals the segment if it is then full.
+fn reserve(txn: &mut Txn<'_>, mut segment: Segment, wanted: u64, until: LogTime) -> AssignedRows {
     let rows = wanted.min(segment.rows_max - segment.rows_assigned);
     segment.rows_assigned += rows;
     segment.assigned_until = until;
@@ -89,7 +90,7 @@ fn promise(txn: &mut Txn<'_>, mut segment: Segment, wanted: u64, until: LogTime)
     assigned
 }
 
-/// For how many rows a segment has room, by the size of its fields.
+/// The capacity of a segment in rows, estimated from the sizes of its fields.
 fn rows_max(schema: &Schema) -> u64 {
     let row_bytes: u64 = schema.fields.iter().map(field_bytes).sum();
     let rows = SEGMENT_BYTES_MAX / row_bytes.max(1);

@@ -1,4 +1,4 @@
-//! Whether the rows of segments fit together: everything that [`super::board`] derives is derived again from the segments alone.
+//! Audits the segment tables, by recomputing from the segments every row that [`super::board`] derives.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ use crate::audit::Damage;
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::table::{FixedKey, TableTag};
 
-/// See the module.
+/// The rows collected for the segment audit.
 #[derive(Default)]
 pub(crate) struct DataAudit {
-    /// Index rows that must be there, with the segments in them.
-    wanted: BTreeMap<Vec<u8>, SegmentId>,
-    /// Index rows that are there.
+    /// The index rows that must exist, with their segments.
+    expected: BTreeMap<Vec<u8>, SegmentId>,
+    /// The index rows that exist.
     found: BTreeMap<Vec<u8>, SegmentId>,
-    wanted_sizes: BTreeMap<(CollectionId, PartitionId), DataSize>,
+    expected_sizes: BTreeMap<(CollectionId, PartitionId), DataSize>,
     found_sizes: BTreeMap<(CollectionId, PartitionId), DataSize>,
-    /// The largest id of a segment.
+    /// The largest segment id.
     pub(crate) last_id: u64,
 }
 
 impl DataAudit {
-    /// Takes note of a row. `None` when it cannot be read.
-    pub(crate) fn meet(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+    /// Records a row. Returns `None` if it cannot be decoded.
+    pub(crate) fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match TableTag::of(key)? {
             TableTag::Segment => {
                 let segment = SEGMENTS.decode(key, value)?;
@@ -34,10 +34,10 @@ impl DataAudit {
                     dropped_key(&segment).map(|key| DROPPED.key(key)),
                 ];
                 for key in keys.into_iter().flatten() {
-                    self.wanted.insert(key, segment.id);
+                    self.expected.insert(key, segment.id);
                 }
                 let size = self
-                    .wanted_sizes
+                    .expected_sizes
                     .entry((segment.collection, segment.partition))
                     .or_default();
                 *size = size.plus(DataSize::of(&segment));
@@ -57,8 +57,8 @@ impl DataAudit {
                 self.found.insert(key.to_vec(), id);
             }
             TableTag::PartitionSize => {
-                let (place, _) = <(CollectionId, PartitionId)>::read(&key[1..])?;
-                self.found_sizes.insert(place, SIZES.decode(key, value)?);
+                let (partition_key, _) = <(CollectionId, PartitionId)>::read(&key[1..])?;
+                self.found_sizes.insert(partition_key, SIZES.decode(key, value)?);
             }
             TableTag::Checkpoint => drop(CHECKPOINTS.decode(key, value)?),
             _ => return None,
@@ -66,16 +66,16 @@ impl DataAudit {
         Some(())
     }
 
-    /// Compares what was met with what follows from the segments.
+    /// Compares the derived rows that were found with those that the segments imply.
     pub(crate) fn check(&mut self) -> Result<(), Damage> {
-        let pairs = [(&self.wanted, &self.found), (&self.found, &self.wanted)];
+        let pairs = [(&self.expected, &self.found), (&self.found, &self.expected)];
         for (these, those) in pairs {
             if let Some((key, _)) = these.iter().find(|(key, id)| those.get(*key) != Some(id)) {
                 return Err(Damage::Index { key: key.clone() });
             }
         }
-        self.wanted_sizes.retain(|_, size| size.segments > 0);
-        if self.wanted_sizes != self.found_sizes {
+        self.expected_sizes.retain(|_, size| size.segments > 0);
+        if self.expected_sizes != self.found_sizes {
             let id = self.found_sizes.len() as u64;
             return Err(Damage::Object {
                 what: "the size of a partition among",

@@ -1,7 +1,7 @@
-//! Binlogs: what a data node wrote at one time.
+//! Binlogs: the files that a data node wrote for a segment in one batch.
 //!
-//! Promises: a binlog has one id and one file for each field, so a file's name follows from the segment, the field and the id,
-//! and none has to be kept.
+//! A binlog has one id, and one file for each field. A file's name is derived from the segment, the field and
+//! the id, so no names are stored.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::refusal::{ParameterRule, Refusal, ShapeRule};
 use crate::stored::stored_with;
 
 codes! {
-    /// What is in the files of a binlog.
+    /// What the files of a binlog contain.
     BinlogKind {
         Insert = 1 => "rows",
         Delete = 2 => "deletes",
@@ -21,16 +21,16 @@ codes! {
     }
 }
 
-/// See the module.
+/// The files that a data node wrote for a segment in one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Binlog {
-    /// Its id, allocated before it was written.
+    /// The id, which is allocated before the files are written.
     pub id: u64,
-    /// What is in its files.
+    /// What the files contain.
     pub kind: BinlogKind,
-    /// Rows in each file.
+    /// The number of rows in each file.
     pub rows: u64,
-    /// One for each field.
+    /// One file for each field.
     pub files: Vec<BinlogFile>,
 }
 
@@ -39,12 +39,12 @@ pub struct Binlog {
 pub struct BinlogFile {
     /// The field's id.
     pub field: u64,
-    /// Its size.
+    /// The size of the file.
     pub bytes: u64,
 }
 
 impl Binlog {
-    /// The size of its files.
+    /// The total size of the files.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let files = self.files.iter();
@@ -61,7 +61,7 @@ impl Binlog {
         }
     }
 
-    /// `None` when it is none, or of a later release.
+    /// Returns `None` if the message is invalid, or a newer release wrote it.
     fn from_format(log: v1::Binlog) -> Option<Self> {
         if log.fields.len() != log.bytes.len() {
             return None;
@@ -80,7 +80,7 @@ stored_with! {
     Binlog => v1::Binlog, "a binlog", Binlog::to_format, Binlog::from_format;
 }
 
-/// Checks what can be checked without the state.
+/// Validates binlogs without reading the state.
 pub(super) fn check(parameter: &str, logs: &[Binlog]) -> Result<(), Refusal> {
     let too_many = |parameter: String, max: usize| {
         let max = max as u64;

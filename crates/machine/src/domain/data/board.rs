@@ -1,8 +1,8 @@
-//! Keeps together what follows from segments: which ones are open, which ones grow, which ones are to be forgotten, and what a
-//! partition has in it.
+//! Maintains the tables derived from segments: the open, growing and dropped segments, and the size of each
+//! partition.
 //!
-//! Promises: every change of a [`Segment`] goes through [`put`] or [`forget`], which derive all other rows from it; so they cannot
-//! disagree. Whoever looks for open segments never meets the flushed ones, of which there may be a million.
+//! Every change to a [`Segment`] goes through [`put`] or [`purge`], which update all derived rows, so they
+//! cannot disagree. A scan of open segments never visits the flushed ones, of which there may be millions.
 
 use quorate_format::v1;
 use quorate_types::LogTime;
@@ -12,29 +12,29 @@ use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::table::{FixedKey, Rows, Table, TableTag, Value};
 use crate::txn::Txn;
 
-/// Segments of which rows may still be in their channel alone.
+/// The segments whose rows may still exist only in their channel.
 pub(super) const OPEN: Table<(CollectionId, SegmentId), ()> = Table::new(TableTag::OpenSegment);
-/// The one segment of a partition and shard that takes rows.
+/// The growing segment of each partition and shard.
 pub(super) const GROWING: Table<(CollectionId, (PartitionId, u32)), SegmentId> =
     Table::new(TableTag::GrowingSegment);
-/// What is in a partition.
+/// The size of each partition.
 pub(super) const SIZES: Table<(CollectionId, PartitionId), DataSize> = Table::new(TableTag::PartitionSize);
-/// Dropped segments by the log time of their end.
+/// The dropped segments, ordered by the log time at which they were dropped.
 pub(super) const DROPPED: Table<(u64, (CollectionId, SegmentId)), ()> = Table::new(TableTag::DroppedSegment);
 
-/// How much there is in segments that are not dropped.
+/// The totals over segments that are not dropped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DataSize {
-    /// How many segments.
+    /// The number of segments.
     pub segments: u64,
-    /// Their rows; those that were deleted count until they are compacted.
+    /// The number of rows. Deleted rows count until they are compacted.
     pub rows: u64,
-    /// The size of these rows.
+    /// The size of the rows.
     pub bytes: u64,
 }
 
 impl DataSize {
-    /// What a segment counts for.
+    /// A segment's contribution to the totals.
     pub(super) fn of(segment: &Segment) -> Self {
         match segment.state {
             SegmentState::Dropped => Self::default(),
@@ -46,7 +46,7 @@ impl DataSize {
         }
     }
 
-    /// It wraps around, so that sums that were kept up to date equal those made anew, whatever a data node claims.
+    /// Wraps on overflow, so that running totals equal recomputed ones whatever sizes a data node reports.
     pub(super) fn plus(self, other: Self) -> Self {
         Self {
             segments: self.segments.wrapping_add(other.segments),
@@ -94,45 +94,45 @@ impl Value<(CollectionId, (PartitionId, u32))> for SegmentId {
     }
 }
 
-/// The key that a segment has among the open ones; `None` when it is none.
+/// The segment's key in [`OPEN`], if it is open.
 pub(super) fn open_key(segment: &Segment) -> Option<(CollectionId, SegmentId)> {
     let is_open = segment.state.is_open();
     is_open.then_some((segment.collection, segment.id))
 }
 
-/// The key that a segment has among the growing ones; `None` when it is none.
+/// The segment's key in [`GROWING`], if it is growing.
 pub(super) fn growing_key(segment: &Segment) -> Option<(CollectionId, (PartitionId, u32))> {
     let is_growing = segment.state == SegmentState::Growing;
     is_growing.then_some((segment.collection, (segment.partition, segment.shard)))
 }
 
-/// The key that a segment has among the dropped ones; `None` when it is none.
+/// The segment's key in [`DROPPED`], if it is dropped.
 pub(super) fn dropped_key(segment: &Segment) -> Option<(u64, (CollectionId, SegmentId))> {
     let is_dropped = segment.state == SegmentState::Dropped;
     is_dropped.then_some((segment.since.0, (segment.collection, segment.id)))
 }
 
-/// Writes a segment as it is to be, and all that follows from it.
+/// Writes a segment, and updates the derived rows.
 pub(crate) fn put(txn: &mut Txn<'_>, segment: &Segment) {
     let before = segment::get(txn, segment.collection, segment.id);
-    follow(txn, before.as_ref(), Some(segment));
+    update_derived_rows(txn, before.as_ref(), Some(segment));
     SEGMENTS.put(txn, (segment.collection, segment.id), segment);
 }
 
-/// Removes a segment, and all that followed from it.
-pub(super) fn forget(txn: &mut Txn<'_>, segment: &Segment) {
-    follow(txn, Some(segment), None);
+/// Deletes a segment, and its derived rows.
+pub(super) fn purge(txn: &mut Txn<'_>, segment: &Segment) {
+    update_derived_rows(txn, Some(segment), None);
     SEGMENTS.delete(txn, (segment.collection, segment.id));
 }
 
-fn follow(txn: &mut Txn<'_>, before: Option<&Segment>, after: Option<&Segment>) {
-    let was = before.and_then(open_key);
-    mark(txn, OPEN, was, after.and_then(open_key), &());
-    let was = before.and_then(dropped_key);
-    mark(txn, DROPPED, was, after.and_then(dropped_key), &());
+fn update_derived_rows(txn: &mut Txn<'_>, before: Option<&Segment>, after: Option<&Segment>) {
+    let old_key = before.and_then(open_key);
+    move_index_row(txn, OPEN, old_key, after.and_then(open_key), &());
+    let old_key = before.and_then(dropped_key);
+    move_index_row(txn, DROPPED, old_key, after.and_then(dropped_key), &());
     if let Some(id) = before.or(after).map(|segment| segment.id) {
-        let was = before.and_then(growing_key);
-        mark(txn, GROWING, was, after.and_then(growing_key), &id);
+        let old_key = before.and_then(growing_key);
+        move_index_row(txn, GROWING, old_key, after.and_then(growing_key), &id);
     }
     let Some(Segment {
         collection,
@@ -142,40 +142,40 @@ fn follow(txn: &mut Txn<'_>, before: Option<&Segment>, after: Option<&Segment>) 
     else {
         return;
     };
-    let of = |segment: Option<&Segment>| segment.map_or_else(DataSize::default, DataSize::of);
-    if of(before) == of(after) {
+    let size_of_segment = |segment: Option<&Segment>| segment.map_or_else(DataSize::default, DataSize::of);
+    if size_of_segment(before) == size_of_segment(after) {
         return;
     }
-    let place = (*collection, *partition);
-    let size = SIZES.get(txn, place).unwrap_or_default();
-    let size = size.plus(of(after)).minus(of(before));
+    let key = (*collection, *partition);
+    let size = SIZES.get(txn, key).unwrap_or_default();
+    let size = size.plus(size_of_segment(after)).minus(size_of_segment(before));
     if size.segments == 0 {
-        SIZES.delete(txn, place);
+        SIZES.delete(txn, key);
     } else {
-        SIZES.put(txn, place, &size);
+        SIZES.put(txn, key, &size);
     }
 }
 
-/// Moves an index row to where it belongs now.
-fn mark<K: FixedKey + PartialEq, V: Value<K>>(
+/// Moves an index row from its old key to its new one. `None` means no row.
+fn move_index_row<K: FixedKey + PartialEq, V: Value<K>>(
     txn: &mut Txn<'_>,
     table: Table<K, V>,
-    was: Option<K>,
-    is: Option<K>,
+    old_key: Option<K>,
+    new_key: Option<K>,
     value: &V,
 ) {
-    if was == is {
+    if old_key == new_key {
         return;
     }
-    if let Some(key) = was {
+    if let Some(key) = old_key {
         table.delete(txn, key);
     }
-    if let Some(key) = is {
+    if let Some(key) = new_key {
         table.put(txn, key, value);
     }
 }
 
-/// The segment that takes rows of a partition and shard now.
+/// The growing segment of a partition and shard.
 pub(super) fn growing(
     rows: &impl Rows,
     collection: CollectionId,
@@ -183,20 +183,20 @@ pub(super) fn growing(
     shard: u32,
 ) -> Option<Segment> {
     let id = GROWING.get(rows, (collection, (partition, shard)))?;
-    Some(segment::get(rows, collection, id).expect(STANDS_BEHIND))
+    Some(segment::get(rows, collection, id).expect(INDEXED_ROW_EXISTS))
 }
 
-/// All segments of a collection that take rows now.
+/// All growing segments of a collection.
 pub(super) fn growing_of<R: Rows>(
     rows: &R,
     collection: CollectionId,
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
     GROWING
         .scan(rows, GROWING.prefix(collection), None)
-        .map(move |(_, id)| segment::get(rows, collection, id).expect(STANDS_BEHIND))
+        .map(move |(_, id)| segment::get(rows, collection, id).expect(INDEXED_ROW_EXISTS))
 }
 
-/// The open segments of a collection by id, after `after`.
+/// The open segments of a collection in id order, after `after`.
 pub(super) fn open_of<R: Rows>(
     rows: &R,
     collection: CollectionId,
@@ -204,7 +204,7 @@ pub(super) fn open_of<R: Rows>(
 ) -> impl Iterator<Item = Segment> + use<'_, R> {
     let after = OPEN.key((collection, after));
     let found = rows.scan(OPEN.prefix(collection), Some(&after));
-    found.map(move |(key, _)| segment::get(rows, collection, read_open(&key)).expect(STANDS_BEHIND))
+    found.map(move |(key, _)| segment::get(rows, collection, read_open(&key)).expect(INDEXED_ROW_EXISTS))
 }
 
 /// The ids of the open segments of a collection, or of all.
@@ -216,13 +216,13 @@ pub(super) fn open_ids<R: Rows>(
     rows.scan(prefix, None).map(|(key, _)| read_open(&key))
 }
 
-/// An open segment's id by its key in the index.
+/// The segment id in a key of [`OPEN`].
 fn read_open(key: &[u8]) -> SegmentId {
     let ((_, id), _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect("a stored row decodes");
     id
 }
 
-/// Dropped segments whose time was over at `until`, the oldest first.
+/// The segments that were dropped at or before `until`, oldest first.
 pub(super) fn dropped_until<R: Rows>(
     rows: &R,
     until: LogTime,
@@ -235,4 +235,4 @@ pub(super) fn dropped_until<R: Rows>(
         .map(|(_, key)| key)
 }
 
-const STANDS_BEHIND: &str = "a segment stands behind its index row";
+const INDEXED_ROW_EXISTS: &str = "the index refers to an existing segment";

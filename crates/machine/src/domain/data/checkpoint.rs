@@ -1,7 +1,7 @@
-//! Up to where each channel was consumed: where a data node goes on that takes a channel over.
+//! Channel checkpoints: the position from which a data node resumes when it takes over a channel.
 //!
-//! Promises: a checkpoint only moves forward, and only the worker that the channel was given to moves it. Left out on purpose:
-//! whether everything before it is in files. Only its data node can know.
+//! A checkpoint only moves forward, and only the channel's assigned worker can move it. Only that worker
+//! knows whether everything before the checkpoint is in files, so this is not checked.
 
 use bytes::Bytes;
 use quorate_format::v1;
@@ -10,7 +10,7 @@ use quorate_types::{Epoch, LogTime};
 
 use super::check_count;
 use super::command::{DataReply, MovedCheckpoint};
-use super::save::{consumes, speaker};
+use super::save::{consumes, reporting_worker};
 use crate::object_id::{CollectionId, LeaseId};
 use crate::refusal::{ParameterRule, Refusal};
 use crate::stored::stored_row;
@@ -19,14 +19,14 @@ use crate::txn::Txn;
 
 pub(super) const CHECKPOINTS: Table<(CollectionId, u32), Checkpoint> = Table::new(TableTag::Checkpoint);
 
-/// See the module.
+/// The position up to which a channel has been consumed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Everything up to this timestamp is in files, or is known to be of no use.
+    /// Everything up to this timestamp is in files, or is no longer needed.
     pub timestamp: u64,
-    /// Where to go on reading, as the message queue names it.
+    /// The message queue's id of the position to resume from.
     pub message_id: Bytes,
-    /// Log time of its last move.
+    /// The log time at which the checkpoint last moved.
     pub moved_at: LogTime,
 }
 
@@ -35,7 +35,7 @@ stored_row! {
     key (CollectionId, u32) = _ => [];
 }
 
-/// Moves checkpoints of the channels that a worker consumes.
+/// Advances the checkpoints of channels that a worker consumes.
 pub(super) fn update(
     txn: &mut Txn<'_>,
     session: LeaseId,
@@ -49,11 +49,11 @@ pub(super) fn update(
         let rule = ParameterRule::TooLong { max };
         return Err(Refusal::parameter("channels.message_id", rule));
     }
-    let worker = speaker(txn, session, epoch)?;
+    let worker = reporting_worker(txn, session, epoch)?;
     let mut stale = Vec::new();
-    for (place, moved) in (0..).zip(channels) {
+    for (position, moved) in (0..).zip(channels) {
         if !consumes(txn, worker, moved.collection, moved.shard) {
-            stale.push(place);
+            stale.push(position);
             continue;
         }
         let channel = (moved.collection, moved.shard);
@@ -70,12 +70,12 @@ pub(super) fn update(
     Ok(DataReply::Moved { stale })
 }
 
-/// Where to go on with a channel; `None`: from its beginning.
+/// The checkpoint of a channel. `None` means that it is read from the beginning.
 pub(super) fn get(rows: &impl Rows, channel: (CollectionId, u32)) -> Option<Checkpoint> {
     CHECKPOINTS.get(rows, channel)
 }
 
-/// A collection is no more, and neither are its channels.
+/// Deletes the checkpoints of a dropped collection.
 pub(super) fn remove(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) {
     for shard in 0..shards {
         if CHECKPOINTS.has(txn, (collection, shard)) {

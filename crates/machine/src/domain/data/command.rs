@@ -1,4 +1,4 @@
-//! Commands on segments and channels, and their answers, as values.
+//! The commands on segments and channels, and their results.
 
 use bytes::Bytes;
 use quorate_types::{Epoch, LogTime};
@@ -7,169 +7,170 @@ use super::binlog::Binlog;
 use super::segment::SegmentState;
 use crate::object_id::{CollectionId, LeaseId, PartitionId, SegmentId};
 
-/// See the module.
+/// A change to segments or channel checkpoints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DataCommand {
-    /// Promises room for rows to proxies.
+    /// Reserves space in segments for the rows of proxies.
     AssignSegment {
-        /// Each is answered by itself.
+        /// The requests. Each is handled separately.
         wanted: Vec<WantedRows>,
     },
     /// Seals segments, so that data nodes flush them.
     Flush {
-        /// Whose.
+        /// The collection.
         collection: CollectionId,
-        /// Which; none: all that are growing.
+        /// The segments to seal. Empty means all growing ones.
         segments: Vec<SegmentId>,
     },
     /// Seals all segments of all collections, in steps.
     FlushAll,
-    /// Seals segments whose time has come; those whose time has not are skipped.
+    /// Seals the segments that are due by age or idleness, and skips the others.
     SealSegments {
-        /// In whatever collections.
+        /// The segments, from any collections.
         segments: Vec<(CollectionId, SegmentId)>,
     },
-    /// Takes note of what a data node has written.
+    /// Records the binlogs that a data node has written.
     SaveBinlogPaths(SaveBinlogPaths),
     /// Moves channels' checkpoints forward.
     UpdateChannelCheckpoint {
-        /// Of the worker that consumes the channels.
+        /// The session of the worker that consumes the channels.
         session: LeaseId,
-        /// Its epoch.
+        /// The session's epoch.
         epoch: Epoch,
-        /// Those that are behind what is known change nothing.
+        /// The new checkpoints. One that is not ahead of the stored one changes nothing.
         channels: Vec<MovedCheckpoint>,
     },
-    /// Puts segments in the place of others that hold the same rows.
+    /// Replaces the inputs of a compaction with its outputs.
     CompleteCompaction(CompleteCompaction),
     /// Drops segments.
     DropSegments {
-        /// Whose.
+        /// The collection.
         collection: CollectionId,
-        /// Which.
+        /// The segments to drop.
         segments: Vec<SegmentId>,
     },
-    /// Forgets some of the segments that were dropped long ago.
+    /// Purges a batch of dropped segments whose retention time has passed.
     ForgetSegments,
 }
 
-/// A wish for room.
+/// A request for space in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct WantedRows {
     pub collection: CollectionId,
     pub partition: PartitionId,
-    /// Its place among the collection's, from 0.
+    /// The index of the shard in the collection, from 0.
     pub shard: u32,
     pub rows: u64,
 }
 
-/// See [`DataCommand::SaveBinlogPaths`].
+/// The arguments of [`DataCommand::SaveBinlogPaths`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaveBinlogPaths {
-    /// Of the worker that consumes the channel.
+    /// The session of the worker that consumes the channel.
     pub session: LeaseId,
-    /// Its epoch.
+    /// The session's epoch.
     pub epoch: Epoch,
-    /// Whose segments.
+    /// The collection.
     pub collection: CollectionId,
-    /// The shard that they are all of.
+    /// The shard that all the segments belong to.
     pub shard: u32,
-    /// In their order.
+    /// The reports, which are applied in order.
     pub segments: Vec<SavedSegment>,
 }
 
-/// What was written of a segment.
+/// A data node's report on one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedSegment {
-    /// Which.
+    /// The segment.
     pub segment: SegmentId,
-    /// Up to this timestamp all its rows are in files now. New rows move it.
+    /// All rows of the segment up to this timestamp are now in files. A report of new rows must advance it.
     pub checkpoint: u64,
-    /// The state to go to; `None`: it stays. One that it has passed already changes nothing.
+    /// The state to enter. `None`, or a state that the segment has already reached, changes nothing.
     pub state: Option<SegmentState>,
-    /// Known ones change nothing.
+    /// The binlogs written. Those that the segment already has are ignored.
     pub binlogs: Vec<Binlog>,
 }
 
-/// Up to where a channel was consumed.
+/// A new checkpoint for a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MovedCheckpoint {
-    /// Whose channel.
+    /// The collection.
     pub collection: CollectionId,
-    /// Its place among the collection's shards, from 0.
+    /// The index of the shard in the collection, from 0.
     pub shard: u32,
-    /// Everything up to this timestamp is in files, or is known to be of no use.
+    /// Everything up to this timestamp is in files, or is no longer needed.
     pub timestamp: u64,
-    /// Where to go on reading, as the message queue names it.
+    /// The message queue's id of the position to resume from.
     pub message_id: Bytes,
 }
 
-/// See [`DataCommand::CompleteCompaction`].
+/// The arguments of [`DataCommand::CompleteCompaction`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteCompaction {
-    /// Whose segments.
+    /// The collection.
     pub collection: CollectionId,
-    /// Flushed ones of one partition and shard, with their versions as they were when they were read.
+    /// Flushed segments of one partition and shard, each with the version that the compaction read.
     pub inputs: Vec<(SegmentId, u32)>,
-    /// What holds their rows now; none when all rows were deleted.
+    /// The segments that replace them. Empty if all rows were deleted.
     pub outputs: Vec<CompactedSegment>,
 }
 
-/// A segment that came out of a compaction.
+/// An output segment of a compaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompactedSegment {
-    /// Its id, allocated before.
+    /// The id, which was allocated beforehand.
     pub id: SegmentId,
-    /// Its files.
+    /// The binlogs.
     pub binlogs: Vec<Binlog>,
 }
 
-/// What a [`DataCommand`] came to.
+/// The result of a [`DataCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DataReply {
-    /// Where there is room.
+    /// Space was reserved.
     Assigned {
-        /// Log time until which the promise holds.
+        /// The log time at which the reservations expire.
         until: LogTime,
-        /// In the order of the wishes. A wish without any is for a place that does not exist.
+        /// The reservations, in request order. A request for a partition or shard that does not exist gets
+        /// none.
         rows: Vec<AssignedRows>,
     },
-    /// Segments are sealed, or will be in a moment.
+    /// The segments are sealed, or a background job is sealing them.
     Flushing {
-        /// None that is flushed now has an id above this one.
+        /// No segment of this flush has a larger id.
         until: SegmentId,
     },
-    /// So many were sealed.
+    /// `count` segments were sealed.
     #[allow(missing_docs)]
     Sealed { count: u32 },
-    /// What was written is known.
+    /// The binlogs were recorded.
     Saved {
-        /// Segments that are no more: nothing is known of them.
+        /// The reported segments that are dropped, or unknown in this shard.
         gone: Vec<SegmentId>,
     },
-    /// The checkpoints are where they belong.
+    /// The checkpoints were updated.
     Moved {
-        /// By their place in the command: channels that the worker does not consume.
+        /// The indexes, in the command, of channels that the worker does not consume.
         stale: Vec<u32>,
     },
-    /// The outputs are there, and the inputs are not.
+    /// The outputs have replaced the inputs.
     Compacted,
-    /// So many were dropped; the others were before.
+    /// `count` segments were dropped. The others were already dropped.
     #[allow(missing_docs)]
     Dropped { count: u32 },
-    /// So many were forgotten.
+    /// `count` segments were purged.
     #[allow(missing_docs)]
     Forgotten { count: u32 },
 }
 
-/// Room for rows in a segment.
+/// A reservation of rows in a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AssignedRows {
-    /// Which wish it is for, by its place.
+    /// The index of the request that it is for.
     pub wanted: u32,
-    /// Where.
+    /// The segment.
     pub segment: SegmentId,
-    /// For how many.
+    /// The number of rows reserved.
     pub rows: u64,
 }

@@ -1,8 +1,8 @@
-//! Compaction: segments take the place of others that hold the same rows.
+//! Completes a segment compaction, by replacing its inputs with its outputs.
 //!
-//! Promises: inputs and outputs change places in one transaction, so that every row is in exactly one of them for every reader; it
-//! is refused when an input has changed since it was read, since the outputs lack that change. A report that comes again is
-//! answered as the first one was. Left out on purpose: which segments are worth it, and the work itself.
+//! The swap is one transaction, so every reader sees each row in exactly one segment. It is rejected if an
+//! input has changed since it was read, because the outputs would lack that change. A repeated report gets
+//! the same result as the first. Quorate neither plans nor runs compactions.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 use super::command::{CompactedSegment, CompleteCompaction, DataReply};
 use super::segment::{self, Segment, SegmentState};
 use super::{binlog, check_count, check_exists};
-use crate::domain::follow::{self, SegmentNews};
+use crate::domain::follow::{self, SegmentEvent};
 use crate::domain::root::partition;
 use crate::object_id::SegmentId;
 use crate::refusal::{Refusal, ShapeRule};
@@ -27,7 +27,7 @@ pub(super) fn complete(txn: &mut Txn<'_>, command: &CompleteCompaction) -> Resul
     let outputs = command
         .outputs
         .iter()
-        .map(|output| become_segment(txn, command, &inputs, output))
+        .map(|output| build_output(txn, command, &inputs, output))
         .collect::<Result<Vec<_>, _>>()?;
     let rows = |segments: &[Segment]| {
         segments
@@ -48,11 +48,11 @@ pub(super) fn complete(txn: &mut Txn<'_>, command: &CompleteCompaction) -> Resul
         segment::put(txn, output);
     }
     let (inputs, outputs) = (&inputs, &outputs);
-    follow::announce(txn, SegmentNews::Compacted { inputs, outputs });
+    follow::dispatch(txn, SegmentEvent::Compacted { inputs, outputs });
     Ok(DataReply::Compacted)
 }
 
-/// Checks what can be checked without the state.
+/// Validates the command without reading the state.
 fn check(command: &CompleteCompaction) -> Result<(), Refusal> {
     check_count("inputs", command.inputs.len(), SEGMENTS_PER_COMMAND_MAX)?;
     check_count("outputs", command.outputs.len(), SEGMENTS_PER_COMMAND_MAX)?;
@@ -76,27 +76,31 @@ fn input_ids(command: &CompleteCompaction) -> Vec<SegmentId> {
     command.inputs.iter().map(|(id, _)| *id).collect()
 }
 
-/// Whether this very compaction was reported before. Without outputs nothing tells, and the inputs are found changed.
+/// Whether this compaction has already been applied. One without outputs leaves no evidence, so its retry is
+/// rejected because the inputs have changed.
 fn is_done(txn: &Txn<'_>, command: &CompleteCompaction) -> bool {
     let from = input_ids(command);
-    let is_there = |output: &CompactedSegment| {
+    let exists = |output: &CompactedSegment| {
         let known = segment::get(txn, command.collection, output.id);
         known.is_some_and(|known| known.compacted_from == from)
     };
-    !command.outputs.is_empty() && command.outputs.iter().all(is_there)
+    !command.outputs.is_empty() && command.outputs.iter().all(exists)
 }
 
-/// The inputs, if they are as they were read and belong together.
+/// Returns the inputs, if they are unchanged since they were read and are all in one partition and shard.
 fn inputs(txn: &Txn<'_>, command: &CompleteCompaction) -> Result<Vec<Segment>, Refusal> {
     let mut inputs: Vec<Segment> = Vec::with_capacity(command.inputs.len());
     for &(id, version) in &command.inputs {
         let input = segment::find(txn, command.collection, id)?;
-        let is_there = partition::exists(txn, command.collection, input.partition);
-        if !is_there || input.state != SegmentState::Flushed || input.version != version {
+        let partition_exists = partition::exists(txn, command.collection, input.partition);
+        if !partition_exists || input.state != SegmentState::Flushed || input.version != version {
             return Err(Refusal::SegmentChanged { segment: id });
         }
-        let place = |segment: &Segment| (segment.partition, segment.shard);
-        if inputs.first().is_some_and(|first| place(first) != place(&input)) {
+        let location = |segment: &Segment| (segment.partition, segment.shard);
+        if inputs
+            .first()
+            .is_some_and(|first| location(first) != location(&input))
+        {
             return Err(Refusal::shape("inputs", ShapeRule::NotTogether));
         }
         inputs.push(input);
@@ -104,7 +108,7 @@ fn inputs(txn: &Txn<'_>, command: &CompleteCompaction) -> Result<Vec<Segment>, R
     Ok(inputs)
 }
 
-fn become_segment(
+fn build_output(
     txn: &Txn<'_>,
     command: &CompleteCompaction,
     inputs: &[Segment],
@@ -119,10 +123,10 @@ fn become_segment(
     }
     let first = &inputs[0];
     let mut segment = Segment::new(collection, first.partition, first.shard, id, txn.log_time);
-    segment.take(&output.binlogs);
+    segment.add_binlogs(&output.binlogs);
     segment.state = SegmentState::Flushed;
     segment.compacted_from = input_ids(command);
-    // Deletes after the least of them may be missing in one of the inputs.
+    // Deletes after the lowest checkpoint may be missing from one of the inputs.
     segment.checkpoint = inputs.iter().map(|input| input.checkpoint).min().unwrap_or(0);
     Ok(segment)
 }

@@ -1,8 +1,8 @@
-//! Dropped segments: nobody serves them any more.
+//! Drops segments, and later purges their rows.
 //!
-//! Promises: a segment is marked first, and with it everything that followed from it ends; its row stays for a while, because whoever
-//! deletes its files has to know them. What belongs to a dropped collection or partition is dropped in steps. Left out on purpose:
-//! deleting the files.
+//! Dropping a segment marks it, and ends its loading and indexing. Its row stays for a while, because
+//! whatever deletes the files needs to list them; Quorate does not delete files. The segments of a dropped
+//! collection or partition are dropped by a background job.
 
 use quorate_types::LogTime;
 use quorate_types::limits::{DROPPED_SEGMENT_MS, SEGMENTS_PER_COMMAND_MAX};
@@ -10,25 +10,25 @@ use quorate_types::limits::{DROPPED_SEGMENT_MS, SEGMENTS_PER_COMMAND_MAX};
 use super::command::DataReply;
 use super::segment::{self, Segment, SegmentState};
 use super::{board, check_count, check_exists, flush};
-use crate::domain::follow::{self, SegmentNews};
+use crate::domain::follow::{self, SegmentEvent};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::refusal::Refusal;
 use crate::txn::Txn;
 use crate::work::Chore;
 use crate::work::chore::{self, ChoreKind};
 
-/// So many segments that are not meant are passed at once in the search for one that is.
-const PASSED_MAX: usize = 16;
+/// The maximum number of segments that one call of [`drop_next`] scans.
+const SCANNED_MAX: usize = 16;
 
-/// Marks a segment that is not dropped yet, and ends what followed from it.
+/// Drops a segment that is not dropped yet, and notifies the other domains.
 pub(super) fn drop_one(txn: &mut Txn<'_>, segment: &Segment) {
     let mut dropped = segment.clone();
     dropped.enter(SegmentState::Dropped, txn.log_time);
     segment::put(txn, &dropped);
     if segment.state.is_open() {
-        flush::tell(txn, segment);
+        flush::notify_data_node(txn, segment);
     }
-    follow::announce(txn, SegmentNews::Dropped(segment));
+    follow::dispatch(txn, SegmentEvent::Dropped(segment));
 }
 
 pub(super) fn drop_segments(
@@ -49,7 +49,7 @@ pub(super) fn drop_segments(
     Ok(DataReply::Dropped { count })
 }
 
-/// Begins to drop the segments of a collection that is no more, or of one of its partitions.
+/// Starts a background job that drops the segments of a dropped collection or partition.
 pub(super) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Option<PartitionId>) {
     let has_any = segment::of_collection(txn, collection, SegmentId(0))
         .next()
@@ -71,8 +71,8 @@ pub(super) fn begin(txn: &mut Txn<'_>, collection: CollectionId, partition: Opti
     );
 }
 
-/// Drops the next segment of a collection after `after`, or of one of its partitions; where to go on, or `None` when there are no
-/// more.
+/// Drops the next segment after `after`, in a collection or one of its partitions. Returns the id to continue
+/// after, or `None` at the end.
 pub(crate) fn drop_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -81,10 +81,10 @@ pub(crate) fn drop_next(
 ) -> Option<u64> {
     let mut last = None;
     let mut found = None;
-    for segment in segment::of_collection(txn, collection, SegmentId(after)).take(PASSED_MAX) {
+    for segment in segment::of_collection(txn, collection, SegmentId(after)).take(SCANNED_MAX) {
         last = Some(segment.id.0);
-        let is_meant = partition.is_none_or(|partition| segment.partition == partition);
-        if is_meant && segment.state != SegmentState::Dropped {
+        let is_selected = partition.is_none_or(|partition| segment.partition == partition);
+        if is_selected && segment.state != SegmentState::Dropped {
             found = Some(segment);
             break;
         }
@@ -95,24 +95,25 @@ pub(crate) fn drop_next(
     last
 }
 
-/// Forgets some of the segments that were dropped long ago.
-pub(super) fn forget(txn: &mut Txn<'_>) -> DataReply {
-    let forgotten: Vec<_> = over(txn.log_time).map_or_else(Vec::new, |until| {
+/// Purges a batch of dropped segments whose retention time has passed.
+pub(super) fn purge(txn: &mut Txn<'_>) -> DataReply {
+    let expired: Vec<_> = purge_cutoff(txn.log_time).map_or_else(Vec::new, |until| {
         board::dropped_until(txn, until)
             .take(SEGMENTS_PER_COMMAND_MAX)
             .collect()
     });
-    for &(collection, id) in &forgotten {
-        let segment = segment::get(txn, collection, id).expect("a segment stands behind its index row");
-        follow::announce(txn, SegmentNews::Forgotten(&segment));
-        board::forget(txn, &segment);
+    for &(collection, id) in &expired {
+        let segment = segment::get(txn, collection, id).expect("the index refers to an existing segment");
+        follow::dispatch(txn, SegmentEvent::Purged(&segment));
+        board::purge(txn, &segment);
     }
     DataReply::Forgotten {
-        count: forgotten.len() as u32,
+        count: expired.len() as u32,
     }
 }
 
-/// What was dropped up to then is to be forgotten now; `None` when nothing can be.
-pub(super) fn over(now: LogTime) -> Option<LogTime> {
+/// Segments dropped at or before the returned time can be purged at `now`. `None` if `now` is too early for
+/// any.
+pub(super) fn purge_cutoff(now: LogTime) -> Option<LogTime> {
     now.0.checked_sub(DROPPED_SEGMENT_MS).map(LogTime)
 }

@@ -1,7 +1,7 @@
-//! Sealing: a segment takes no more rows, and its data node writes down what is left of it.
+//! Seals segments. A sealed segment accepts no more rows, and its data node then flushes it.
 //!
-//! Promises: whoever asks for a flush learns an id; once no segment up to it is open, all rows that were written before are in
-//! files. A command seals a bounded number; a chore does the rest. Left out on purpose: the writing, which is the data nodes'.
+//! A flush returns a segment id. Once no segment up to that id is open, all rows written before the flush are
+//! in files. One command seals a bounded number of segments, and a background job seals the rest.
 
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 
@@ -15,18 +15,19 @@ use crate::txn::Txn;
 use crate::work::chore::{self, ChoreKind};
 use crate::work::{self, Chore, Work};
 
-/// A step of a flush of everything seals no more than this in one collection; a chore of the collection's own does the rest.
+/// The most segments that a flush of all collections seals at once in one collection. A collection with more
+/// gets its own background job.
 const SEALED_AT_ONCE_MAX: usize = 4;
 
-/// Seals a growing segment, and tells its data node.
+/// Seals a growing segment, and notifies its data node.
 pub(super) fn seal(txn: &mut Txn<'_>, mut segment: Segment) {
     segment.enter(SegmentState::Sealed, txn.log_time);
     segment::put(txn, &segment);
-    tell(txn, &segment);
+    notify_data_node(txn, &segment);
 }
 
-/// Tells the data node of a segment that it has changed.
-pub(super) fn tell(txn: &mut Txn<'_>, segment: &Segment) {
+/// Notifies the data node of a changed segment, by raising the generation of its channel's assignment.
+pub(super) fn notify_data_node(txn: &mut Txn<'_>, segment: &Segment) {
     let channel = Work::DataChannel {
         collection: segment.collection,
         shard: segment.shard,
@@ -34,7 +35,7 @@ pub(super) fn tell(txn: &mut Txn<'_>, segment: &Segment) {
     work::change(txn, channel, CHANNEL_WEIGHT);
 }
 
-/// Seals segments by hand: the named ones, or all of a collection.
+/// Seals the named segments, or all of the collection's if none is named.
 pub(super) fn flush(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -55,7 +56,7 @@ pub(super) fn flush(
     Ok(DataReply::Flushing { until })
 }
 
-/// Begins to seal everything.
+/// Starts a background job that seals the segments of all collections.
 pub(super) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
     chore::begin(
         txn,
@@ -70,7 +71,7 @@ pub(super) fn flush_all(txn: &mut Txn<'_>) -> DataReply {
     }
 }
 
-/// Seals all growing segments of a collection, or begins to when there are more than `at_once`.
+/// Seals all growing segments of a collection, or starts a background job if there are more than `at_once`.
 fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
     let growing: Vec<_> = board::growing_of(txn, collection).take(at_once + 1).collect();
     if growing.len() > at_once {
@@ -91,15 +92,15 @@ fn seal_all(txn: &mut Txn<'_>, collection: CollectionId, at_once: usize) {
     }
 }
 
-/// Flushes the first collection after `after`; its id, or `None` when there are no more.
+/// Flushes the first collection after `after`. Returns its id, or `None` at the end.
 pub(crate) fn flush_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let collection = collection::next_after(txn, CollectionId(after))?;
     seal_all(txn, collection.id, SEALED_AT_ONCE_MAX);
     Some(collection.id.0)
 }
 
-/// Seals the first open segment of a collection after `after` and up to `until`, if it is growing; its id, or `None` when there are
-/// no more.
+/// Seals the first open segment after `after` and up to `until`, if it is growing. Returns its id, or `None`
+/// at the end.
 pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64, after: u64) -> Option<u64> {
     let next = board::open_of(txn, collection, SegmentId(after)).next();
     let segment = next.filter(|segment| segment.id.0 <= until)?;
@@ -110,7 +111,7 @@ pub(crate) fn seal_next(txn: &mut Txn<'_>, collection: CollectionId, until: u64,
     Some(id)
 }
 
-/// Seals the segments whose time has come.
+/// Seals those of `segments` that are due.
 pub(super) fn seal_due(
     txn: &mut Txn<'_>,
     segments: &[(CollectionId, SegmentId)],

@@ -1,11 +1,11 @@
-//! The data coordinator's duties: segments, and the channels that their rows come through.
+//! The data coordinator: segments, and the channels that their rows arrive through.
 //!
-//! Promises: from feature level 5 on every shard of every collection has one data node that consumes its channel, or is looking
-//! for one. A row that was reported is in exactly one segment, and counted once. Nothing here goes through all segments: what is
-//! open, what grows and what is to be forgotten is found by its key, and what concerns many segments is done in steps.
+//! From feature level 5 on, the channel of every shard is either assigned to one data node or waiting for
+//! one. Each reported row is in exactly one segment, and is counted once. No operation scans all segments:
+//! open, growing and dropped segments have indexes, and background jobs do bulk changes in steps.
 //!
-//! Where things are: `segment` has the moves as a value, `board` keeps the rows that follow from it, `assign`, `flush`, `save`,
-//! `checkpoint`, `compact` and `drop` decide commands, `read` answers readers.
+//! `segment` defines the state transitions, and `board` maintains the derived tables. `assign`, `flush`,
+//! `save`, `checkpoint`, `compact` and `drop` handle commands, and `read` serves reads.
 
 mod assign;
 mod audit;
@@ -44,10 +44,10 @@ pub use command::{
 pub use read::{Channel, ChannelState, ChannelWorker, SegmentFilter};
 pub use segment::{Segment, SegmentState};
 
-/// What a channel takes of a data node: each the same.
+/// The weight of a channel on a data node. All channels weigh the same.
 const CHANNEL_WEIGHT: u64 = 1;
 
-/// Decides a command on segments and channels.
+/// Executes a command on segments and channels.
 pub(crate) fn decide(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataReply, Refusal> {
     match command {
         DataCommand::AssignSegment { wanted } => assign::assign(txn, wanted),
@@ -62,7 +62,7 @@ pub(crate) fn decide(txn: &mut Txn<'_>, command: &DataCommand) -> Result<DataRep
         } => checkpoint::update(txn, *session, *epoch, channels),
         DataCommand::CompleteCompaction(compaction) => compact::complete(txn, compaction),
         DataCommand::DropSegments { collection, segments } => drop::drop_segments(txn, *collection, segments),
-        DataCommand::ForgetSegments => Ok(drop::forget(txn)),
+        DataCommand::ForgetSegments => Ok(drop::purge(txn)),
     }
 }
 
@@ -74,7 +74,7 @@ fn check_count(parameter: &str, count: usize, max: usize) -> Result<(), Refusal>
     Ok(())
 }
 
-/// Checks that a collection is there: the segments of one that is dropped are on their way out.
+/// Checks that the collection exists. The segments of a dropped collection may still have rows.
 fn check_exists(rows: &impl Rows, id: CollectionId) -> Result<(), Refusal> {
     if !collection::exists(rows, id) {
         return Err(Refusal::CollectionIdNotFound { id });
@@ -91,16 +91,17 @@ fn channels(collection: &Collection) -> impl Iterator<Item = Work> + use<> {
     })
 }
 
-/// A collection came to be: its channels are to be consumed.
+/// Creates the work items for the channels of a new collection.
 pub(crate) fn open_channels(txn: &mut Txn<'_>, collection: &Collection) {
     if txn.head.feature_level >= feature::WORK {
         for channel in channels(collection) {
-            work::want(txn, channel, CHANNEL_WEIGHT, 0);
+            work::ensure(txn, channel, CHANNEL_WEIGHT, 0);
         }
     }
 }
 
-/// A collection is dropped: nobody consumes its channels any more, and its segments go in steps. What was going on with them ends.
+/// Retires the channels of a dropped collection, cancels its background jobs on segments, and starts one that
+/// drops them.
 pub(crate) fn close_channels(txn: &mut Txn<'_>, collection: &Collection) {
     for channel in channels(collection) {
         work::retire(txn, channel);
@@ -112,12 +113,12 @@ pub(crate) fn close_channels(txn: &mut Txn<'_>, collection: &Collection) {
     drop::begin(txn, collection.id, None);
 }
 
-/// A partition is dropped: its segments go in steps.
+/// Starts dropping the segments of a dropped partition.
 pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: CollectionId, partition: PartitionId) {
     drop::begin(txn, collection, Some(partition));
 }
 
-/// Opens the channels of the first collection after `after`; its id, or `None` when there are no more.
+/// Opens the channels of the first collection after `after`. Returns its id, or `None` at the end.
 pub(crate) fn adopt_next(txn: &mut Txn<'_>, after: u64) -> Option<u64> {
     let collection = collection::next_after(txn, CollectionId(after))?;
     open_channels(txn, &collection);

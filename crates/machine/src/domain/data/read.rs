@@ -1,7 +1,7 @@
-//! What readers see of segments and channels.
+//! Reads of segments and channels.
 //!
-//! Promises: a page of a listing looks at a bounded number of rows, so that a filter that fits few of a million segments keeps nobody
-//! waiting; what is about open segments never meets the others.
+//! A page of a listing scans a bounded number of rows, so a filter that matches few of a million segments is
+//! not slow. A query for open segments visits no others.
 
 use quorate_types::LogTime;
 
@@ -17,19 +17,19 @@ use crate::refusal::{Refusal, ShapeRule, shown};
 use crate::table::{FixedKey, Rows};
 use crate::work::{self, Work};
 
-/// Which segments are wanted.
+/// Selects the segments of a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SegmentFilter {
-    /// In one of these states; none: in any.
+    /// Only segments in one of these states. Empty means any state.
     pub states: Vec<SegmentState>,
-    /// Of this partition.
+    /// Only segments of this partition.
     pub partition: Option<PartitionId>,
-    /// Of this shard.
+    /// Only segments of this shard.
     pub shard: Option<u32>,
 }
 
 impl SegmentFilter {
-    fn fits(&self, segment: &Segment) -> bool {
+    fn matches(&self, segment: &Segment) -> bool {
         (self.states.is_empty() || self.states.contains(&segment.state))
             && self
                 .partition
@@ -42,46 +42,46 @@ impl SegmentFilter {
     }
 }
 
-/// Whether the data node of a channel consumes it.
+/// Whether a channel's data node is consuming it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelState {
-    /// It was given to nobody, or to one that has not said that it does.
+    /// The channel is unassigned, or its data node has not confirmed that it consumes it.
     ToWatch,
-    /// It does.
+    /// The data node consumes the channel.
     Watched,
-    /// It is to let go of it.
+    /// The data node must release the channel.
     ToRelease,
 }
 
-/// A collection's shard as the channel that its rows come through.
+/// The channel through which the rows of a shard arrive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Channel {
-    /// Whose.
+    /// The collection.
     pub collection: CollectionId,
-    /// Its place among the collection's shards, from 0.
+    /// The index of the shard in the collection, from 0.
     pub shard: u32,
-    /// The virtual channel.
+    /// The name of the virtual channel.
     pub name: String,
-    /// Where it stands.
+    /// Whether it is being consumed.
     pub state: ChannelState,
-    /// The data node that it was given to.
+    /// The data node that it is assigned to.
     pub worker: Option<ChannelWorker>,
-    /// Up to where it was consumed; `None`: nothing is known, it is read from its beginning.
+    /// How far it has been consumed. `None` means that it is read from the beginning.
     pub checkpoint: Option<Checkpoint>,
 }
 
-/// A data node, as far as a channel is concerned.
+/// The data node of a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelWorker {
-    /// Its id.
+    /// The worker id.
     pub id: WorkerId,
-    /// Its name; empty when it is gone.
+    /// The worker's name; empty if its session has ended.
     pub name: String,
-    /// `host:port` of its own service; empty when it is gone.
+    /// The `host:port` of the worker's service; empty if its session has ended.
     pub address: String,
 }
 
-/// The key to resume after, without its table's tag. A token may be made up, so its key may be none.
+/// The key to resume after, without the table's tag. A client can forge a token, so the key may be invalid.
 fn resume<K: FixedKey>(page: &PageRequest, prefix: &[u8]) -> Result<Option<K>, Refusal> {
     let Some(key) = page.after(prefix)? else {
         return Ok(None);
@@ -91,7 +91,7 @@ fn resume<K: FixedKey>(page: &PageRequest, prefix: &[u8]) -> Result<Option<K>, R
         .ok_or_else(|| Refusal::shape("page.token", ShapeRule::Token))
 }
 
-/// Segments of a collection by id.
+/// Lists the segments of a collection in id order.
 pub(crate) fn list(
     rows: &impl Rows,
     collection: CollectionId,
@@ -101,19 +101,19 @@ pub(crate) fn list(
     check_exists(rows, collection)?;
     let after = resume::<(CollectionId, SegmentId)>(page, &SEGMENTS.prefix(collection))?;
     let after = after.map_or(SegmentId(0), |(_, id)| id);
-    let show = |segment: Segment| {
+    let to_item = |segment: Segment| {
         let key = SEGMENTS.key((collection, segment.id));
-        (key, filter.fits(&segment).then_some(segment))
+        (key, filter.matches(&segment).then_some(segment))
     };
     if filter.is_open() {
-        page.collect_some(board::open_of(rows, collection, after).map(show))
+        page.collect_filtered(board::open_of(rows, collection, after).map(to_item))
     } else {
-        page.collect_some(segment::of_collection(rows, collection, after).map(show))
+        page.collect_filtered(segment::of_collection(rows, collection, after).map(to_item))
     }
 }
 
-/// Whether everything that was flushed is in files: the named segments, or, when none is named, all up to `until`, of one
-/// collection or of all.
+/// Whether a flush is complete. Checks `segments`, or if that is empty, all segments with ids up to `until`,
+/// in one collection or in all.
 pub(crate) fn is_flushed(
     rows: &impl Rows,
     collection: Option<CollectionId>,
@@ -134,7 +134,7 @@ pub(crate) fn is_flushed(
     Ok(is_flushed)
 }
 
-/// What is in a collection, or in one of its partitions.
+/// The size of the data in a collection, or in one of its partitions.
 pub(crate) fn size(
     rows: &impl Rows,
     collection: CollectionId,
@@ -152,11 +152,11 @@ pub(crate) fn size(
             name: id.to_string(),
         });
     }
-    // One without segments has no row.
+    // A partition without segments has no row.
     Ok(SIZES.get(rows, (collection, id)).unwrap_or_default())
 }
 
-/// The open segments of a channel by id: what a data node has to go on with.
+/// The open segments of a channel, in id order. Its data node continues with these.
 pub(crate) fn open_segments<R: Rows>(
     rows: &R,
     collection: CollectionId,
@@ -166,14 +166,13 @@ pub(crate) fn open_segments<R: Rows>(
     open.filter(move |segment| segment.shard == shard)
 }
 
-/// A channel.
 pub(crate) fn channel(rows: &impl Rows, collection: CollectionId, shard: u32) -> Result<Channel, Refusal> {
     let owner =
         collection::by_id(rows, collection).ok_or(Refusal::CollectionIdNotFound { id: collection })?;
-    show(rows, &owner, shard).ok_or(Refusal::ChannelNotFound { collection, shard })
+    build_channel(rows, &owner, shard).ok_or(Refusal::ChannelNotFound { collection, shard })
 }
 
-fn show(rows: &impl Rows, owner: &Collection, shard: u32) -> Option<Channel> {
+fn build_channel(rows: &impl Rows, owner: &Collection, shard: u32) -> Option<Channel> {
     let collection = owner.id;
     let name = owner.shards.get(shard as usize)?.virtual_channel.clone();
     let work = Work::DataChannel { collection, shard };
@@ -183,11 +182,11 @@ fn show(rows: &impl Rows, owner: &Collection, shard: u32) -> Option<Channel> {
         let live = work::worker::get(rows, id)
             .and_then(|worker| worker.session)
             .and_then(|id| session::get(rows, id));
-        let given = work::worker::assignment(rows, id, work);
-        if given.is_some_and(|given| given.release) {
+        let assignment = work::worker::assignment(rows, id, work);
+        if assignment.is_some_and(|assignment| assignment.release) {
             state = ChannelState::ToRelease;
         } else if live.is_some()
-            && given.map(|given| given.held_epoch) == live.as_ref().map(|live| live.epoch)
+            && assignment.map(|assignment| assignment.held_epoch) == live.as_ref().map(|live| live.epoch)
         {
             state = ChannelState::Watched;
         }
@@ -205,7 +204,7 @@ fn show(rows: &impl Rows, owner: &Collection, shard: u32) -> Option<Channel> {
     })
 }
 
-/// The channels of a collection, or of all, by collection and shard.
+/// Lists the channels of one collection or of all, ordered by collection and shard.
 pub(crate) fn channels(
     rows: &impl Rows,
     collection: Option<CollectionId>,
@@ -220,7 +219,7 @@ pub(crate) fn channels(
     };
     let after = resume::<(CollectionId, u32)>(page, &prefix)?;
     let first = collection.or(after.map(|(id, _)| id));
-    // The one that the page before ended in may have more.
+    // The collection in which the previous page ended may have more shards.
     let first = first.map_or(0, |id| id.0.saturating_sub(1));
     let mut next = collection::next_after(rows, CollectionId(first));
     let owners = std::iter::from_fn(|| {
@@ -232,17 +231,17 @@ pub(crate) fn channels(
     });
     let found = owners.flat_map(|owner| {
         let shards = 0..owner.shards.len() as u32;
-        let shown = shards.filter_map(|shard| {
+        let channels = shards.filter_map(|shard| {
             let channel = (owner.id, shard);
             let is_later = after.is_none_or(|after| channel > after);
-            is_later.then(|| Some((CHECKPOINTS.key(channel), show(rows, &owner, shard)?)))?
+            is_later.then(|| Some((CHECKPOINTS.key(channel), build_channel(rows, &owner, shard)?)))?
         });
-        shown.collect::<Vec<_>>()
+        channels.collect::<Vec<_>>()
     });
     page.collect(found)
 }
 
-/// Some of the segments that are to be sealed now. It goes through those that grow.
+/// The segments that are due to be sealed. Scans all growing segments.
 pub(crate) fn to_seal<R: Rows>(
     rows: &R,
     now: LogTime,
@@ -255,7 +254,7 @@ pub(crate) fn to_seal<R: Rows>(
     due.map(|segment| (segment.collection, segment.id))
 }
 
-/// Whether segments are to be forgotten now.
-pub(crate) fn any_to_forget(rows: &impl Rows, now: LogTime) -> bool {
-    drop::over(now).is_some_and(|until| board::dropped_until(rows, until).next().is_some())
+/// Whether any dropped segment can be purged at `now`.
+pub(crate) fn any_to_purge(rows: &impl Rows, now: LogTime) -> bool {
+    drop::purge_cutoff(now).is_some_and(|until| board::dropped_until(rows, until).next().is_some())
 }

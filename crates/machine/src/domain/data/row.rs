@@ -1,4 +1,4 @@
-//! Segments as their rows have them.
+//! The stored form of segments.
 
 use quorate_format::v1;
 use quorate_types::LogTime;
@@ -7,8 +7,8 @@ use super::segment::{Segment, SegmentState};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
 use crate::stored::stored_row;
 
-/// What a segment's row begins with: place, state and rows. The rest is as in a new one. Files are the most of a row, and
-/// whoever counts segments does without them.
+/// Decodes only a segment's partition, shard, state and row count. The other fields are as in a new segment.
+/// Binlogs take most of a row, and counting segments does not need them.
 pub(super) fn head((collection, id): (CollectionId, SegmentId), bytes: &[u8]) -> Option<Segment> {
     let head: v1::SegmentHead = prost::Message::decode(bytes).ok()?;
     let partition = PartitionId(head.partition_id);

@@ -1,7 +1,7 @@
-//! What data nodes write: binlogs, and the states that come of them.
+//! Records the binlogs and segment states that data nodes report.
 //!
-//! Promises: only the worker that a channel was given to, under its live epoch, reports on the channel's segments; a report is taken
-//! whole or refused whole, and one that comes again changes nothing.
+//! Only the channel's assigned worker, under its live epoch, can report on the channel's segments. A report
+//! is atomic and idempotent.
 
 use quorate_types::Epoch;
 use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
@@ -9,7 +9,7 @@ use quorate_types::limits::SEGMENTS_PER_COMMAND_MAX;
 use super::command::{DataReply, SaveBinlogPaths};
 use super::segment::{self, SegmentState};
 use super::{binlog, check_count, check_exists, drop, flush};
-use crate::domain::follow::{self, SegmentNews};
+use crate::domain::follow::{self, SegmentEvent};
 use crate::domain::session;
 use crate::object_id::{CollectionId, LeaseId, WorkerId};
 use crate::refusal::Refusal;
@@ -17,12 +17,16 @@ use crate::table::Rows;
 use crate::txn::Txn;
 use crate::work::{self, Work};
 
-/// The worker that speaks.
-pub(super) fn speaker(rows: &impl Rows, session: LeaseId, epoch: Epoch) -> Result<Option<WorkerId>, Refusal> {
-    session::speaking(rows, session, epoch).map(|session| session.work_as)
+/// The worker id of the reporting session, which must be live.
+pub(super) fn reporting_worker(
+    rows: &impl Rows,
+    session: LeaseId,
+    epoch: Epoch,
+) -> Result<Option<WorkerId>, Refusal> {
+    session::require_live(rows, session, epoch).map(|session| session.work_as)
 }
 
-/// Whether a worker consumes a channel. While the channel moves on, it is still the one before who does.
+/// Whether a worker consumes a channel. While the channel is moving, its old holder still does.
 pub(super) fn consumes(
     rows: &impl Rows,
     worker: Option<WorkerId>,
@@ -45,7 +49,7 @@ pub(super) fn save(txn: &mut Txn<'_>, command: &SaveBinlogPaths) -> Result<DataR
     for saved in segments {
         binlog::check("segments.binlogs", &saved.binlogs)?;
     }
-    let worker = speaker(txn, session, epoch)?;
+    let worker = reporting_worker(txn, session, epoch)?;
     check_exists(txn, collection)?;
     if !consumes(txn, worker, collection, shard) {
         return Err(Refusal::ChannelNotHeld { collection, shard });
@@ -65,10 +69,10 @@ pub(super) fn save(txn: &mut Txn<'_>, command: &SaveBinlogPaths) -> Result<DataR
         if segment.state == SegmentState::Growing && segment.is_full() {
             flush::seal(txn, segment);
         } else if is_flushed && segment.rows == 0 {
-            // Nobody is to load or index nothing.
+            // An empty segment needs no loading or indexing.
             drop::drop_one(txn, &segment);
         } else if is_flushed {
-            follow::announce(txn, SegmentNews::Flushed(&segment));
+            follow::dispatch(txn, SegmentEvent::Flushed(&segment));
         }
     }
     Ok(DataReply::Saved { gone })

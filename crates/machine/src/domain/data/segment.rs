@@ -1,7 +1,7 @@
-//! Segments: rows of one partition that came through one shard.
+//! Segments, each of which holds rows of one partition that arrived through one shard.
 //!
-//! Promises: a segment goes through its states in one direction only; what is written of it is counted once, however often it
-//! is reported. Left out on purpose: the rows that follow from a segment's. Those are `board`'s.
+//! A segment's state only moves forward. Each binlog is counted once, however often it is reported. `board`
+//! maintains the rows derived from segments.
 
 use quorate_types::LogTime;
 use quorate_types::limits::{BINLOGS_PER_SEGMENT_MAX, SEGMENT_BYTES_MAX, SEGMENT_IDLE_BYTES_MIN};
@@ -18,7 +18,7 @@ use crate::table::{DECODES, FixedKey, Rows, Table, TableTag};
 pub(super) const SEGMENTS: Table<(CollectionId, SegmentId), Segment> = Table::new(TableTag::Segment);
 
 codes! {
-    /// Where a segment stands in its life.
+    /// The lifecycle state of a segment.
     SegmentState {
         Growing = 1 => "growing",
         Sealed = 2 => "sealed",
@@ -29,7 +29,8 @@ codes! {
 }
 
 impl SegmentState {
-    /// Whether a segment may go from here to `next`. One that does not need its last rows written goes from sealed to flushed.
+    /// Whether a segment may go from this state to `next`. A sealed segment with no rows left to write goes
+    /// directly to flushed.
     #[must_use]
     pub fn may_become(self, next: Self) -> bool {
         match next {
@@ -41,7 +42,7 @@ impl SegmentState {
         }
     }
 
-    /// Whether rows of it may still be in its channel alone.
+    /// Whether some of the segment's rows may still exist only in its channel.
     #[must_use]
     pub fn is_open(self) -> bool {
         matches!(self, Self::Growing | Self::Sealed | Self::Flushing)
@@ -51,42 +52,42 @@ impl SegmentState {
 /// A segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
-    /// Whose.
+    /// The collection.
     pub collection: CollectionId,
-    /// Its id.
+    /// The segment id.
     pub id: SegmentId,
-    /// The partition that all its rows are of.
+    /// The partition of all its rows.
     pub partition: PartitionId,
-    /// The place of its shard among the collection's, from 0.
+    /// The index of its shard in the collection, from 0.
     pub shard: u32,
-    /// Where it stands.
+    /// The lifecycle state.
     pub state: SegmentState,
-    /// Rows that are in it for good.
+    /// The number of rows that have been written to files.
     pub rows: u64,
-    /// Their size.
+    /// The size of those rows.
     pub bytes: u64,
-    /// Rises with every change of its files.
+    /// Rises whenever binlogs are added.
     pub version: u32,
     /// Log time of its creation.
     pub created_at: LogTime,
-    /// Log time since which it is in its state.
+    /// The log time at which it entered its state.
     pub since: LogTime,
-    /// Rows that it takes; 0 once it is flushed.
+    /// The capacity in rows; 0 once it is flushed.
     pub rows_max: u64,
-    /// Rows that were promised to proxies; 0 once it is flushed.
+    /// The number of rows reserved for proxies; 0 once it is flushed.
     pub rows_assigned: u64,
-    /// Log time until which these may come; 0 once it is flushed.
+    /// The log time at which the last reservation expires; 0 once it is flushed.
     pub assigned_until: LogTime,
-    /// Timestamp in its channel up to which everything is in its files.
+    /// The channel timestamp up to which all its rows are in files.
     pub checkpoint: u64,
-    /// The segments whose rows it took over.
+    /// The inputs of the compaction that created it.
     pub compacted_from: Vec<SegmentId>,
-    /// Its files, in the order in which they were written.
+    /// The binlogs, in the order in which they were written.
     pub binlogs: Vec<Binlog>,
 }
 
 impl Segment {
-    /// A growing one without rows.
+    /// An empty growing segment.
     #[must_use]
     pub fn new(
         collection: CollectionId,
@@ -115,14 +116,14 @@ impl Segment {
         }
     }
 
-    /// Rows that were deleted from it and are in its files still.
+    /// The number of deleted rows that are still in its files.
     #[must_use]
     pub fn deleted_rows(&self) -> u64 {
         let deletes = self.binlogs.iter().filter(|log| log.kind == BinlogKind::Delete);
         deletes.fold(0, |sum, log| sum.saturating_add(log.rows))
     }
 
-    /// Whether it should take no more rows: it is old, or nobody has asked it for room for a long time.
+    /// Whether the segment is due to be sealed, because it is old, or is idle and large enough.
     #[must_use]
     pub fn is_due(&self, now: LogTime) -> bool {
         let is_old = now.0 >= self.created_at.0.saturating_add(SEGMENT_AGE_MS_MAX);
@@ -130,12 +131,12 @@ impl Segment {
         self.state == SegmentState::Growing && (is_old || (is_idle && self.bytes >= SEGMENT_IDLE_BYTES_MIN))
     }
 
-    /// Whether it should take no more rows because it is as large as one may be.
+    /// Whether the segment has reached its limit of rows or bytes.
     pub(super) fn is_full(&self) -> bool {
         self.rows_assigned >= self.rows_max || self.bytes >= SEGMENT_BYTES_MAX
     }
 
-    /// Goes to a state that follows from where it stands.
+    /// Enters a state. The caller has checked the transition.
     pub(super) fn enter(&mut self, next: SegmentState, now: LogTime) {
         (self.state, self.since) = (next, now);
         if !next.is_open() {
@@ -143,8 +144,8 @@ impl Segment {
         }
     }
 
-    /// Takes binlogs that it does not have yet.
-    pub(super) fn take(&mut self, logs: &[Binlog]) {
+    /// Adds binlogs, which must be new to the segment.
+    pub(super) fn add_binlogs(&mut self, logs: &[Binlog]) {
         for log in logs {
             if log.kind == BinlogKind::Insert {
                 self.rows = self.rows.saturating_add(log.rows);
@@ -154,12 +155,12 @@ impl Segment {
         }
     }
 
-    /// Takes what a data node has written; nothing when it is known already.
+    /// Applies a data node's report. Idempotent.
     pub(super) fn save(&mut self, saved: &SavedSegment, now: LogTime) -> Result<(), Refusal> {
         let is_new = |log: &&Binlog| self.binlogs.iter().all(|known| known.id != log.id);
         let new: Vec<_> = saved.binlogs.iter().filter(is_new).cloned().collect();
         let has_rows = new.iter().any(|log| log.kind == BinlogKind::Insert);
-        // Rows from before the checkpoint come again, from a worker that went on from further back.
+        // A worker that resumed from an earlier position is reporting rows that the segment already has.
         if has_rows && (saved.checkpoint <= self.checkpoint || !self.state.is_open()) {
             return Err(Refusal::SegmentBehind {
                 segment: self.id,
@@ -171,7 +172,7 @@ impl Segment {
         }
         if !new.is_empty() {
             self.version = self.version.wrapping_add(1);
-            self.take(&new);
+            self.add_binlogs(&new);
         }
         self.checkpoint = self.checkpoint.max(saved.checkpoint);
         match saved.state {
@@ -180,7 +181,8 @@ impl Segment {
         }
     }
 
-    /// What a data node may do: to seal it, and to flush it once no more rows can come.
+    /// Applies a state change that a data node requests. It may seal the segment, or flush it once no
+    /// reservation is open.
     fn advance(&mut self, next: SegmentState, now: LogTime) -> Result<(), Refusal> {
         if next == SegmentState::Dropped || !self.state.may_become(next) {
             return Err(Refusal::SegmentState {
@@ -202,12 +204,11 @@ impl Segment {
 
 pub(crate) use super::board::put;
 
-/// A segment by its id.
 pub(crate) fn get(rows: &impl Rows, collection: CollectionId, id: SegmentId) -> Option<Segment> {
     SEGMENTS.get(rows, (collection, id))
 }
 
-/// The same, where there must be one.
+/// Like [`get`], but a missing segment is a rejection.
 pub(super) fn find(rows: &impl Rows, collection: CollectionId, id: SegmentId) -> Result<Segment, Refusal> {
     get(rows, collection, id).ok_or(Refusal::SegmentNotFound {
         collection,
@@ -215,7 +216,7 @@ pub(super) fn find(rows: &impl Rows, collection: CollectionId, id: SegmentId) ->
     })
 }
 
-/// The segments of a collection by id, after `after`; dropped ones among them.
+/// The segments of a collection in id order, after `after`, including dropped ones.
 pub(crate) fn of_collection<R: Rows>(
     rows: &R,
     collection: CollectionId,
@@ -227,14 +228,14 @@ pub(crate) fn of_collection<R: Rows>(
         .map(|(_, segment)| segment)
 }
 
-/// The rows of a segment, without a look at its files; 0 when there is none.
+/// The row count of a segment, without decoding its binlogs; 0 if it does not exist.
 pub(crate) fn rows_of(rows: &impl Rows, collection: CollectionId, id: SegmentId) -> u64 {
-    let place = (collection, id);
-    let row = rows.value(&SEGMENTS.key(place));
-    row.map_or(0, |row| row::head(place, row).expect(DECODES).rows)
+    let key = (collection, id);
+    let row = rows.value(&SEGMENTS.key(key));
+    row.map_or(0, |row| row::head(key, row).expect(DECODES).rows)
 }
 
-/// The flushed segments of a collection by id, after `after`, without their files and times: for those that count them.
+/// The flushed segments of a collection in id order, after `after`, decoded without their binlogs and times.
 pub(crate) fn flushed_heads<R: Rows>(
     rows: &R,
     collection: CollectionId,
@@ -244,8 +245,8 @@ pub(crate) fn flushed_heads<R: Rows>(
     let heads = rows
         .scan(SEGMENTS.prefix(collection), Some(&after))
         .map(|(key, value)| {
-            let (place, _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect(DECODES);
-            row::head(place, value).expect(DECODES)
+            let (ids, _) = <(CollectionId, SegmentId)>::read(&key[1..]).expect(DECODES);
+            row::head(ids, value).expect(DECODES)
         });
     heads.filter(|segment| segment.state == SegmentState::Flushed)
 }
@@ -255,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_go_in_one_direction() {
+    fn states_only_move_forward() {
         use SegmentState::{Dropped, Flushed, Flushing, Growing, Sealed};
         let legal = [
             (Growing, Sealed),
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_due_by_age_or_when_nobody_wants_room() {
+    fn segment_is_due_when_old_or_idle() {
         let (day, minutes) = (SEGMENT_AGE_MS_MAX, SEGMENT_IDLE_MS_MAX);
         let cases = [
             ("new", 0, 0, 0, false),

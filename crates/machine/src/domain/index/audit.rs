@@ -1,5 +1,5 @@
-//! Whether indexes, their tasks and their results fit together: that every segment has of every index what it is to have, and
-//! nothing of others.
+//! Audits indexes: each flushed segment has one task or result for each index that needs building, and none
+//! for any other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,8 @@ use crate::object_id::{CollectionId, IndexId, SegmentId};
 use crate::table::{Rows, TableTag};
 use crate::work::{self, ChoreKind, Work, WorkKind, chore};
 
-/// Whether a row of this domain can be read; the largest id in it.
-pub(crate) fn meet(key: &[u8], value: &[u8]) -> Option<u64> {
+/// Decodes a row of this domain, and returns its index or segment id. Returns `None` if it is invalid.
+pub(crate) fn visit_row(key: &[u8], value: &[u8]) -> Option<u64> {
     match TableTag::of(key)? {
         TableTag::Index => definition::read(key, value).map(|index| index.id.0),
         TableTag::SegmentIndex => {
@@ -24,16 +24,16 @@ pub(crate) fn meet(key: &[u8], value: &[u8]) -> Option<u64> {
     }
 }
 
-/// Checks all rows of the domain. `collections` are all there are, by id.
+/// Checks all rows of the domain. `collections` must be all collections, in id order.
 pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), Damage> {
-    let chores: BTreeSet<_> = chore::all(rows)
+    let jobs: BTreeSet<_> = chore::all(rows)
         .map(|chore| (chore.kind, chore.collection, chore.part))
         .collect();
-    let is_under_way = |kind, collection, index: IndexId| chores.contains(&(kind, collection, index.0));
-    let (mut names, mut of_fields) = (BTreeSet::new(), BTreeSet::new());
+    let has_job = |kind, collection, index: IndexId| jobs.contains(&(kind, collection, index.0));
+    let (mut names, mut indexed_fields) = (BTreeSet::new(), BTreeSet::new());
     let mut versions = BTreeMap::new();
-    // What is to be there, as far as no chore is about to make it so.
-    let mut wanted = BTreeSet::new();
+    // The tasks or results that must exist, except for those that a background job is still creating.
+    let mut expected = BTreeSet::new();
     for index in definition::all(rows) {
         let damaged = Damage::Object {
             what: "index",
@@ -41,51 +41,54 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
         };
         let at = collections.binary_search_by_key(&index.collection, |collection| collection.id);
         let fields = at.map(|at| &collections[at].schema.fields);
-        let is_of_field = fields.is_ok_and(|fields| {
+        let field_exists = fields.is_ok_and(|fields| {
             let mut fields = fields.iter();
             fields.any(|field| (field.id, &field.name) == (index.field_id, &index.field))
         });
-        let is_alone = names.insert((index.collection, index.name.clone()))
-            && of_fields.insert((index.collection, index.field_id));
-        if !is_of_field || !is_alone {
+        let is_unique = names.insert((index.collection, index.name.clone()))
+            && indexed_fields.insert((index.collection, index.field_id));
+        if !field_exists || !is_unique {
             return Err(damaged);
         }
         versions.insert((index.collection, index.id), index.version);
-        if !is_under_way(ChoreKind::BuildIndex, index.collection, index.id) {
+        if !has_job(ChoreKind::BuildIndex, index.collection, index.id) {
             let segments = segment::of_collection(rows, index.collection, SegmentId(0));
-            let built = segments
-                .filter(|segment| segment.state == SegmentState::Flushed && build::is_built(&index, segment));
-            wanted.extend(built.map(|segment| (index.collection, segment.id, index.id)));
+            let built = segments.filter(|segment| {
+                segment.state == SegmentState::Flushed && build::needs_build(&index, segment)
+            });
+            expected.extend(built.map(|segment| (index.collection, segment.id, index.id)));
         }
     }
-    // Looked up only while a chore is about to make it so: every result of a large state is met here.
+    // Segments are looked up only while a background job is running, because this visits every result in the
+    // state.
     let mut changing = BTreeSet::new();
-    let mut meet = |collection: CollectionId, segment: SegmentId, index: IndexId| {
-        let is_forgotten = || {
-            is_under_way(ChoreKind::ForgetIndex, collection, index)
-                || is_under_way(ChoreKind::ForgetIndex, collection, build::ALL)
+    let mut check_one = |collection: CollectionId, segment: SegmentId, index: IndexId| {
+        let is_being_dropped = || {
+            has_job(ChoreKind::ForgetIndex, collection, index)
+                || has_job(ChoreKind::ForgetIndex, collection, build::ALL)
         };
         let is_being_built = || {
             let segment = segment::get(rows, collection, segment);
-            is_under_way(ChoreKind::BuildIndex, collection, index)
+            has_job(ChoreKind::BuildIndex, collection, index)
                 && versions.contains_key(&(collection, index))
                 && segment.is_some_and(|segment| segment.state == SegmentState::Flushed)
         };
-        let place = (collection, segment, index);
-        let fits = wanted.remove(&place) || (changing.insert(place) && (is_forgotten() || is_being_built()));
-        fits.then_some(()).ok_or(Damage::Object {
+        let key = (collection, segment, index);
+        let is_valid =
+            expected.remove(&key) || (changing.insert(key) && (is_being_dropped() || is_being_built()));
+        is_valid.then_some(()).ok_or(Damage::Object {
             what: "an index of segment",
             id: segment.0,
         })
     };
     for (collection, row) in build::all(rows) {
         for result in row.results {
-            meet(collection, row.segment, result.index)?;
-            let is_told = is_under_way(ChoreKind::BuildIndex, collection, result.index)
+            check_one(collection, row.segment, result.index)?;
+            let is_version_valid = has_job(ChoreKind::BuildIndex, collection, result.index)
                 || versions
                     .get(&(collection, result.index))
                     .is_none_or(|version| *version == result.version);
-            if !is_told {
+            if !is_version_valid {
                 let what = "the version of an index of segment";
                 let id = row.segment.0;
                 return Err(Damage::Object { what, id });
@@ -102,10 +105,10 @@ pub(crate) fn check(rows: &impl Rows, collections: &[Collection]) -> Result<(), 
             },
         ) = (holding.retired, task)
         {
-            meet(collection, segment, index)?;
+            check_one(collection, segment, index)?;
         }
     }
-    match wanted.first() {
+    match expected.first() {
         Some((_, segment, _)) => Err(Damage::Object {
             what: "the missing index of segment",
             id: segment.0,

@@ -1,7 +1,8 @@
-//! Builds: a task for each segment and index, and what came of it.
+//! Index builds: one task for each segment and index, and its result.
 //!
-//! Promises: a segment is given a task when it comes, or by a chore when the index came after it; what goes takes its tasks and
-//! results with it. Left out on purpose: who builds. Tasks are works like all others.
+//! A segment gets its tasks when it is flushed. A background job creates them for an index that is added
+//! later. Dropping a segment or an index removes its tasks and results. Tasks are ordinary work items, which
+//! the planner assigns.
 
 use quorate_format::v1;
 use quorate_format::v1::index_result::Outcome as StoredOutcome;
@@ -9,7 +10,7 @@ use quorate_types::limits::{INDEX_FILE_BYTES_MAX, INDEX_FILES_MAX, INDEX_ROWS_MI
 
 use super::definition::{self, FieldIndex};
 use crate::domain::data::{Segment, SegmentState, segment};
-use crate::domain::follow::SegmentNews;
+use crate::domain::follow::SegmentEvent;
 use crate::domain::query::index_changed;
 use crate::object_id::{CollectionId, IndexId, SegmentId};
 use crate::stored::{stored_enum, stored_row, stored_struct};
@@ -19,41 +20,42 @@ use crate::work::{self, BuiltIndex, Chore, ChoreKind, Work, WorkKind, chore};
 
 const RESULTS: Table<(CollectionId, SegmentId), Results> = Table::new(TableTag::SegmentIndex);
 
-/// Stands for all indexes of a collection that is gone.
+/// Selects all indexes of a collection.
 pub(super) const ALL: IndexId = IndexId(0);
 
-/// The priority of segments that were there when an index was created or altered.
+/// The priority of segments that already existed when an index was created or altered.
 const BACKLOG: u32 = 0;
-/// The priority of segments that were just written: they are searched without an index until theirs is built, and they are few.
+/// The priority of newly written segments. They go first because they are few, and are searched without an
+/// index until then.
 const FRESH: u32 = 1;
 
-/// What came of the builds for one segment.
+/// The build results of one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Results {
     pub(super) segment: SegmentId,
-    /// By index, ascending.
+    /// In order of index id.
     pub(super) results: Vec<IndexResult>,
 }
 
-/// What came of one build.
+/// The result of building one index for one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexResult {
-    /// Of which index.
+    /// The index.
     pub index: IndexId,
-    /// The index's version, as whoever serves the segment was told last.
+    /// The version of the index that the segment's query nodes were last told to load.
     pub version: u32,
-    /// What.
+    /// Whether the build succeeded.
     pub outcome: IndexOutcome,
 }
 
-/// See [`IndexResult`].
+/// How an index build ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IndexOutcome {
-    /// It is built.
+    /// The index was built.
     Built(BuiltIndex),
-    /// It failed too often.
+    /// The build failed too often, and was abandoned.
     GivenUp {
-        /// What the worker said of the last failure.
+        /// The worker's message for the last failure.
         why: String,
     },
 }
@@ -74,12 +76,13 @@ stored_enum! {
     }
 }
 
-/// Whether there is anything to build: small segments are searched as fast without, as in Milvus.
-pub(super) fn is_built(index: &FieldIndex, segment: &Segment) -> bool {
-    index.index_type.is_built() && segment.rows >= INDEX_ROWS_MIN
+/// Whether the segment needs a build. As in Milvus, small segments do not, because they are searched as fast
+/// without an index.
+pub(super) fn needs_build(index: &FieldIndex, segment: &Segment) -> bool {
+    index.index_type.needs_build() && segment.rows >= INDEX_ROWS_MIN
 }
 
-/// Begins a chore on an index, or on [`ALL`].
+/// Starts a background job for an index, or for [`ALL`].
 pub(super) fn begin(txn: &mut Txn<'_>, kind: ChoreKind, collection: CollectionId, index: IndexId) {
     let part = index.0;
     chore::begin(
@@ -92,7 +95,7 @@ pub(super) fn begin(txn: &mut Txn<'_>, kind: ChoreKind, collection: CollectionId
     );
 }
 
-/// Nothing more is to be built of an index.
+/// Cancels the background job that creates the tasks of an index.
 pub(super) fn end(txn: &mut Txn<'_>, index: &FieldIndex) {
     let (kind, collection, part) = (ChoreKind::BuildIndex, index.collection, index.id.0);
     chore::end(
@@ -105,30 +108,31 @@ pub(super) fn end(txn: &mut Txn<'_>, index: &FieldIndex) {
     );
 }
 
-/// Segments came or went.
-pub(crate) fn follow(txn: &mut Txn<'_>, news: SegmentNews<'_>) {
-    let (gone, new): (&[Segment], &[Segment]) = match news {
-        SegmentNews::Flushed(segment) => (&[], std::slice::from_ref(segment)),
-        SegmentNews::Dropped(segment) => (std::slice::from_ref(segment), &[]),
-        SegmentNews::Compacted { inputs, outputs } => (inputs, outputs),
-        SegmentNews::Forgotten(_) => (&[], &[]),
+/// Removes the tasks and results of dropped segments, and creates tasks for new ones.
+pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
+    let (gone, new): (&[Segment], &[Segment]) = match event {
+        SegmentEvent::Flushed(segment) => (&[], std::slice::from_ref(segment)),
+        SegmentEvent::Dropped(segment) => (std::slice::from_ref(segment), &[]),
+        SegmentEvent::Compacted { inputs, outputs } => (inputs, outputs),
+        SegmentEvent::Purged(_) => (&[], &[]),
     };
     for segment in gone {
-        forget(txn, segment.collection, segment.id, ALL);
+        remove_builds(txn, segment.collection, segment.id, ALL);
     }
     let Some(first) = new.first() else {
         return;
     };
     for index in definition::of_collection(txn, first.collection) {
         for segment in new {
-            build(txn, &index, segment, FRESH);
+            schedule_build(txn, &index, segment, FRESH);
         }
     }
 }
 
-/// Has an index built for a segment, unless it is or will be. One that was given up is tried again.
-fn build(txn: &mut Txn<'_>, index: &FieldIndex, segment: &Segment, priority: u32) {
-    if !is_built(index, segment) {
+/// Creates a build task for a segment, unless the index is built or has a task. An abandoned build is
+/// retried.
+fn schedule_build(txn: &mut Txn<'_>, index: &FieldIndex, segment: &Segment, priority: u32) {
+    if !needs_build(index, segment) {
         return;
     }
     let (collection, segment_id) = (segment.collection, segment.id);
@@ -151,11 +155,11 @@ fn build(txn: &mut Txn<'_>, index: &FieldIndex, segment: &Segment, priority: u32
         index: index.id,
     };
     if work::holding(txn, task).is_none() {
-        work::want(txn, task, segment.rows, priority);
+        work::ensure(txn, task, segment.rows, priority);
     }
 }
 
-/// Has an index built for the first segment after `after`; the segment's id, or `None` when there are no more.
+/// Schedules the build for the first segment after `after`. Returns its id, or `None` at the end.
 pub(crate) fn build_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -165,25 +169,27 @@ pub(crate) fn build_next(
     let index = definition::get(txn, collection, index)?;
     let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
     if segment.state == SegmentState::Flushed {
-        build(txn, &index, &segment, BACKLOG);
+        schedule_build(txn, &index, &segment, BACKLOG);
     }
     Some(segment.id.0)
 }
 
-/// Whether a result is one that can be kept: a worker that names thousands of files has gone wrong.
-pub(crate) fn can_be_kept(built: &BuiltIndex) -> bool {
+/// Whether a result is within the limits on its file names. A worker that reports thousands of files is
+/// faulty.
+pub(crate) fn is_within_limits(built: &BuiltIndex) -> bool {
     let is_short = |file: &String| file.len() <= INDEX_FILE_BYTES_MAX;
     built.files.len() <= INDEX_FILES_MAX && built.files.iter().all(is_short)
 }
 
-/// Takes the result of a task. `None` when it is of no use: its index or its segment is gone.
+/// Records the result of a task. Returns `None` if its index or its segment has been dropped.
 pub(crate) fn built(txn: &mut Txn<'_>, task: Work, built: &BuiltIndex) -> Option<()> {
     let (collection, segment) = record(txn, task, IndexOutcome::Built(built.clone()))?;
     index_changed(txn, collection, segment);
     Some(())
 }
 
-/// A task failed too often. `None` when it is none that can be given up.
+/// Records that a task was abandoned after too many failures. Returns `None` if it is not a task of an
+/// existing index and segment.
 pub(crate) fn give_up(txn: &mut Txn<'_>, task: Work, why: &str) -> Option<()> {
     record(txn, task, IndexOutcome::GivenUp { why: why.to_owned() }).map(drop)
 }
@@ -211,19 +217,19 @@ fn record(txn: &mut Txn<'_>, task: Work, outcome: IndexOutcome) -> Option<(Colle
     Some((collection, segment))
 }
 
-/// Forgets what was built for a segment and stops what is being built: of one index, or of [`ALL`].
-fn forget(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) {
-    let is_meant = |id: IndexId| index == ALL || index == id;
+/// Removes a segment's results and retires its tasks, for one index or for [`ALL`].
+fn remove_builds(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, index: IndexId) {
+    let is_selected = |id: IndexId| index == ALL || index == id;
     let tasks: Vec<_> = work::of_scope(txn, WorkKind::IndexTask, collection, segment.0)
         .map(|(task, _)| task)
-        .filter(|task| is_meant(IndexId(task.parts().2)))
+        .filter(|task| is_selected(IndexId(task.parts().2)))
         .collect();
     for task in tasks {
         work::retire(txn, task);
     }
     let before = results(txn, collection, segment);
     let mut after = before.clone();
-    after.retain(|result| !is_meant(result.index));
+    after.retain(|result| !is_selected(result.index));
     if after.len() < before.len() {
         put(txn, collection, segment, after);
         if index != ALL {
@@ -232,9 +238,9 @@ fn forget(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, index
     }
 }
 
-/// Forgets what there is of an index, or of [`ALL`], for the first segment after `after` that has something; the segment's
-/// id, or `None` when there are no more.
-pub(crate) fn forget_next(
+/// Removes the tasks and results of an index, or of [`ALL`], from the first segment after `after` that has
+/// any. Returns its id, or `None` at the end.
+pub(crate) fn remove_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     index: IndexId,
@@ -256,11 +262,11 @@ pub(crate) fn forget_next(
     };
     let task = work::next_after(txn, last).map(|task| task.parts().1);
     let next = result.into_iter().chain(task).min()?;
-    forget(txn, collection, SegmentId(next), index);
+    remove_builds(txn, collection, SegmentId(next), index);
     Some(next)
 }
 
-/// What came of the builds for a segment, by index.
+/// The build results of a segment, in order of index id.
 pub(super) fn results(rows: &impl Rows, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
     RESULTS
         .get(rows, (collection, segment))
@@ -275,7 +281,7 @@ fn put(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId, results:
     }
 }
 
-/// All results, by collection and segment.
+/// All results, ordered by collection and segment.
 pub(super) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, Results)> + use<'_, R> {
     RESULTS.scan(rows, RESULTS.start(), None).map(|(key, results)| {
         let (collection, _) =
@@ -284,17 +290,17 @@ pub(super) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = (CollectionId, Resu
     })
 }
 
-/// Whether a row is of results.
+/// Decodes a row of the results table.
 pub(super) fn check(key: &[u8], value: &[u8]) -> Option<Results> {
     RESULTS.decode(key, value)
 }
 
-/// The place of a segment in listings, as a key.
-pub(super) fn place(collection: CollectionId, segment: SegmentId) -> Vec<u8> {
+/// The key of a segment's results, which is also its position in listings.
+pub(super) fn results_key(collection: CollectionId, segment: SegmentId) -> Vec<u8> {
     RESULTS.key((collection, segment))
 }
 
-/// The start of the places of a collection's segments.
-pub(super) fn places(collection: CollectionId) -> Vec<u8> {
+/// The key prefix of a collection's results.
+pub(super) fn results_prefix(collection: CollectionId) -> Vec<u8> {
     RESULTS.prefix(collection)
 }

@@ -14,35 +14,35 @@ pub use quorate_format::v1::{AlterIndex, DropIndex};
 /// A change to the indexes of a collection.
 #[derive(Debug, Clone, PartialEq)]
 pub enum IndexCommand {
-    /// Creates an index, and has it built for all segments.
+    /// Creates an index, and schedules its build for all segments.
     Create(CreateIndex),
-    /// Changes how an index is served, and tries again what had failed for good.
+    /// Changes how an index is served, and retries its abandoned builds.
     Alter(AlterIndex),
     /// Drops an index.
     Drop(DropIndex),
 }
 
-/// See [`IndexCommand::Create`].
+/// The arguments of [`IndexCommand::Create`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct CreateIndex {
     pub database: String,
-    /// Or an alias.
+    /// The name of the collection, or an alias.
     pub collection: String,
     pub field: String,
-    /// Empty: that of the index which the field has, or the field's name.
+    /// If empty, the name of the field's existing index, or else of the field.
     pub name: String,
     pub index_type: IndexType,
-    /// `None` leaves it to the field's type.
+    /// `None` selects the default for the field's type.
     pub metric_type: Option<MetricType>,
     pub params: Properties,
 }
 
-/// What an [`IndexCommand`] came to.
+/// The result of an [`IndexCommand`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum IndexReply {
-    /// Created, or there already and the same.
+    /// The index was created, or already existed with the same definition.
     Created {
         id: IndexId,
     },

@@ -1,8 +1,9 @@
-//! Indexes as their owners define them.
+//! Index definitions.
 //!
-//! Milvus (`internal/datacoord/index_meta.go`, `internal/proxy/task_index.go`): a field has one index; creating one that is there
-//! and the same answers with its id; one without a name is called after its field; dropping one that is not there is no
-//! error. Milvus alters and drops only while the collection is not loaded. Here whoever serves it loads its segments again.
+//! As in Milvus (`internal/datacoord/index_meta.go`, `internal/proxy/task_index.go`), a field has at most one
+//! index, and an unnamed index is named after its field. Creating an identical index again returns its id,
+//! and dropping a missing one is not an error. Milvus alters and drops an index only while the collection is
+//! not loaded. Here, the query nodes reload its segments.
 
 use quorate_format::v1;
 use quorate_types::LogTime;
@@ -23,23 +24,23 @@ const INDEXES: Table<(CollectionId, IndexId), FieldIndex> = Table::new(TableTag:
 /// An index of a collection's field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldIndex {
-    /// Whose.
+    /// The collection.
     pub collection: CollectionId,
-    /// Its id.
+    /// The index id.
     pub id: IndexId,
-    /// Unique in its collection.
+    /// The name, which is unique in the collection.
     pub name: String,
-    /// The field that it is of, by its id.
+    /// The id of the indexed field.
     pub field_id: u64,
-    /// The same by its name.
+    /// The name of the indexed field.
     pub field: String,
-    /// What it is.
+    /// The index type.
     pub index_type: IndexType,
-    /// What it measures with; `None` for a scalar's index.
+    /// The metric; `None` for an index on a scalar field.
     pub metric_type: Option<MetricType>,
-    /// How it is built and served.
+    /// The parameters for building and serving it.
     pub params: Properties,
-    /// Rises when it is altered; from 1 upwards.
+    /// Starts at 1, and rises when the parameters are altered.
     pub version: u32,
     /// Log time of its creation.
     pub created_at: LogTime,
@@ -53,11 +54,11 @@ stored_row! {
 }
 
 impl FieldIndex {
-    /// Whether it is what a command would create. What may change without a build does not count, so that a retry stays a
-    /// retry after the index was altered.
+    /// Whether the command would create this index. Alterable parameters are ignored, so that a retried
+    /// create still succeeds after the index was altered.
     fn is_same(&self, command: &CreateIndex, metric_type: Option<MetricType>) -> bool {
         (self.index_type, self.metric_type) == (command.index_type, metric_type)
-            && rules::lasting(&self.params).eq(rules::lasting(&command.params))
+            && rules::build_params(&self.params).eq(rules::build_params(&command.params))
     }
 }
 
@@ -135,7 +136,7 @@ pub(super) fn drop_index(txn: &mut Txn<'_>, command: &DropIndex) -> Result<Index
     })
 }
 
-/// A collection is dropped, and its indexes with it.
+/// Drops the indexes of a dropped collection.
 pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
     let indexes = of_collection(txn, collection);
     for index in &indexes {
@@ -147,13 +148,12 @@ pub(crate) fn collection_dropped(txn: &mut Txn<'_>, collection: CollectionId) {
     }
 }
 
-/// The indexes of a collection by id: one a field at most.
+/// The indexes of a collection in id order. There is at most one for each field.
 pub(crate) fn of_collection(rows: &impl Rows, collection: CollectionId) -> Vec<FieldIndex> {
     let indexes = INDEXES.scan(rows, INDEXES.prefix(collection), None);
     indexes.map(|(_, index)| index).collect()
 }
 
-/// An index by its ids.
 pub(crate) fn get(rows: &impl Rows, collection: CollectionId, id: IndexId) -> Option<FieldIndex> {
     INDEXES.get(rows, (collection, id))
 }
@@ -178,7 +178,7 @@ fn named(rows: &impl Rows, collection: &Collection, name: &str) -> Result<FieldI
         })
 }
 
-/// Indexes of a collection by id, which is the order of their creation.
+/// Lists the indexes of a collection in id order, which is the order of creation.
 pub(crate) fn list(
     rows: &impl Rows,
     database: &str,
@@ -189,12 +189,12 @@ pub(crate) fn list(
     page.read(INDEXES, rows, INDEXES.prefix(collection.id), |index| index)
 }
 
-/// All indexes, by collection.
+/// All indexes, ordered by collection.
 pub(super) fn all<R: Rows>(rows: &R) -> impl Iterator<Item = FieldIndex> + use<'_, R> {
     INDEXES.scan(rows, INDEXES.start(), None).map(|(_, index)| index)
 }
 
-/// A row as the index that it is.
+/// Decodes a row of the index table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<FieldIndex> {
     INDEXES.decode(key, value)
 }

@@ -1,13 +1,13 @@
-//! The index coordinator's duties: indexes of collections, and their builds for every segment.
+//! The index coordinator: the indexes of collections, and their builds for every segment.
 //!
-//! Promises: for every index and every flushed segment there is a result, or one task that somebody builds or will, or nothing
-//! to build; what was built is written down once, in the transaction that ends its task. A build that fails rests and is tried
-//! again, [`INDEX_FAILURES_MAX`](quorate_types::limits::INDEX_FAILURES_MAX) times; then it is given up and shown, until the index
-//! is altered. A segment that was just written is indexed before those that were there when an index was created: whoever
-//! indexes a large collection makes nobody else wait.
+//! For each index, every flushed segment has a result, has one task, or needs no build. A result is recorded
+//! once, in the transaction that ends its task. A failed build is retried with backoff. After
+//! [`INDEX_FAILURES_MAX`](quorate_types::limits::INDEX_FAILURES_MAX) failures it is abandoned and reported as
+//! failed, until the index is altered. Newly written segments are indexed before the backlog of a new index,
+//! so that a large collection does not delay others.
 //!
-//! Where things are: `rules` knows which index fits which field, `definition` keeps what owners define, `build` the tasks
-//! and results, `progress` answers readers.
+//! `rules` validates indexes against fields, `definition` stores them, `build` keeps the tasks and results,
+//! and `progress` serves reads.
 
 mod audit;
 mod build;
@@ -19,9 +19,9 @@ mod rules;
 use crate::refusal::Refusal;
 use crate::txn::Txn;
 
-pub(crate) use audit::{check as audit, meet};
+pub(crate) use audit::{check as audit, visit_row};
 pub use build::{IndexOutcome, IndexResult};
-pub(crate) use build::{build_next, built, can_be_kept, follow, forget_next, give_up};
+pub(crate) use build::{build_next, built, give_up, is_within_limits, on_segment_event, remove_next};
 pub use command::{AlterIndex, CreateIndex, DropIndex, IndexCommand, IndexReply};
 pub use definition::FieldIndex;
 pub(crate) use definition::{collection_dropped, describe, get, list};
@@ -29,7 +29,7 @@ pub use progress::{IndexProgress, IndexState, SegmentIndex};
 pub(crate) use progress::{results, segments, statistics};
 pub use rules::{IndexType, MetricType};
 
-/// Decides a command on indexes.
+/// Executes a command on indexes.
 pub(crate) fn decide(txn: &mut Txn<'_>, command: &IndexCommand) -> Result<IndexReply, Refusal> {
     match command {
         IndexCommand::Create(create) => definition::create(txn, create),

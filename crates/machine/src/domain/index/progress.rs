@@ -1,7 +1,7 @@
-//! How far the builds of indexes are.
+//! Reports the progress of index builds.
 //!
-//! Promises: what is told follows from the rows of now; it costs the segments of one collection at most. Rows count as indexed
-//! when there is nothing to build for them, as in Milvus.
+//! Progress is computed from the current rows, by scanning at most the segments of one collection. As in
+//! Milvus, rows that need no build count as indexed.
 
 use super::definition::{self, FieldIndex};
 use super::{IndexOutcome, IndexResult, build};
@@ -13,56 +13,56 @@ use crate::refusal::{Refusal, ShapeRule};
 use crate::table::{FixedKey, Rows};
 use crate::work::{self, BuiltIndex, Work};
 
-/// How far an index is, for a segment or as a whole, in Milvus's words.
+/// The build state of an index, for one segment or for all, with Milvus' names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IndexState {
-    /// Nobody builds it yet.
+    /// The build is not assigned yet.
     Unissued,
-    /// Somebody builds it.
+    /// The build is assigned to a worker.
     InProgress,
-    /// It is built, or there is nothing to build.
+    /// The index is built, or needs no build.
     Finished,
-    /// It was given up.
+    /// The build was abandoned.
     Failed,
-    /// It failed and is tried again.
+    /// The build failed, and will be retried.
     Retry,
 }
 
-/// An index as it stands for one flushed segment.
+/// The state of an index for one flushed segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentIndex {
-    /// Which segment.
+    /// The segment.
     pub segment: SegmentId,
-    /// How many rows it has.
+    /// The number of rows in the segment.
     pub rows: u64,
-    /// How far it is.
+    /// The build state.
     pub state: IndexState,
-    /// Why it failed last; empty when it did not.
+    /// The message of the last failure; empty if there was none.
     pub why: String,
-    /// What was built; no files when nothing was, or there is nothing to build.
+    /// The built index. It has no files if the build is unfinished or not needed.
     pub built: BuiltIndex,
 }
 
-/// An index as it stands for all flushed segments of its collection.
+/// The state of an index over all flushed segments of its collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexProgress {
-    /// Which index.
+    /// The index.
     pub index: FieldIndex,
-    /// Failed when it was given up for a segment, finished when nothing is left to do, otherwise in progress.
+    /// Failed if a build was abandoned, finished if no build remains, and otherwise in progress.
     pub state: IndexState,
-    /// Rows of all segments.
+    /// The number of rows in all segments.
     pub total_rows: u64,
-    /// Rows that are indexed.
+    /// The number of indexed rows.
     pub indexed_rows: u64,
-    /// Rows for which it was given up.
+    /// The number of rows in segments whose build was abandoned.
     pub failed_rows: u64,
-    /// How many segments there are.
+    /// The number of segments.
     pub segments: u64,
-    /// How many of them are indexed.
+    /// The number of indexed segments.
     pub indexed_segments: u64,
-    /// For how many it was given up.
+    /// The number of segments whose build was abandoned.
     pub failed_segments: u64,
-    /// Why it failed last for one of them, given up or not; empty when it did not.
+    /// The last failure message of one of the unfinished builds; empty if there is none.
     pub why: String,
 }
 
@@ -106,7 +106,7 @@ impl IndexProgress {
     }
 }
 
-/// An index as it stands for a flushed segment; `results` are those of the segment.
+/// The state of an index for a flushed segment, given that segment's `results`.
 fn of_segment(
     rows: &impl Rows,
     index: &FieldIndex,
@@ -118,7 +118,7 @@ fn of_segment(
         Some(IndexOutcome::Built(built)) => (IndexState::Finished, String::new(), built.clone()),
         Some(IndexOutcome::GivenUp { why }) => (IndexState::Failed, why.clone(), BuiltIndex::default()),
         None => {
-            let (state, why) = under_way(rows, index, segment);
+            let (state, why) = task_state(rows, index, segment);
             (state, why, BuiltIndex::default())
         }
     };
@@ -131,9 +131,9 @@ fn of_segment(
     }
 }
 
-/// What the task says of an index without a result.
-fn under_way(rows: &impl Rows, index: &FieldIndex, segment: &Segment) -> (IndexState, String) {
-    if !build::is_built(index, segment) {
+/// The state and failure message of a build that has no result yet.
+fn task_state(rows: &impl Rows, index: &FieldIndex, segment: &Segment) -> (IndexState, String) {
+    if !build::needs_build(index, segment) {
         return (IndexState::Finished, String::new());
     }
     let task = Work::IndexTask {
@@ -148,25 +148,28 @@ fn under_way(rows: &impl Rows, index: &FieldIndex, segment: &Segment) -> (IndexS
     }
 }
 
-/// The flushed segments of a collection, each with its results: both are read in their order, which takes a fraction of looking up
-/// the results of each.
+/// The flushed segments of a collection, each with its results. Merging two ordered scans is much faster than
+/// a lookup for each segment.
 fn flushed<R: Rows>(
     rows: &R,
     collection: CollectionId,
     after: SegmentId,
 ) -> impl Iterator<Item = (Segment, Vec<IndexResult>)> + use<'_, R> {
-    let results = rows.scan(build::places(collection), Some(&build::place(collection, after)));
+    let results = rows.scan(
+        build::results_prefix(collection),
+        Some(&build::results_key(collection, after)),
+    );
     let mut results = results
         .filter_map(|(key, value)| build::check(&key, value))
         .peekable();
     segment::flushed_heads(rows, collection, after).map(move |segment| {
-        while results.next_if(|of| of.segment < segment.id).is_some() {}
-        let of = results.next_if(|of| of.segment == segment.id);
-        (segment, of.map_or_else(Vec::new, |of| of.results))
+        while results.next_if(|row| row.segment < segment.id).is_some() {}
+        let row = results.next_if(|row| row.segment == segment.id);
+        (segment, row.map_or_else(Vec::new, |row| row.results))
     })
 }
 
-/// How far the indexes of a collection are: all of them, or the one of this name.
+/// The progress of the named index, or of all indexes of the collection if `name` is empty.
 pub(crate) fn statistics(
     rows: &impl Rows,
     database: &str,
@@ -189,7 +192,8 @@ pub(crate) fn statistics(
     Ok(all)
 }
 
-/// An index as it stands for the flushed segments of its collection, by id; only `wanted` ones when any are named.
+/// Lists the state of an index for each flushed segment, in id order. If `wanted` is not empty, lists only
+/// those segments.
 pub(crate) fn segments(
     rows: &impl Rows,
     (database, collection, name): (&str, &str, &str),
@@ -198,16 +202,16 @@ pub(crate) fn segments(
 ) -> Result<Page<SegmentIndex>, Refusal> {
     let index = definition::describe(rows, database, collection, name)?;
     let id = index.collection;
-    let after = match page.after(&build::places(id))? {
+    let after = match page.after(&build::results_prefix(id))? {
         None => SegmentId(0),
-        Some(place) => read_place(&place).ok_or_else(|| Refusal::shape("page.token", ShapeRule::Token))?,
+        Some(key) => segment_of_key(&key).ok_or_else(|| Refusal::shape("page.token", ShapeRule::Token))?,
     };
-    let show = |(segment, results): (Segment, Vec<IndexResult>)| {
-        let of = of_segment(rows, &index, &segment, &results);
-        (build::place(id, segment.id), of)
+    let to_item = |(segment, results): (Segment, Vec<IndexResult>)| {
+        let state = of_segment(rows, &index, &segment, &results);
+        (build::results_key(id, segment.id), state)
     };
     if wanted.is_empty() {
-        return page.collect(flushed(rows, id, after).map(show));
+        return page.collect(flushed(rows, id, after).map(to_item));
     }
     let mut wanted: Vec<_> = wanted.iter().filter(|segment| **segment > after).collect();
     wanted.sort_unstable();
@@ -220,15 +224,15 @@ pub(crate) fn segments(
         let results = build::results(rows, id, segment.id);
         (segment, results)
     });
-    page.collect(with_results.map(show))
+    page.collect(with_results.map(to_item))
 }
 
-fn read_place(place: &[u8]) -> Option<SegmentId> {
-    let ((_, segment), rest) = <(CollectionId, SegmentId)>::read(&place[1..])?;
+fn segment_of_key(key: &[u8]) -> Option<SegmentId> {
+    let ((_, segment), rest) = <(CollectionId, SegmentId)>::read(&key[1..])?;
     rest.is_empty().then_some(segment)
 }
 
-/// What came of the builds for a segment, by index.
+/// The build results of a segment, in order of index id.
 pub(crate) fn results(rows: &impl Rows, collection: CollectionId, segment: SegmentId) -> Vec<IndexResult> {
     build::results(rows, collection, segment)
 }

@@ -1,9 +1,9 @@
-//! Which index a field may have, and what may be said of it.
+//! Validates the type, metric and parameters of an index against its field.
 //!
-//! Milvus (`internal/util/indexparamcheck` of 2.5, `pkg/util/indexparams`): an index type is for some types of fields, measures
-//! with some metrics and takes some parameters within bounds. All of it stands in one table here. Parameters that an index
-//! type does not have are refused; Milvus ignores most of them. Left out on purpose: indexes for graphics cards, and what
-//! AUTOINDEX stands for: the index nodes choose.
+//! As in Milvus (`internal/util/indexparamcheck` of 2.5, `pkg/util/indexparams`), each index type supports
+//! certain field types, metrics and bounded parameters. One table here lists them all. Unknown parameters are
+//! rejected, whereas Milvus ignores most of them. GPU indexes are not supported, and the index nodes choose
+//! what AUTOINDEX means.
 
 use quorate_types::limits::{PROPERTIES_MAX, PROPERTY_VALUE_BYTES_MAX};
 
@@ -12,7 +12,7 @@ use crate::domain::root::{DataType, Field, Properties, properties};
 use crate::refusal::{IndexRule, ParameterRule, Refusal, ShapeRule, shown};
 
 codes! {
-    /// How a field is indexed. The words are Milvus's names, which the API speaks.
+    /// The type of an index. The API uses these names, which are Milvus'.
     IndexType {
         AutoIndex = 1 => "AUTOINDEX",
         Flat = 2 => "FLAT",
@@ -34,7 +34,7 @@ codes! {
 }
 
 codes! {
-    /// How far two vectors are from one another. The words are Milvus's names, which the API speaks.
+    /// The distance metric for vectors. The API uses these names, which are Milvus'.
     MetricType {
         L2 = 1 => "L2",
         Ip = 2 => "IP",
@@ -48,45 +48,46 @@ codes! {
 }
 
 impl IndexType {
-    /// Whether there is something to build: the flat ones are the vectors themselves.
-    pub(super) fn is_built(self) -> bool {
+    /// Whether the type needs a build. A flat index is just the vectors.
+    pub(super) fn needs_build(self) -> bool {
         !matches!(self, Self::Flat | Self::BinFlat)
     }
 }
 
-/// What a parameter may be.
+/// The values that a parameter may have.
 #[derive(Debug, Clone, Copy)]
 enum Allowed {
-    /// A whole number from the first to the second.
-    Whole(u64, u64),
-    /// A number from 0 to this.
+    /// An integer in this inclusive range.
+    Integer(u64, u64),
+    /// A number from 0 to this maximum.
     Number(f64),
     Boolean,
     Text,
-    /// One of these words; otherwise the rule is broken.
-    Word(&'static [&'static str], IndexRule),
+    /// One of these strings. Any other is rejected with this rule.
+    OneOf(&'static [&'static str], IndexRule),
 }
 
 type Params = &'static [(&'static str, Allowed)];
 
-/// An index type for some fields.
+/// The rules of an index type for some field types.
 struct Kind {
     index_type: IndexType,
     fits: fn(&Field) -> bool,
-    /// The first is taken when none is named; none: it measures nothing.
+    /// The first is the default. Empty for scalar indexes.
     metrics: &'static [MetricType],
     params: Params,
-    /// Those of `params` that have no default.
-    needs: &'static [&'static str],
+    /// The required parameters.
+    required: &'static [&'static str],
 }
 
-/// What changes how an index is served and not what it is, so that it may change without a build. Every index takes it.
+/// The parameters that affect only how an index is served, and so can change without a rebuild. Every index
+/// accepts them.
 const SERVING: Params = &[
     ("mmap.enabled", Allowed::Boolean),
     ("indexoffsetcache.enabled", Allowed::Boolean),
 ];
 
-const NLIST: (&str, Allowed) = ("nlist", Allowed::Whole(1, 65_536));
+const NLIST: (&str, Allowed) = ("nlist", Allowed::Integer(1, 65_536));
 const INT_MAX: u64 = i32::MAX as u64;
 const JSON_TYPES: &[&str] = &["BOOL", "DOUBLE", "VARCHAR"];
 const SPARSE_ALGORITHMS: &[&str] = &["DAAT_MAXSCORE", "DAAT_WAND", "TAAT_NAIVE"];
@@ -107,7 +108,7 @@ const SPARSE_PARAMS: Params = &[
     ("bm25_b", Allowed::Number(1.0)),
     (
         "inverted_index_algo",
-        Allowed::Word(SPARSE_ALGORITHMS, IndexRule::SparseAlgorithm),
+        Allowed::OneOf(SPARSE_ALGORITHMS, IndexRule::SparseAlgorithm),
     ),
 ];
 
@@ -122,7 +123,7 @@ const fn kind(
         fits,
         metrics,
         params,
-        needs: &[],
+        required: &[],
     }
 }
 
@@ -135,15 +136,15 @@ const KINDS: &[Kind] = &[
     kind(IndexType::IvfFlat, is_dense, DENSE, &[NLIST]),
     kind(IndexType::IvfSq8, is_dense, DENSE, &[NLIST]),
     Kind {
-        needs: &["m"],
+        required: &["m"],
         ..kind(
             IndexType::IvfPq,
             is_dense,
             DENSE,
             &[
                 NLIST,
-                ("m", Allowed::Whole(1, 65_536)),
-                ("nbits", Allowed::Whole(1, 16)),
+                ("m", Allowed::Integer(1, 65_536)),
+                ("nbits", Allowed::Integer(1, 16)),
             ],
         )
     },
@@ -152,8 +153,8 @@ const KINDS: &[Kind] = &[
         is_dense_or_int8,
         DENSE,
         &[
-            ("M", Allowed::Whole(2, 2_048)),
-            ("efConstruction", Allowed::Whole(1, INT_MAX)),
+            ("M", Allowed::Integer(2, 2_048)),
+            ("efConstruction", Allowed::Integer(1, INT_MAX)),
         ],
     ),
     kind(
@@ -161,8 +162,8 @@ const KINDS: &[Kind] = &[
         is_dense,
         DENSE,
         &[
-            ("max_degree", Allowed::Whole(1, 512)),
-            ("search_list_size", Allowed::Whole(1, INT_MAX)),
+            ("max_degree", Allowed::Integer(1, 512)),
+            ("search_list_size", Allowed::Integer(1, INT_MAX)),
         ],
     ),
     kind(
@@ -177,14 +178,14 @@ const KINDS: &[Kind] = &[
     kind(IndexType::SparseWand, is_sparse, SPARSE, SPARSE_PARAMS),
     kind(IndexType::Inverted, is_plain, &[], &[]),
     Kind {
-        needs: &["json_path", "json_cast_type"],
+        required: &["json_path", "json_cast_type"],
         ..kind(
             IndexType::Inverted,
             is_json,
             &[],
             &[
                 ("json_path", Allowed::Text),
-                ("json_cast_type", Allowed::Word(JSON_TYPES, IndexRule::JsonType)),
+                ("json_cast_type", Allowed::OneOf(JSON_TYPES, IndexRule::JsonType)),
             ],
         )
     },
@@ -227,21 +228,21 @@ fn is_plain(field: &Field) -> bool {
     field.data_type.is_element() || field.data_type == DataType::Array
 }
 
-/// Something whose values can be few, so that each can have a bitmap; the primary key's are not.
+/// Whether the field can have few distinct values, as a bitmap index needs. A primary key cannot.
 fn has_few_values(field: &Field) -> bool {
-    let held = field.element_type.unwrap_or(field.data_type);
-    let is_fraction = matches!(held, DataType::Float | DataType::Double);
-    is_plain(field) && !is_fraction && !field.primary_key
+    let value_type = field.element_type.unwrap_or(field.data_type);
+    let is_float = matches!(value_type, DataType::Float | DataType::Double);
+    is_plain(field) && !is_float && !field.primary_key
 }
 
-fn broken(name: &str, rule: IndexRule) -> Refusal {
+fn invalid(name: &str, rule: IndexRule) -> Refusal {
     Refusal::InvalidIndex {
         name: shown(name),
         rule,
     }
 }
 
-/// Refuses what is no index of a field; the metric that it measures with.
+/// Validates an index for a field, and returns its metric.
 pub(super) fn check(
     field: &Field,
     index_type: IndexType,
@@ -251,38 +252,38 @@ pub(super) fn check(
     let kind = KINDS
         .iter()
         .find(|kind| kind.index_type == index_type && (kind.fits)(field))
-        .ok_or_else(|| broken(&field.name, IndexRule::FieldType))?;
+        .ok_or_else(|| invalid(&field.name, IndexRule::FieldType))?;
     if metric.is_some_and(|metric| !kind.metrics.contains(&metric)) {
-        return Err(broken(&field.name, IndexRule::Metric));
+        return Err(invalid(&field.name, IndexRule::Metric));
     }
     if index_type == IndexType::Scann && !field.dimension.is_multiple_of(2) {
-        return Err(broken(&field.name, IndexRule::OddDimension));
+        return Err(invalid(&field.name, IndexRule::OddDimension));
     }
     check_each("params", params, |key| {
         let known = kind.params.iter().chain(SERVING);
         find(known, key).ok_or(IndexRule::UnknownParameter)
     })?;
-    if let Some(missing) = kind.needs.iter().find(|key| !params.contains_key(**key)) {
-        return Err(broken(missing, IndexRule::MissingParameter));
+    if let Some(missing) = kind.required.iter().find(|key| !params.contains_key(**key)) {
+        return Err(invalid(missing, IndexRule::MissingParameter));
     }
     let parts = params.get("m").and_then(|parts| parts.parse::<u32>().ok());
     if parts.is_some_and(|parts| !field.dimension.is_multiple_of(parts)) {
-        return Err(broken("m", IndexRule::Divisor));
+        return Err(invalid("m", IndexRule::Divisor));
     }
     Ok(metric.or(kind.metrics.first().copied()))
 }
 
-/// Refuses what cannot change without a build.
+/// Rejects a change to any parameter that needs a rebuild.
 pub(super) fn check_change(set: &Properties, remove: &[String]) -> Result<(), Refusal> {
     let serving = |key: &str| find(SERVING.iter(), key).ok_or(IndexRule::Fixed);
     for key in remove {
-        serving(key).map_err(|rule| broken(key, rule))?;
+        serving(key).map_err(|rule| invalid(key, rule))?;
     }
     check_each("set", set, serving)
 }
 
-/// The parameters without those that may change: what makes two indexes the same.
-pub(super) fn lasting(params: &Properties) -> impl Iterator<Item = (&String, &String)> {
+/// The parameters that cannot be altered, which decide whether two indexes are the same.
+pub(super) fn build_params(params: &Properties) -> impl Iterator<Item = (&String, &String)> {
     params
         .iter()
         .filter(|(key, _)| find(SERVING.iter(), key).is_none())
@@ -304,7 +305,7 @@ fn check_each(
         return Err(Refusal::parameter(parameter, ParameterRule::TooMany { max }));
     }
     for (key, value) in params {
-        let allowed = allowed(key).map_err(|rule| broken(key, rule))?;
+        let allowed = allowed(key).map_err(|rule| invalid(key, rule))?;
         check_value(&format!("{parameter}.{key}"), value, allowed)?;
     }
     Ok(())
@@ -317,7 +318,7 @@ fn check_value(parameter: &str, value: &str, allowed: Allowed) -> Result<(), Ref
     }
     let range = |min, max| Refusal::parameter(parameter, ParameterRule::Range { min, max });
     match allowed {
-        Allowed::Whole(min, max) => {
+        Allowed::Integer(min, max) => {
             let number = value.parse::<u64>().ok();
             let fits = number.is_some_and(|number| (min..=max).contains(&number));
             fits.then_some(()).ok_or_else(|| range(min, max))
@@ -333,8 +334,8 @@ fn check_value(parameter: &str, value: &str, allowed: Allowed) -> Result<(), Ref
                 .ok_or_else(|| Refusal::shape(parameter, ShapeRule::Boolean))
         }
         Allowed::Text if value.is_empty() => Err(Refusal::shape(parameter, ShapeRule::Empty)),
-        Allowed::Word(words, rule) if !words.contains(&value) => Err(broken(parameter, rule)),
-        Allowed::Text | Allowed::Word(..) => Ok(()),
+        Allowed::OneOf(words, rule) if !words.contains(&value) => Err(invalid(parameter, rule)),
+        Allowed::Text | Allowed::OneOf(..) => Ok(()),
     }
 }
 
@@ -359,13 +360,13 @@ mod tests {
             Scann, SparseInverted, SparseWand, StlSort, Trie,
         };
         const OF: &str = "the index is not valid, \"f\": this index type does not support this field";
-        let measured = |metric: &str| format!("Some({metric})");
+        let with_metric = |metric: &str| format!("Some({metric})");
         let named = |name: &str, why: &str| format!("the index is not valid, {name:?}: {why}");
         type Given<'a> = &'a [(&'a str, &'a str)];
         let cases: Vec<(DataType, IndexType, Given<'_>, String)> = vec![
-            (FloatVector, AutoIndex, &[], measured("Cosine")),
-            (FloatVector, Flat, &[], measured("Cosine")),
-            (FloatVector, IvfFlat, &[("nlist", "65536")], measured("Cosine")),
+            (FloatVector, AutoIndex, &[], with_metric("Cosine")),
+            (FloatVector, Flat, &[], with_metric("Cosine")),
+            (FloatVector, IvfFlat, &[("nlist", "65536")], with_metric("Cosine")),
             (
                 FloatVector,
                 IvfSq8,
@@ -382,7 +383,7 @@ mod tests {
                 FloatVector,
                 IvfPq,
                 &[("m", "4"), ("nbits", "8")],
-                measured("Cosine"),
+                with_metric("Cosine"),
             ),
             (
                 FloatVector,
@@ -400,7 +401,7 @@ mod tests {
                 FloatVector,
                 Hnsw,
                 &[("M", "16"), ("efConstruction", "200"), ("mmap.enabled", "true")],
-                measured("Cosine"),
+                with_metric("Cosine"),
             ),
             (
                 FloatVector,
@@ -414,7 +415,12 @@ mod tests {
                 &[("m", "16")],
                 named("m", "an index of this type has no such parameter"),
             ),
-            (FloatVector, DiskAnn, &[("max_degree", "56")], measured("Cosine")),
+            (
+                FloatVector,
+                DiskAnn,
+                &[("max_degree", "56")],
+                with_metric("Cosine"),
+            ),
             (
                 FloatVector,
                 Scann,
@@ -422,17 +428,22 @@ mod tests {
                 "the parameter params.with_raw_data is neither true nor false".into(),
             ),
             (FloatVector, Inverted, &[], OF.into()),
-            (Int8Vector, Hnsw, &[], measured("Cosine")),
+            (Int8Vector, Hnsw, &[], with_metric("Cosine")),
             (Int8Vector, IvfFlat, &[], OF.into()),
-            (BinaryVector, BinFlat, &[], measured("Hamming")),
-            (BinaryVector, BinIvfFlat, &[("nlist", "1")], measured("Hamming")),
+            (BinaryVector, BinFlat, &[], with_metric("Hamming")),
+            (
+                BinaryVector,
+                BinIvfFlat,
+                &[("nlist", "1")],
+                with_metric("Hamming"),
+            ),
             (BinaryVector, Hnsw, &[], OF.into()),
-            (SparseFloatVector, SparseWand, &[], measured("Ip")),
+            (SparseFloatVector, SparseWand, &[], with_metric("Ip")),
             (
                 SparseFloatVector,
                 SparseInverted,
                 &[("drop_ratio_build", "0.2"), ("inverted_index_algo", "DAAT_WAND")],
-                measured("Ip"),
+                with_metric("Ip"),
             ),
             (
                 SparseFloatVector,
@@ -484,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_depends_on_more_than_the_type() {
+    fn validity_also_depends_on_the_metric_and_the_field() {
         let none = Properties::new();
         let check = |field: &Field, index_type, metric| check(field, index_type, metric, &none);
         let vector = field(DataType::FloatVector);
@@ -509,13 +520,13 @@ mod tests {
             (&numbers, IndexType::Bitmap, None, IndexRule::FieldType),
         ];
         for (field, index_type, metric, rule) in cases {
-            let want = Err(broken("f", rule));
+            let want = Err(invalid("f", rule));
             assert_eq!(check(field, index_type, metric), want, "{index_type}");
         }
     }
 
     #[test]
-    fn values_have_a_length() {
+    fn long_parameter_values_are_rejected() {
         let zeros = "0".repeat(PROPERTY_VALUE_BYTES_MAX) + "1";
         let refusal = check_value("params.nlist", &zeros, NLIST.1).expect_err("too long");
         assert_eq!(

@@ -1,9 +1,12 @@
-//! Users and roles of etcd's: changed, and asked.
+//! Applies changes to etcd's users and roles, and checks the permissions of commands.
 //!
-//! Promises: as etcd: authentication is enabled only when there is a user root that has the role root, and while it is, neither of
-//! them goes, nor root's role from root; what changes users or roles raises the auth revision by one, except enabling; no change is
-//! a revision of the keyspace. Every command on etcd's keys is asked for its permission here, in the order of the log: what was
-//! allowed when it was proposed may not be any more. Left out on purpose: how a user proves to be one.
+//! The rules are etcd's. Authentication can be enabled only if the user `root` exists and has the role
+//! `root`. While it is enabled, neither can be deleted, and that role cannot be revoked from that user. Each
+//! change increments the auth revision, except for enabling authentication and setting the secret. No change
+//! affects the revision of the keys.
+//!
+//! Permissions are checked when a command is applied, in log order, because they may have changed since it
+//! was proposed. The API layer checks passwords and tokens.
 
 use quorate_types::limits::{
     KV_AUTH_NAME_BYTES_MAX, KV_PERMISSION_BYTES_PER_ROLE_MAX, KV_PERMISSIONS_PER_ROLE_MAX, KV_ROLES_MAX,
@@ -15,30 +18,33 @@ use crate::refusal::{KvAuthRule as No, Refusal};
 use crate::reply::Reply;
 use crate::txn::Txn;
 use crate::user::{
-    AuthWrite, KV_ROOT, KvAuth, KvCaller, KvPassword, KvPermission, KvSecret, KvUser, is_secret,
+    AuthWrite, KV_ROOT, KvAuth, KvCaller, KvPassword, KvPermission, KvSecret, KvUser, is_valid_secret,
 };
 
-/// Whether whoever proposed a command may; the cluster's own business always may.
-pub(crate) fn admit(txn: &Txn<'_>, by: Option<&KvCaller>, command: &Command) -> Result<(), Refusal> {
+/// Checks the proposing user's permission. Internal commands need none.
+pub(crate) fn check_permission(
+    txn: &Txn<'_>,
+    caller: Option<&KvCaller>,
+    command: &Command,
+) -> Result<(), Refusal> {
     match command.need() {
-        Some(need) => Ok(txn.user_now().permits(by, &need)?),
+        Some(need) => Ok(txn.kv().permits(caller, &need)?),
         None => Ok(()),
     }
 }
 
-/// Changes users or roles.
 pub(crate) fn change(txn: &mut Txn<'_>, change: &KvAuthChange) -> Result<Reply, Refusal> {
-    let writes = decide(txn.user_now().auth(), change)?;
-    let user = txn.user();
+    let writes = decide(txn.kv().auth(), change)?;
+    let store = txn.kv_mut();
     if !writes.is_empty() {
-        user.write_auth(writes);
+        store.write_auth(writes);
     }
     Ok(Reply::KvAuthChanged {
-        revision: user.revision(),
+        revision: store.revision(),
     })
 }
 
-/// The writes that a change comes to; none when it is as wanted already.
+/// Returns the writes that a change needs, or none if it is already in effect.
 fn decide(auth: &KvAuth, change: &KvAuthChange) -> Result<Vec<AuthWrite>, No> {
     match change {
         KvAuthChange::Enable { secret } => enable(auth, secret),
@@ -64,8 +70,8 @@ fn decide(auth: &KvAuth, change: &KvAuthChange) -> Result<Vec<AuthWrite>, No> {
     }
 }
 
-/// Writes that raise the auth revision.
-fn raised(auth: &KvAuth, writes: impl IntoIterator<Item = AuthWrite>) -> Vec<AuthWrite> {
+/// Prepends a write that increments the auth revision.
+fn with_next_revision(auth: &KvAuth, writes: impl IntoIterator<Item = AuthWrite>) -> Vec<AuthWrite> {
     let mut head = auth.head().clone();
     head.revision += 1;
     std::iter::once(AuthWrite::Head(head)).chain(writes).collect()
@@ -79,16 +85,16 @@ fn role<'a>(auth: &'a KvAuth, name: &str) -> Result<&'a [KvPermission], No> {
     auth.role(name).ok_or(No::RoleNotFound)
 }
 
-/// Whether there is room for another one of this name.
-fn room(name: &str, len: usize, max: usize) -> Result<(), No> {
+/// Checks the limits on the number of users or roles, and on the length of the new name.
+fn check_limits(name: &str, len: usize, max: usize) -> Result<(), No> {
     match len < max && name.len() <= KV_AUTH_NAME_BYTES_MAX {
         true => Ok(()),
         false => Err(No::Limit),
     }
 }
 
-/// What is done to root while authentication is enabled would lock everybody out.
-fn spare_root(auth: &KvAuth, names: &[&str]) -> Result<(), No> {
+/// Rejects a change to root while authentication is enabled, because it would lock out the administrator.
+fn protect_root(auth: &KvAuth, names: &[&str]) -> Result<(), No> {
     match auth.is_on() && names.iter().all(|name| *name == KV_ROOT) {
         true => Err(No::InvalidManagement),
         false => Ok(()),
@@ -103,8 +109,8 @@ fn enable(auth: &KvAuth, secret: &KvSecret) -> Result<Vec<AuthWrite>, No> {
     if !root.has_role(KV_ROOT) {
         return Err(No::RootRoleNotGranted);
     }
-    // Nobody proposes another.
-    if !is_secret(secret) {
+    // Replicas propose only valid secrets.
+    if !is_valid_secret(secret) {
         return Err(No::InvalidManagement);
     }
     let mut head = auth.head().clone();
@@ -118,7 +124,7 @@ fn init_secret(auth: &KvAuth, secret: &KvSecret) -> Result<Vec<AuthWrite>, No> {
     if auth.secret().is_some() {
         return Ok(Vec::new());
     }
-    if !is_secret(secret) {
+    if !is_valid_secret(secret) {
         return Err(No::InvalidManagement);
     }
     let mut head = auth.head().clone();
@@ -148,55 +154,70 @@ fn add_user(
     if auth.user(name).is_some() {
         return Err(No::UserExists);
     }
-    room(name, auth.users_len(), KV_USERS_MAX)?;
+    check_limits(name, auth.users_len(), KV_USERS_MAX)?;
     let added = KvUser {
         no_password,
         password: password.cloned().filter(|_| !no_password),
         roles: Vec::new(),
         since: auth.revision() + 1,
     };
-    Ok(raised(auth, [AuthWrite::User(name.to_owned(), Some(added))]))
+    Ok(with_next_revision(
+        auth,
+        [AuthWrite::User(name.to_owned(), Some(added))],
+    ))
 }
 
 fn delete_user(auth: &KvAuth, name: &str) -> Result<Vec<AuthWrite>, No> {
-    spare_root(auth, &[name])?;
+    protect_root(auth, &[name])?;
     user(auth, name)?;
-    Ok(raised(auth, [AuthWrite::User(name.to_owned(), None)]))
+    Ok(with_next_revision(auth, [AuthWrite::User(name.to_owned(), None)]))
 }
 
 fn change_password(auth: &KvAuth, name: &str, password: Option<&KvPassword>) -> Result<Vec<AuthWrite>, No> {
     let mut changed = user(auth, name)?.clone();
     changed.password = password.cloned().filter(|_| !changed.no_password);
     changed.since = auth.revision() + 1;
-    Ok(raised(auth, [AuthWrite::User(name.to_owned(), Some(changed))]))
+    Ok(with_next_revision(
+        auth,
+        [AuthWrite::User(name.to_owned(), Some(changed))],
+    ))
 }
 
 fn grant_role(auth: &KvAuth, name: &str, granted: &str) -> Result<Vec<AuthWrite>, No> {
     let mut changed = user(auth, name)?.clone();
-    // Root's role needs no row: it may do everything.
+    // The root role needs no row, because it has every permission.
     if granted != KV_ROOT {
         role(auth, granted)?;
     }
-    let Err(place) = changed.roles.binary_search_by(|has| has[..].cmp(granted)) else {
+    let Err(index) = changed
+        .roles
+        .binary_search_by(|existing| existing[..].cmp(granted))
+    else {
         return Ok(Vec::new());
     };
     if changed.roles.len() >= KV_ROLES_PER_USER_MAX {
         return Err(No::Limit);
     }
-    changed.roles.insert(place, granted.to_owned());
-    Ok(raised(auth, [AuthWrite::User(name.to_owned(), Some(changed))]))
+    changed.roles.insert(index, granted.to_owned());
+    Ok(with_next_revision(
+        auth,
+        [AuthWrite::User(name.to_owned(), Some(changed))],
+    ))
 }
 
 fn revoke_role(auth: &KvAuth, name: &str, revoked: &str) -> Result<Vec<AuthWrite>, No> {
-    spare_root(auth, &[name, revoked])?;
+    protect_root(auth, &[name, revoked])?;
     let changed = without_role(user(auth, name)?, revoked).ok_or(No::RoleNotGranted)?;
-    Ok(raised(auth, [AuthWrite::User(name.to_owned(), Some(changed))]))
+    Ok(with_next_revision(
+        auth,
+        [AuthWrite::User(name.to_owned(), Some(changed))],
+    ))
 }
 
-/// A user that had the role; `None` when it did not.
+/// Returns a copy of `user` without `role`, or `None` if the user does not have it.
 fn without_role(user: &KvUser, role: &str) -> Option<KvUser> {
     let mut changed = user.clone();
-    changed.roles.retain(|has| has != role);
+    changed.roles.retain(|existing| existing != role);
     (changed.roles.len() < user.roles.len()).then_some(changed)
 }
 
@@ -207,19 +228,25 @@ fn add_role(auth: &KvAuth, name: &str) -> Result<Vec<AuthWrite>, No> {
     if auth.role(name).is_some() {
         return Err(No::RoleExists);
     }
-    room(name, auth.roles_len(), KV_ROLES_MAX)?;
-    Ok(raised(auth, [AuthWrite::Role(name.to_owned(), Some(Vec::new()))]))
+    check_limits(name, auth.roles_len(), KV_ROLES_MAX)?;
+    Ok(with_next_revision(
+        auth,
+        [AuthWrite::Role(name.to_owned(), Some(Vec::new()))],
+    ))
 }
 
 fn delete_role(auth: &KvAuth, name: &str) -> Result<Vec<AuthWrite>, No> {
-    spare_root(auth, &[name])?;
+    protect_root(auth, &[name])?;
     role(auth, name)?;
-    let losers = auth.users().filter_map(|(user, has)| {
-        let changed = without_role(has, name)?;
+    let user_writes = auth.users().filter_map(|(user, existing)| {
+        let changed = without_role(existing, name)?;
         Some(AuthWrite::User(user.to_owned(), Some(changed)))
     });
-    let gone = AuthWrite::Role(name.to_owned(), None);
-    Ok(raised(auth, std::iter::once(gone).chain(losers)))
+    let deletion = AuthWrite::Role(name.to_owned(), None);
+    Ok(with_next_revision(
+        auth,
+        std::iter::once(deletion).chain(user_writes),
+    ))
 }
 
 fn grant_permission(
@@ -228,47 +255,47 @@ fn grant_permission(
     permission: Option<&KvPermission>,
 ) -> Result<Vec<AuthWrite>, No> {
     let granted = permission.ok_or(No::PermissionNotGiven)?;
-    if !is_range(granted) {
+    if !is_valid_range(granted) {
         return Err(No::InvalidManagement);
     }
     let mut permissions = role(auth, name)?.to_vec();
-    let there = permissions
+    let existing = permissions
         .iter_mut()
-        .find(|one| one.is_on(&granted.key, &granted.range_end));
-    match there {
-        Some(there) => there.access = granted.access,
+        .find(|entry| entry.is_for_range(&granted.key, &granted.range_end));
+    match existing {
+        Some(existing) => existing.access = granted.access,
         None => {
-            let bytes = |one: &KvPermission| one.key.len() + one.range_end.len();
-            let all: usize = permissions.iter().map(bytes).sum();
-            let is_too_much = all + bytes(granted) > KV_PERMISSION_BYTES_PER_ROLE_MAX;
-            if permissions.len() >= KV_PERMISSIONS_PER_ROLE_MAX || is_too_much {
+            let bytes = |entry: &KvPermission| entry.key.len() + entry.range_end.len();
+            let total_bytes: usize = permissions.iter().map(bytes).sum();
+            let is_too_large = total_bytes + bytes(granted) > KV_PERMISSION_BYTES_PER_ROLE_MAX;
+            if permissions.len() >= KV_PERMISSIONS_PER_ROLE_MAX || is_too_large {
                 return Err(No::Limit);
             }
-            let place = permissions.partition_point(|one| one.key <= granted.key);
-            permissions.insert(place, granted.clone());
+            let index = permissions.partition_point(|entry| entry.key <= granted.key);
+            permissions.insert(index, granted.clone());
         }
     }
-    Ok(raised(
+    Ok(with_next_revision(
         auth,
         [AuthWrite::Role(name.to_owned(), Some(permissions))],
     ))
 }
 
-/// Whether a permission is on some key.
-fn is_range(permission: &KvPermission) -> bool {
+/// Whether the permission covers at least one key.
+fn is_valid_range(permission: &KvPermission) -> bool {
     let KvPermission { key, range_end, .. } = permission;
-    let ends = matches!(&range_end[..], [] | [0]) || key < range_end;
-    !key.is_empty() && ends
+    let has_valid_end = matches!(&range_end[..], [] | [0]) || key < range_end;
+    !key.is_empty() && has_valid_end
 }
 
 fn revoke_permission(auth: &KvAuth, name: &str, key: &[u8], range_end: &[u8]) -> Result<Vec<AuthWrite>, No> {
-    let has = role(auth, name)?;
-    let mut permissions = has.to_vec();
-    permissions.retain(|one| !one.is_on(key, range_end));
-    if permissions.len() == has.len() {
+    let existing = role(auth, name)?;
+    let mut permissions = existing.to_vec();
+    permissions.retain(|entry| !entry.is_for_range(key, range_end));
+    if permissions.len() == existing.len() {
         return Err(No::PermissionNotGranted);
     }
-    Ok(raised(
+    Ok(with_next_revision(
         auth,
         [AuthWrite::Role(name.to_owned(), Some(permissions))],
     ))

@@ -1,4 +1,4 @@
-//! Changes and what they come to, one after the other.
+//! Tests of changes to users and roles, and of permission checks when commands are applied.
 
 use bytes::Bytes;
 use quorate_types::Revision;
@@ -13,21 +13,21 @@ fn named(name: &str) -> String {
     name.to_owned()
 }
 
-fn password(of: &str) -> Option<KvPassword> {
+fn password(text: &str) -> Option<KvPassword> {
     Some(KvPassword {
         kind: KvPasswordKind::Pbkdf2HmacSha512,
         rounds: 1,
         salt: Bytes::new(),
-        hash: Bytes::copy_from_slice(of.as_bytes()),
+        hash: Bytes::copy_from_slice(text.as_bytes()),
     })
 }
 
-fn enabling(secret: u8) -> KvAuthChange {
+fn enable_auth(secret: u8) -> KvAuthChange {
     let secret = KvSecret(Bytes::from(vec![secret; 32]));
     KvAuthChange::Enable { secret }
 }
 
-fn adding(name: &str) -> KvAuthChange {
+fn new_user(name: &str) -> KvAuthChange {
     KvAuthChange::AddUser {
         name: named(name),
         no_password: false,
@@ -35,7 +35,7 @@ fn adding(name: &str) -> KvAuthChange {
     }
 }
 
-fn deleting(name: &str) -> KvAuthChange {
+fn remove_user(name: &str) -> KvAuthChange {
     KvAuthChange::DeleteUser { name: named(name) }
 }
 
@@ -46,25 +46,25 @@ fn passwd(name: &str, to: &str) -> KvAuthChange {
     }
 }
 
-fn granting(user: &str, role: &str) -> KvAuthChange {
+fn add_to_role(user: &str, role: &str) -> KvAuthChange {
     let (user, role) = (named(user), named(role));
     KvAuthChange::GrantRole { user, role }
 }
 
-fn revoking(user: &str, role: &str) -> KvAuthChange {
+fn remove_from_role(user: &str, role: &str) -> KvAuthChange {
     let (user, role) = (named(user), named(role));
     KvAuthChange::RevokeRole { user, role }
 }
 
-fn role_adding(name: &str) -> KvAuthChange {
+fn new_role(name: &str) -> KvAuthChange {
     KvAuthChange::AddRole { name: named(name) }
 }
 
-fn role_deleting(name: &str) -> KvAuthChange {
+fn remove_role(name: &str) -> KvAuthChange {
     KvAuthChange::DeleteRole { name: named(name) }
 }
 
-fn permitting(role: &str, access: KvAccess, key: &str, range_end: &str) -> KvAuthChange {
+fn allow(role: &str, access: KvAccess, key: &str, range_end: &str) -> KvAuthChange {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     KvAuthChange::GrantPermission {
         role: named(role),
@@ -76,7 +76,7 @@ fn permitting(role: &str, access: KvAccess, key: &str, range_end: &str) -> KvAut
     }
 }
 
-fn forbidding(role: &str, key: &str, range_end: &str) -> KvAuthChange {
+fn disallow(role: &str, key: &str, range_end: &str) -> KvAuthChange {
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
     KvAuthChange::RevokePermission {
         role: named(role),
@@ -107,8 +107,8 @@ fn log() -> Log {
     log
 }
 
-/// Its outcome and the auth revision after it.
-fn told(log: &mut Log, change: KvAuthChange) -> (Outcome, u64) {
+/// Applies a change, and returns its outcome and the auth revision after it.
+fn apply_change(log: &mut Log, change: KvAuthChange) -> (Outcome, u64) {
     let outcome = log.apply(&Command::KvAuth(change));
     (outcome, log.machine.image().kv_auth().revision())
 }
@@ -118,100 +118,103 @@ fn image(log: &Log) -> Image {
 }
 
 #[test]
-fn each_change_has_its_refusals_and_raises_the_auth_revision_by_one() {
+fn changes_are_validated_and_increment_the_auth_revision() {
     use KvAccess::{Read, ReadWrite};
     let steps: Vec<(KvAuthChange, Result<u64, No>)> = vec![
-        (enabling(1), Err(No::RootUserNotFound)),
-        (adding(""), Err(No::UserEmpty)),
-        (adding("root"), Ok(2)),
-        (adding("root"), Err(No::UserExists)),
-        (enabling(1), Err(No::RootRoleNotGranted)),
-        (granting("root", "none"), Err(No::RoleNotFound)),
-        (granting("none", "root"), Err(No::UserNotFound)),
-        (granting("root", "root"), Ok(3)),
-        (granting("root", "root"), Ok(3)),
-        (role_adding(""), Err(No::RoleEmpty)),
-        (role_adding("r"), Ok(4)),
-        (role_adding("r"), Err(No::RoleExists)),
-        (role_deleting("none"), Err(No::RoleNotFound)),
-        (permitting("r", Read, "b", "d"), Ok(5)),
-        (permitting("r", Read, "b", "c"), Ok(6)),
-        (permitting("r", Read, "a", ""), Ok(7)),
-        (permitting("r", ReadWrite, "b", "c"), Ok(8)),
-        (permitting("none", Read, "a", ""), Err(No::RoleNotFound)),
-        (permitting("r", Read, "", ""), Err(No::InvalidManagement)),
-        (permitting("r", Read, "b", "a"), Err(No::InvalidManagement)),
-        (permitting("r", Read, "b", "\0"), Ok(9)),
-        (forbidding("r", "b", "\0"), Ok(10)),
-        (forbidding("r", "b", "\0"), Err(No::PermissionNotGranted)),
-        (forbidding("none", "b", ""), Err(No::RoleNotFound)),
-        (adding("one"), Ok(11)),
-        (granting("one", "r"), Ok(12)),
-        (revoking("one", "root"), Err(No::RoleNotGranted)),
-        (revoking("none", "r"), Err(No::UserNotFound)),
+        (enable_auth(1), Err(No::RootUserNotFound)),
+        (new_user(""), Err(No::UserEmpty)),
+        (new_user("root"), Ok(2)),
+        (new_user("root"), Err(No::UserExists)),
+        (enable_auth(1), Err(No::RootRoleNotGranted)),
+        (add_to_role("root", "none"), Err(No::RoleNotFound)),
+        (add_to_role("none", "root"), Err(No::UserNotFound)),
+        (add_to_role("root", "root"), Ok(3)),
+        (add_to_role("root", "root"), Ok(3)),
+        (new_role(""), Err(No::RoleEmpty)),
+        (new_role("r"), Ok(4)),
+        (new_role("r"), Err(No::RoleExists)),
+        (remove_role("none"), Err(No::RoleNotFound)),
+        (allow("r", Read, "b", "d"), Ok(5)),
+        (allow("r", Read, "b", "c"), Ok(6)),
+        (allow("r", Read, "a", ""), Ok(7)),
+        (allow("r", ReadWrite, "b", "c"), Ok(8)),
+        (allow("none", Read, "a", ""), Err(No::RoleNotFound)),
+        (allow("r", Read, "", ""), Err(No::InvalidManagement)),
+        (allow("r", Read, "b", "a"), Err(No::InvalidManagement)),
+        (allow("r", Read, "b", "\0"), Ok(9)),
+        (disallow("r", "b", "\0"), Ok(10)),
+        (disallow("r", "b", "\0"), Err(No::PermissionNotGranted)),
+        (disallow("none", "b", ""), Err(No::RoleNotFound)),
+        (new_user("one"), Ok(11)),
+        (add_to_role("one", "r"), Ok(12)),
+        (remove_from_role("one", "root"), Err(No::RoleNotGranted)),
+        (remove_from_role("none", "r"), Err(No::UserNotFound)),
         (passwd("none", "x"), Err(No::UserNotFound)),
         (passwd("one", "x"), Ok(13)),
-        (deleting("none"), Err(No::UserNotFound)),
+        (remove_user("none"), Err(No::UserNotFound)),
         (KvAuthChange::Disable, Ok(13)),
     ];
     let mut log = log();
     for (change, want) in steps {
-        let what = format!("{change:?}");
+        let case = format!("{change:?}");
         let before = image(&log).kv_auth().revision();
-        let (outcome, revision) = told(&mut log, change);
+        let (outcome, revision) = apply_change(&mut log, change);
         match want {
-            Ok(want) => assert_eq!((outcome.is_ok(), revision), (true, want), "{what}"),
-            Err(rule) => assert_eq!((outcome, revision), (Err(rule.into()), before), "{what}"),
+            Ok(want) => assert_eq!((outcome.is_ok(), revision), (true, want), "{case}"),
+            Err(rule) => assert_eq!((outcome, revision), (Err(rule.into()), before), "{case}"),
         }
     }
     let image = image(&log);
     assert_eq!(
         image.kv_revision(),
         Revision(1),
-        "that is no revision of the keys"
+        "the revision of the keys is unchanged"
     );
     let permissions = image.kv_auth().role("r").unwrap_or_default().iter();
-    let shown: Vec<_> = permissions
-        .map(|one| (one.access, &one.key[..], &one.range_end[..]))
+    let listed: Vec<_> = permissions
+        .map(|entry| (entry.access, &entry.key[..], &entry.range_end[..]))
         .collect();
     assert_eq!(
-        shown,
+        listed,
         [
             (Read, &b"a"[..], &b""[..]),
             (Read, b"b", b"d"),
             (ReadWrite, b"b", b"c")
         ]
     );
-    let one = image.kv_auth().user("one").expect("added");
-    assert_eq!((&one.roles[..], one.since), (&[named("r")][..], 13));
-    assert_eq!(one.password, password("x"));
-    let given = KvAuthChange::GrantPermission {
+    let entry = image.kv_auth().user("one").expect("added");
+    assert_eq!((&entry.roles[..], entry.since), (&[named("r")][..], 13));
+    assert_eq!(entry.password, password("x"));
+    let without_permission = KvAuthChange::GrantPermission {
         role: named("none"),
         permission: None,
     };
-    assert_eq!(told(&mut log, given).0, Err(No::PermissionNotGiven.into()));
+    assert_eq!(
+        apply_change(&mut log, without_permission).0,
+        Err(No::PermissionNotGiven.into())
+    );
 }
 
-/// Enabled at 6, with a user that may write k.
+/// A log with authentication enabled at auth revision 7, and a user `one` that may write the key `k`.
 fn enabled() -> Log {
     let mut log = log();
     for change in [
-        adding("root"),
-        granting("root", "root"),
-        role_adding("writes"),
-        permitting("writes", KvAccess::Write, "k", ""),
-        adding("one"),
+        new_user("root"),
+        add_to_role("root", "root"),
+        new_role("writes"),
+        allow("writes", KvAccess::Write, "k", ""),
+        new_user("one"),
     ] {
-        assert!(told(&mut log, change).0.is_ok());
+        assert!(apply_change(&mut log, change).0.is_ok());
     }
-    assert!(log.apply(&Command::KvAuth(granting("one", "writes"))).is_ok());
-    let (outcome, revision) = told(&mut log, enabling(1));
+    assert!(log.apply(&Command::KvAuth(add_to_role("one", "writes"))).is_ok());
+    let (outcome, revision) = apply_change(&mut log, enable_auth(1));
     assert_eq!((outcome.is_ok(), revision), (true, 7));
     log
 }
 
 #[test]
-fn while_it_is_enabled_everybody_is_asked() {
+fn commands_need_permission_while_auth_is_enabled() {
     let denied = |rule: No| Err(rule.into());
     let mut log = enabled();
     assert_eq!(log.apply(&put("k")), denied(No::UserEmpty));
@@ -226,7 +229,7 @@ fn while_it_is_enabled_everybody_is_asked() {
     let revoke = Command::RevokeKvLease { lease: 1 };
     assert_eq!(log.apply(&revoke), denied(No::UserEmpty));
     assert!(log.apply(&by("one", 7, revoke)).is_ok());
-    let add = Command::KvAuth(adding("two"));
+    let add = Command::KvAuth(new_user("two"));
     assert_eq!(log.apply(&add), denied(No::UserEmpty));
     assert_eq!(
         log.apply(&by("one", 7, add.clone())),
@@ -238,7 +241,7 @@ fn while_it_is_enabled_everybody_is_asked() {
 }
 
 #[test]
-fn what_the_cluster_does_by_itself_is_asked_of_nobody() {
+fn internal_commands_need_no_permission() {
     let mut log = enabled();
     let grant = Command::GrantKvLease { lease: 1, ttl_s: 60 };
     assert!(log.apply(&by("root", 7, grant)).is_ok());
@@ -249,7 +252,7 @@ fn what_the_cluster_does_by_itself_is_asked_of_nobody() {
         put.lease = 1;
     }
     assert!(log.apply(&by("root", 7, leased)).is_ok());
-    // A lease that ran out, or whose keeper is gone: nobody's name is on it.
+    // An expiry is an internal command, and has no caller.
     let grants = vec![image(&log).kv_lease(1).expect("granted").grant];
     assert!(log.apply(&Command::ExpireKvLeases { grants }).is_ok());
     assert_eq!(image(&log).kv_lease(1), None);
@@ -259,59 +262,63 @@ fn what_the_cluster_does_by_itself_is_asked_of_nobody() {
 }
 
 #[test]
-fn root_stays_while_it_is_enabled() {
+fn root_is_protected_while_auth_is_enabled() {
     let mut log = enabled();
     let root = |change| by("root", 7, Command::KvAuth(change));
-    for change in [deleting("root"), revoking("root", "root"), role_deleting("root")] {
-        let what = format!("{change:?}");
+    for change in [
+        remove_user("root"),
+        remove_from_role("root", "root"),
+        remove_role("root"),
+    ] {
+        let case = format!("{change:?}");
         assert_eq!(
             log.apply(&root(change)),
             Err(No::InvalidManagement.into()),
-            "{what}"
+            "{case}"
         );
     }
-    assert!(log.apply(&root(enabling(2))).is_ok(), "it is enabled already");
+    assert!(log.apply(&root(enable_auth(2))).is_ok(), "it is enabled already");
     let secret = |log: &Log| image(log).kv_auth().secret().cloned();
     assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![1; 32]))));
     assert!(log.apply(&root(KvAuthChange::Disable)).is_ok());
-    assert!(log.apply(&put("k")).is_ok(), "nobody is asked any more");
-    assert_eq!(told(&mut log, enabling(3)).1, 8);
+    assert!(log.apply(&put("k")).is_ok(), "permissions are no longer checked");
+    assert_eq!(apply_change(&mut log, enable_auth(3)).1, 8);
     assert_eq!(secret(&log), Some(KvSecret(Bytes::from(vec![3; 32]))));
     assert_eq!(
         log.apply(&by("root", 7, put("k"))),
         Err(No::OldRevision.into()),
-        "what was proved before"
+        "an earlier login is out of date"
     );
     assert!(log.apply(&by("root", 8, put("k"))).is_ok());
 }
 
 #[test]
-fn what_was_allowed_when_it_was_proposed_may_not_be_any_more() {
-    let gone: [(KvAuthChange, No); 5] = [
-        (deleting("one"), No::OldRevision),
+fn permissions_are_checked_when_a_command_is_applied() {
+    let revocations: [(KvAuthChange, No); 5] = [
+        (remove_user("one"), No::OldRevision),
         (passwd("one", "new"), No::OldRevision),
-        (revoking("one", "writes"), No::PermissionDenied),
-        (forbidding("writes", "k", ""), No::PermissionDenied),
-        (role_deleting("writes"), No::PermissionDenied),
+        (remove_from_role("one", "writes"), No::PermissionDenied),
+        (disallow("writes", "k", ""), No::PermissionDenied),
+        (remove_role("writes"), No::PermissionDenied),
     ];
-    for (change, rule) in gone {
-        let what = format!("{change:?}");
+    for (change, rule) in revocations {
+        let case = format!("{change:?}");
         let mut log = enabled();
         assert!(log.apply(&by("one", 7, put("k"))).is_ok());
         assert!(
             log.apply(&by("root", 7, Command::KvAuth(change))).is_ok(),
-            "{what}"
+            "{case}"
         );
-        assert_eq!(log.apply(&by("one", 7, put("k"))), Err(rule.into()), "{what}");
+        assert_eq!(log.apply(&by("one", 7, put("k"))), Err(rule.into()), "{case}");
     }
 }
 
 #[test]
-fn below_its_feature_level_there_is_none_of_it() {
+fn auth_commands_are_rejected_below_their_feature_level() {
     let mut log = Log::new();
     assert!(log.apply(&Command::RaiseFeatureLevel { level: 3 }).is_ok());
     let refusal = Refusal::FeatureLevel { needs: 4, has: 3 };
-    assert_eq!(log.apply(&Command::KvAuth(adding("a"))), Err(refusal.clone()));
+    assert_eq!(log.apply(&Command::KvAuth(new_user("a"))), Err(refusal.clone()));
     assert_eq!(log.apply(&by("a", 1, put("k"))), Err(refusal));
     assert!(log.apply(&put("k")).is_ok());
 }
@@ -320,25 +327,25 @@ fn below_its_feature_level_there_is_none_of_it() {
 fn names_and_numbers_are_bounded() {
     let mut log = log();
     let long = "n".repeat(KV_AUTH_NAME_BYTES_MAX + 1);
-    assert_eq!(told(&mut log, adding(&long)).0, Err(No::Limit.into()));
-    assert_eq!(told(&mut log, role_adding(&long)).0, Err(No::Limit.into()));
-    assert!(told(&mut log, adding(&long[1..])).0.is_ok());
-    assert!(told(&mut log, role_adding("r")).0.is_ok());
+    assert_eq!(apply_change(&mut log, new_user(&long)).0, Err(No::Limit.into()));
+    assert_eq!(apply_change(&mut log, new_role(&long)).0, Err(No::Limit.into()));
+    assert!(apply_change(&mut log, new_user(&long[1..])).0.is_ok());
+    assert!(apply_change(&mut log, new_role("r")).0.is_ok());
     let large = "k".repeat(KV_PERMISSION_BYTES_PER_ROLE_MAX);
     assert!(
-        told(&mut log, permitting("r", KvAccess::Read, &large, ""))
+        apply_change(&mut log, allow("r", KvAccess::Read, &large, ""))
             .0
             .is_ok()
     );
-    let one_more = permitting("r", KvAccess::Read, "k", "");
-    assert_eq!(told(&mut log, one_more).0, Err(No::Limit.into()));
+    let one_more = allow("r", KvAccess::Read, "k", "");
+    assert_eq!(apply_change(&mut log, one_more).0, Err(No::Limit.into()));
     let no_password = KvAuthChange::AddUser {
         name: named("p"),
         no_password: true,
         password: password("x"),
     };
-    assert!(told(&mut log, no_password).0.is_ok());
-    assert!(told(&mut log, passwd("p", "x")).0.is_ok());
+    assert!(apply_change(&mut log, no_password).0.is_ok());
+    assert!(apply_change(&mut log, passwd("p", "x")).0.is_ok());
     assert_eq!(
         image(&log)
             .kv_auth()

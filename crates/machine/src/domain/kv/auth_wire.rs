@@ -1,6 +1,6 @@
-//! Changes of users and roles as entries have them.
+//! The stored form of changes to users and roles.
 //!
-//! Promises: what is written reads back the same; what a later release wrote, or nobody could have written, is `None`.
+//! Decoding returns `None` for an invalid change, or one that a newer release wrote.
 
 use quorate_format::v1;
 use quorate_format::v1::kv_auth_change::Change as Wire;

@@ -1,4 +1,5 @@
-//! How many rows the result of a transaction may hold. Every replica builds that result and caches it for retries.
+//! Limits the rows in the result of a transaction, because every replica builds that result and caches it for
+//! retries.
 //!
 //! The constants decide what is cached, so changing one needs a new feature level.
 
@@ -27,7 +28,7 @@ impl Budget {
         }
     }
 
-    /// Whether the result may hold these rows too. Stops at the first row that does not fit.
+    /// Charges `rows` to the budget, and returns whether they fit. Stops at the first row that does not.
     pub(super) fn admits<'a>(&mut self, rows: impl IntoIterator<Item = (&'a Bytes, &'a Arc<Row>)>) -> bool {
         if let Self::BytesLeft(left) = *self {
             let left = rows.into_iter().try_fold(left, |left, (key, row)| {

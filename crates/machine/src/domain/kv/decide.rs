@@ -1,4 +1,4 @@
-//! What transactions do.
+//! Executes etcd transactions: chooses the branches, validates their operations, and then applies them.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -10,44 +10,44 @@ use super::{
     KeyRow, KvCompare, KvDelete, KvOp, KvOperand, KvPut, KvRanged, KvRelation, KvReply, KvResult,
     KvResultKind, KvTxn, KvTxnResult,
 };
-use crate::keyspace::{Row, Written};
+use crate::keyspace::{Row, RowWrite};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::txn::Txn;
-use crate::user::User;
+use crate::user::KvStore;
 
-/// Runs a transaction.
+/// Applies a transaction from the log.
 pub(crate) fn run(txn: &mut Txn<'_>, command: &KvTxn) -> Result<Reply, Refusal> {
     let mut budget = Budget::at(txn.head.feature_level);
-    let user = txn.user();
-    let path = choose(user, command);
-    check(user, &path)?;
-    let result = execute(user, path, &mut budget)?;
+    let store = txn.kv_mut();
+    let path = choose_path(store, command);
+    check(store, &path)?;
+    let result = execute(store, path, &mut budget)?;
     Ok(Reply::Kv(KvReply {
-        revision: user.revision(),
+        revision: store.revision(),
         result,
         rows_omitted: budget.is_exceeded(),
     }))
 }
 
-/// Evaluates a transaction on a copy of the keyspace, which costs the same whatever its size.
-pub(crate) fn read(user: &User, command: &KvTxn) -> Result<KvReply, Refusal> {
-    let path = choose(user, command);
-    check(user, &path)?;
+/// Evaluates a read-only transaction on a clone of the store. Cloning is O(1).
+pub(crate) fn read(store: &KvStore, command: &KvTxn) -> Result<KvReply, Refusal> {
+    let path = choose_path(store, command);
+    check(store, &path)?;
     Ok(KvReply {
-        revision: user.revision(),
-        result: execute(&mut user.clone(), path, &mut Budget::Unlimited)?,
+        revision: store.revision(),
+        result: execute(&mut store.clone(), path, &mut Budget::Unlimited)?,
         rows_omitted: false,
     })
 }
 
-/// Forgets history.
+/// Compacts the history, so that `revision` is the oldest that can be read.
 pub(crate) fn compact(txn: &mut Txn<'_>, revision: u64) -> Result<Reply, Refusal> {
-    txn.user().compact(revision)?;
+    txn.kv_mut().compact(revision)?;
     Ok(Reply::KvCompacted { revision })
 }
 
-/// The branches that are taken, all judged before the first write.
+/// The branches that a transaction takes. All compares are evaluated before the first write.
 struct Path<'c> {
     succeeded: bool,
     steps: Vec<Step<'c>>,
@@ -58,11 +58,14 @@ enum Step<'c> {
     Txn(Path<'c>),
 }
 
-fn choose<'c>(user: &User, txn: &'c KvTxn) -> Path<'c> {
-    let succeeded = txn.compares.iter().all(|compare| holds(user, compare));
+fn choose_path<'c>(store: &KvStore, txn: &'c KvTxn) -> Path<'c> {
+    let succeeded = txn
+        .compares
+        .iter()
+        .all(|compare| evaluate_compare(store, compare));
     let branch = if succeeded { &txn.success } else { &txn.failure };
     let step = |op: &'c KvOp| match op {
-        KvOp::Txn(nested) => Step::Txn(choose(user, nested)),
+        KvOp::Txn(nested) => Step::Txn(choose_path(store, nested)),
         op => Step::Op(op),
     };
     Path {
@@ -71,27 +74,27 @@ fn choose<'c>(user: &User, txn: &'c KvTxn) -> Path<'c> {
     }
 }
 
-fn holds(user: &User, compare: &KvCompare) -> bool {
-    let mut rows = user.present(&compare.key, &compare.range_end).peekable();
+fn evaluate_compare(store: &KvStore, compare: &KvCompare) -> bool {
+    let mut rows = store.current_rows(&compare.key, &compare.range_end).peekable();
     if rows.peek().is_none() {
         return match &compare.operand {
             KvOperand::Value(_) => false,
-            operand => meets(None, operand, compare.relation),
+            operand => satisfies(None, operand, compare.relation),
         };
     }
-    rows.all(|(_, row)| meets(Some(row), &compare.operand, compare.relation))
+    rows.all(|(_, row)| satisfies(Some(row), &compare.operand, compare.relation))
 }
 
-/// Whether a row, or one of zeros, meets the condition.
-fn meets(row: Option<&Row>, operand: &KvOperand, relation: KvRelation) -> bool {
-    // Revisions and versions never come near the largest signed number.
-    let number = |of: fn(&Row) -> u64| row.map_or(0, of).cast_signed();
+/// Whether a row satisfies a compare. A missing row counts as one whose fields are all zero.
+fn satisfies(row: Option<&Row>, operand: &KvOperand, relation: KvRelation) -> bool {
+    // Revisions and versions never come near `i64::MAX`.
+    let number = |field: fn(&Row) -> u64| row.map_or(0, field).cast_signed();
     let order = match operand {
-        KvOperand::Version(than) => number(|row| row.version).cmp(than),
-        KvOperand::Create(than) => number(|row| row.create_revision.0).cmp(than),
-        KvOperand::Mod(than) => number(|row| row.mod_revision.0).cmp(than),
-        KvOperand::Lease(than) => row.map_or(0, |row| row.lease).cmp(than),
-        KvOperand::Value(than) => row.map_or(&[][..], |row| &row.value).cmp(than),
+        KvOperand::Version(value) => number(|row| row.version).cmp(value),
+        KvOperand::Create(value) => number(|row| row.create_revision.0).cmp(value),
+        KvOperand::Mod(value) => number(|row| row.mod_revision.0).cmp(value),
+        KvOperand::Lease(value) => row.map_or(0, |row| row.lease).cmp(value),
+        KvOperand::Value(value) => row.map_or(&[][..], |row| &row.value).cmp(value),
     };
     match relation {
         KvRelation::Equal => order == Ordering::Equal,
@@ -101,44 +104,44 @@ fn meets(row: Option<&Row>, operand: &KvOperand, relation: KvRelation) -> bool {
     }
 }
 
-/// Checks everything that is on the path against the state before it.
-fn check(user: &User, path: &Path<'_>) -> Result<(), Refusal> {
+/// Validates each operation on the path against the state before the transaction.
+fn check(store: &KvStore, path: &Path<'_>) -> Result<(), Refusal> {
     for step in &path.steps {
         match step {
-            Step::Txn(nested) => check(user, nested)?,
-            Step::Op(KvOp::Range(range)) => user.check_revision(range.revision)?,
-            Step::Op(KvOp::Put(put)) => check_put(user, put)?,
+            Step::Txn(nested) => check(store, nested)?,
+            Step::Op(KvOp::Range(range)) => store.check_revision(range.revision)?,
+            Step::Op(KvOp::Put(put)) => check_put(store, put)?,
             Step::Op(KvOp::Delete(_) | KvOp::Txn(_)) => {}
         }
     }
     Ok(())
 }
 
-fn check_put(user: &User, put: &KvPut) -> Result<(), Refusal> {
-    if put.lease != 0 && user.lease_table().get(put.lease).is_none() {
+fn check_put(store: &KvStore, put: &KvPut) -> Result<(), Refusal> {
+    if put.lease != 0 && store.lease_table().get(put.lease).is_none() {
         return Err(Refusal::KvLeaseNotFound { lease: put.lease });
     }
-    if (put.ignore_value || put.ignore_lease) && user.get(&put.key).is_none() {
+    if (put.ignore_value || put.ignore_lease) && store.get(&put.key).is_none() {
         return Err(Refusal::KvKeyNotFound);
     }
     Ok(())
 }
 
-fn execute(user: &mut User, path: Path<'_>, budget: &mut Budget) -> Result<KvTxnResult, Refusal> {
+fn execute(store: &mut KvStore, path: Path<'_>, budget: &mut Budget) -> Result<KvTxnResult, Refusal> {
     let mut results = Vec::with_capacity(path.steps.len());
     for step in path.steps {
         let kind = match step {
-            Step::Txn(nested) => KvResultKind::Txn(execute(user, nested, budget)?),
-            Step::Op(KvOp::Range(range)) => KvResultKind::Range(match budget.admits(user.rows_of(range)) {
-                true => user.range(range)?,
+            Step::Txn(nested) => KvResultKind::Txn(execute(store, nested, budget)?),
+            Step::Op(KvOp::Range(range)) => KvResultKind::Range(match budget.admits(store.rows_of(range)) {
+                true => store.range(range)?,
                 false => KvRanged::default(),
             }),
-            Step::Op(KvOp::Put(put)) => execute_put(user, put, budget),
-            Step::Op(KvOp::Delete(delete)) => execute_delete(user, delete, budget),
+            Step::Op(KvOp::Put(put)) => execute_put(store, put, budget),
+            Step::Op(KvOp::Delete(delete)) => execute_delete(store, delete, budget),
             Step::Op(KvOp::Txn(_)) => continue,
         };
         results.push(KvResult {
-            revision: user.revision(),
+            revision: store.revision(),
             kind,
         });
     }
@@ -148,16 +151,16 @@ fn execute(user: &mut User, path: Path<'_>, budget: &mut Budget) -> Result<KvTxn
     })
 }
 
-fn execute_put(user: &mut User, put: &KvPut, budget: &mut Budget) -> KvResultKind {
-    let kept = |ignore: bool| ignore.then(|| user.get(&put.key)).flatten();
-    // Copies, since a command is a part of what came over the network with many others, and a key may stay for years.
-    let written = Written {
-        value: kept(put.ignore_value)
+fn execute_put(store: &mut KvStore, put: &KvPut, budget: &mut Budget) -> KvResultKind {
+    let current_if = |ignore: bool| ignore.then(|| store.get(&put.key)).flatten();
+    // Copy the bytes: they are slices of a large network buffer, which a long-lived key would keep in memory.
+    let written = RowWrite {
+        value: current_if(put.ignore_value)
             .map_or_else(|| Bytes::copy_from_slice(&put.value), |row| row.value.clone()),
-        lease: kept(put.ignore_lease).map_or(put.lease, |row| row.lease),
+        lease: current_if(put.ignore_lease).map_or(put.lease, |row| row.lease),
     };
     let key = Bytes::copy_from_slice(&put.key);
-    let before = user.put(key, written);
+    let before = store.put(key, written);
     let before = before.filter(|row| put.prev_kv && budget.admits([(&put.key, row)]));
     KvResultKind::Put {
         before: before.map(|row| KeyRow {
@@ -167,17 +170,17 @@ fn execute_put(user: &mut User, put: &KvPut, budget: &mut Budget) -> KvResultKin
     }
 }
 
-fn execute_delete(user: &mut User, delete: &KvDelete, budget: &mut Budget) -> KvResultKind {
-    let doomed: Vec<(Bytes, Arc<Row>)> = user
-        .present(&delete.key, &delete.range_end)
+fn execute_delete(store: &mut KvStore, delete: &KvDelete, budget: &mut Budget) -> KvResultKind {
+    let rows: Vec<(Bytes, Arc<Row>)> = store
+        .current_rows(&delete.key, &delete.range_end)
         .map(|(key, row)| (key.clone(), Arc::clone(row)))
         .collect();
-    for (key, _) in &doomed {
-        user.delete(key.clone());
+    for (key, _) in &rows {
+        store.delete(key.clone());
     }
-    let deleted = doomed.len() as u64;
-    let keeps_rows = delete.prev_kv && budget.admits(doomed.iter().map(|(key, row)| (key, row)));
-    let before = doomed.into_iter().map(|(key, row)| KeyRow { key, row });
+    let deleted = rows.len() as u64;
+    let keeps_rows = delete.prev_kv && budget.admits(rows.iter().map(|(key, row)| (key, row)));
+    let before = rows.into_iter().map(|(key, row)| KeyRow { key, row });
     KvResultKind::Delete {
         deleted,
         before: before.filter(|_| keeps_rows).collect(),
@@ -219,7 +222,7 @@ mod tests {
         })
     }
 
-    fn when(key: &str, relation: KvRelation, operand: KvOperand) -> KvCompare {
+    fn condition(key: &str, relation: KvRelation, operand: KvOperand) -> KvCompare {
         KvCompare {
             key: bytes(key),
             range_end: Bytes::new(),
@@ -228,7 +231,7 @@ mod tests {
         }
     }
 
-    fn all(ops: Vec<KvOp>) -> KvTxn {
+    fn txn_of(ops: Vec<KvOp>) -> KvTxn {
         KvTxn {
             success: ops,
             ..KvTxn::default()
@@ -253,14 +256,14 @@ mod tests {
         )
     }
 
-    fn shown(result: &KvTxnResult) -> String {
+    fn format_result(result: &KvTxnResult) -> String {
         let rows = |rows: &[KeyRow]| rows.iter().map(row).collect::<Vec<_>>().join(", ");
         let one = |result: &KvResult| {
             let kind = match &result.kind {
                 KvResultKind::Range(KvRanged { rows: found, .. }) => format!("got {}", rows(found)),
                 KvResultKind::Put { before } => format!("put over {}", rows(before.as_slice())),
                 KvResultKind::Delete { deleted, before } => format!("deleted {deleted}: {}", rows(before)),
-                KvResultKind::Txn(nested) => format!("[{}]", shown(nested)),
+                KvResultKind::Txn(nested) => format!("[{}]", format_result(nested)),
             };
             format!("{} {kind}", result.revision)
         };
@@ -272,36 +275,36 @@ mod tests {
         )
     }
 
-    fn said(log: &mut Log, txn: KvTxn) -> String {
+    fn apply_and_format(log: &mut Log, txn: KvTxn) -> String {
         match log.apply(&Command::Kv(txn)) {
-            Ok(Reply::Kv(reply)) => format!("{}: {}", reply.revision, shown(&reply.result)),
+            Ok(Reply::Kv(reply)) => format!("{}: {}", reply.revision, format_result(&reply.result)),
             other => format!("{other:?}"),
         }
     }
 
     #[test]
-    fn transactions_do_what_etcds_do() {
+    fn transactions_behave_as_in_etcd() {
         let mut log = log();
-        let version = |key, n| when(key, KvRelation::Equal, KvOperand::Version(n));
+        let version = |key, n| condition(key, KvRelation::Equal, KvOperand::Version(n));
         let steps: Vec<(&str, KvTxn, &str)> = vec![
             (
                 "a put makes a revision",
-                all(vec![put("a", "1")]),
+                txn_of(vec![put("a", "1")]),
                 "2: yes 2 put over ",
             ),
             (
                 "reads make none",
-                all(vec![get("a"), get("x")]),
+                txn_of(vec![get("a"), get("x")]),
                 "2: yes 2 got a=1 c2 m2 v1; 2 got ",
             ),
             (
                 "nor does deleting nothing",
-                all(vec![delete("x", "")]),
+                txn_of(vec![delete("x", "")]),
                 "2: yes 2 deleted 0: ",
             ),
             (
-                "a read sees the writes before it, and not those behind",
-                all(vec![get("a"), put("a", "2"), get("a"), put("b", "1"), get("b")]),
+                "a read sees the writes before it, and not those after it",
+                txn_of(vec![get("a"), put("a", "2"), get("a"), put("b", "1"), get("b")]),
                 "3: yes 2 got a=1 c2 m2 v1; 3 put over a=1 c2 m2 v1; 3 got a=2 c2 m3 v2; 3 put over ; \
                  3 got b=1 c3 m3 v1",
             ),
@@ -316,7 +319,7 @@ mod tests {
             ),
             (
                 "nested compares see the state before the transaction",
-                all(vec![
+                txn_of(vec![
                     put("d", "1"),
                     KvOp::Txn(KvTxn {
                         compares: vec![version("d", 0)],
@@ -328,17 +331,17 @@ mod tests {
             ),
             (
                 "a range is deleted in one revision",
-                all(vec![delete("a", "c"), get("a")]),
+                txn_of(vec![delete("a", "c"), get("a")]),
                 "6: yes 6 deleted 2: a=2 c2 m3 v2, b=1 c3 m3 v1; 6 got ",
             ),
             (
-                "what was deleted starts over",
-                all(vec![put("a", "9"), get("a")]),
+                "a deleted key restarts at version 1",
+                txn_of(vec![put("a", "9"), get("a")]),
                 "7: yes 7 put over ; 7 got a=9 c7 m7 v1",
             ),
             (
                 "a value that is kept",
-                all(vec![
+                txn_of(vec![
                     KvOp::Put(KvPut {
                         key: bytes("a"),
                         ignore_value: true,
@@ -350,30 +353,33 @@ mod tests {
             ),
         ];
         for (case, txn, want) in steps {
-            assert_eq!(said(&mut log, txn), want, "{case}");
+            assert_eq!(apply_and_format(&mut log, txn), want, "{case}");
             assert!(log.machine.image().audit().is_ok(), "{case}");
         }
     }
 
     #[test]
-    fn a_key_does_not_keep_the_message_that_it_came_in() {
+    fn stored_key_does_not_retain_the_request_buffer() {
         let message = bytes("key, value, and what a thousand others wrote");
         let put = KvPut {
             key: message.slice(..3),
             value: message.slice(5..10),
             ..KvPut::default()
         };
-        let mut user = User::new();
-        execute_put(&mut user, &put, &mut Budget::Unlimited);
+        let mut store = KvStore::new();
+        execute_put(&mut store, &put, &mut Budget::Unlimited);
         drop(put);
-        assert_eq!(user.get(b"key").map(|row| &row.value[..]), Some(&b"value"[..]));
+        assert_eq!(store.get(b"key").map(|row| &row.value[..]), Some(&b"value"[..]));
         assert!(message.is_unique());
     }
 
     #[test]
-    fn a_refusal_writes_nothing() {
+    fn rejected_transaction_writes_nothing() {
         let mut log = log();
-        assert_eq!(said(&mut log, all(vec![put("a", "1")])), "2: yes 2 put over ");
+        assert_eq!(
+            apply_and_format(&mut log, txn_of(vec![put("a", "1")])),
+            "2: yes 2 put over "
+        );
         let missing = KvOp::Put(KvPut {
             key: bytes("x"),
             ignore_value: true,
@@ -395,9 +401,9 @@ mod tests {
             (future, Refusal::KvFutureRevision { revision: 9 }),
         ];
         for (op, want) in cases {
-            let nested = KvOp::Txn(all(vec![op]));
-            let refused = log.apply(&Command::Kv(all(vec![put("b", "1"), nested])));
-            assert_eq!(refused, Err(want));
+            let nested = KvOp::Txn(txn_of(vec![op]));
+            let outcome = log.apply(&Command::Kv(txn_of(vec![put("b", "1"), nested])));
+            assert_eq!(outcome, Err(want));
             let image = log.machine.image();
             assert_eq!(image.kv_revision().0, 2);
         }
@@ -410,21 +416,21 @@ mod tests {
             })],
             ..KvTxn::default()
         };
-        assert_eq!(said(&mut log, txn), "2: yes ");
+        assert_eq!(apply_and_format(&mut log, txn), "2: yes ");
     }
 
     #[test]
-    fn compares_hold_as_etcds_do() {
+    fn compares_evaluate_as_in_etcd() {
         use KvOperand::{Create, Lease, Mod, Value, Version};
         use KvRelation::{Equal, Greater, Less, NotEqual};
-        let mut user = User::new();
+        let mut store = KvStore::new();
         for (key, value) in [("a", "m"), ("b", "m"), ("b", "n")] {
-            let written = Written {
+            let written = RowWrite {
                 value: bytes(value),
                 lease: 0,
             };
-            user.put(bytes(key), written);
-            user.close();
+            store.put(bytes(key), written);
+            store.close();
         }
         let value = |text| Value(bytes(text));
         let cases: Vec<(&str, &str, KvRelation, KvOperand, bool)> = vec![
@@ -455,14 +461,14 @@ mod tests {
                 relation,
                 operand,
             };
-            assert_eq!(holds(&user, &compare), want, "{compare:?}");
+            assert_eq!(evaluate_compare(&store, &compare), want, "{compare:?}");
         }
     }
 
     #[test]
-    fn below_its_feature_level_there_is_no_keyspace() {
+    fn transactions_are_rejected_below_their_feature_level() {
         let mut log = Log::new();
-        let refused = log.apply(&Command::Kv(all(vec![put("a", "1")])));
-        assert_eq!(refused, Err(Refusal::FeatureLevel { needs: 2, has: 1 }));
+        let outcome = log.apply(&Command::Kv(txn_of(vec![put("a", "1")])));
+        assert_eq!(outcome, Err(Refusal::FeatureLevel { needs: 2, has: 1 }));
     }
 }

@@ -1,8 +1,8 @@
-//! Leases of etcd's: granted, revoked, run out.
+//! Grants, revokes and expires etcd leases.
 //!
-//! Promises: as etcd: a grant is no revision of the keyspace; the end of a lease deletes its keys in one revision, in their
-//! order, or makes none when it has no keys. Left out on purpose: renewals, which never enter the log, and the choice of ids
-//! and the shortest time to live, which are the business of whoever takes requests.
+//! As in etcd, a grant does not change the revision of the keys. When a lease ends, its keys are deleted in
+//! key order and in one revision; a lease without keys creates no revision. Keepalives never enter the log.
+//! The API layer chooses lease ids and enforces the minimum TTL.
 
 use quorate_types::limits::{KV_LEASE_TTL_S_MAX, KV_LEASES_MAX};
 
@@ -11,7 +11,6 @@ use crate::reply::Reply;
 use crate::txn::Txn;
 use crate::user::KvGrant;
 
-/// Grants a lease.
 pub(crate) fn grant(txn: &mut Txn<'_>, lease: i64, ttl_s: u64) -> Result<Reply, Refusal> {
     if !(1..=KV_LEASE_TTL_S_MAX).contains(&ttl_s) {
         let (min, max) = (1, KV_LEASE_TTL_S_MAX);
@@ -20,41 +19,41 @@ pub(crate) fn grant(txn: &mut Txn<'_>, lease: i64, ttl_s: u64) -> Result<Reply, 
     if lease == 0 {
         return Err(Refusal::KvLeaseNotFound { lease });
     }
-    let user = txn.user();
-    if user.lease_table().get(lease).is_some() {
+    let store = txn.kv_mut();
+    if store.lease_table().get(lease).is_some() {
         return Err(Refusal::KvLeaseExists { lease });
     }
-    if user.leases().len() >= KV_LEASES_MAX {
+    if store.leases().len() >= KV_LEASES_MAX {
         return Err(Refusal::KvLeaseLimit);
     }
-    user.grant(lease, ttl_s);
+    store.grant(lease, ttl_s);
     Ok(Reply::KvLeaseGranted {
-        revision: user.revision(),
+        revision: store.revision(),
     })
 }
 
 /// Ends a lease, and deletes its keys.
 pub(crate) fn revoke(txn: &mut Txn<'_>, lease: i64) -> Result<Reply, Refusal> {
-    let user = txn.user();
-    if user.lease_table().get(lease).is_none() {
+    let store = txn.kv_mut();
+    if store.lease_table().get(lease).is_none() {
         return Err(Refusal::KvLeaseNotFound { lease });
     }
-    user.end_lease(lease);
+    store.end_lease(lease);
     Ok(Reply::KvLeaseRevoked {
-        revision: user.revision(),
+        revision: store.revision(),
     })
 }
 
-/// Ends leases whose time is up at the leader. Those that are gone already are skipped: two leaders may propose the same
-/// expiry, and a client may revoke its lease, and even grant it again, while its expiry is on the way.
+/// Ends the leases that expired at the leader. Skips grants that no longer exist: two leaders may propose the
+/// same expiry, and a client may revoke its lease, or even grant it again, while the expiry is in flight.
 pub(crate) fn expire(txn: &mut Txn<'_>, grants: &[KvGrant]) -> Result<Reply, Refusal> {
-    let user = txn.user();
+    let store = txn.kv_mut();
     let mut count = 0;
     for expired in grants {
-        let lives = user.lease_table().get(expired.lease);
-        if lives.is_some_and(|lease| lease.grant == *expired) {
-            user.end_lease(expired.lease);
-            user.close();
+        let current = store.lease_table().get(expired.lease);
+        if current.is_some_and(|lease| lease.grant == *expired) {
+            store.end_lease(expired.lease);
+            store.close();
             count += 1;
         }
     }
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_die_with_their_lease_in_one_revision() {
+    fn revoking_a_lease_deletes_its_keys_in_one_revision() {
         let mut log = log();
         assert_eq!(
             log.apply(&grant(7)),
@@ -179,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expiry_hits_the_grant_that_it_means_and_no_other() {
+    fn expiry_ends_only_the_grant_that_it_names() {
         let mut log = log();
         let granted = |log: &Log, lease| log.machine.image().kv_lease(lease).map(|lease| lease.grant);
         for lease in [1, 2, 3] {
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn each_lease_that_runs_out_makes_a_revision_of_its_own() {
+    fn each_expired_lease_creates_its_own_revision() {
         let mut log = log();
         for (lease, key) in [(1, "a"), (2, "b")] {
             assert!(log.apply(&grant(lease)).is_ok());
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_grants_are_refused_and_change_nothing() {
+    fn invalid_grants_are_rejected_and_change_nothing() {
         let mut log = log();
         assert!(log.apply(&grant(7)).is_ok());
         let range = || {

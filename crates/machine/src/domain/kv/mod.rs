@@ -1,9 +1,10 @@
-//! Transactions on etcd's keyspace.
+//! The commands of the etcd store: transactions, leases, users and roles.
 //!
-//! Promises: as etcd: the compares of a transaction, and of those nested in it, are judged on the state before it; everything is
-//! checked before anything is written; the operations of the chosen branch run in their order, each seeing the writes of
-//! those before it; all writes are one revision. Left out on purpose: what a request may look like at all (how many
-//! operations, no key twice), which is checked where requests come in.
+//! Transactions behave as in etcd. All compares, including nested ones, see the state before the transaction.
+//! Everything is validated before the first write. The operations of the chosen branch run in order, and each
+//! sees the writes before it. All writes share one revision.
+//!
+//! The API layer validates the shape of a request, such as the number of operations and duplicate keys.
 
 mod auth;
 mod auth_wire;
@@ -20,25 +21,25 @@ use quorate_types::Revision;
 
 use crate::keyspace::Row;
 
-pub(crate) use auth::{admit, change as change_auth};
+pub(crate) use auth::{change as change_auth, check_permission};
 pub(crate) use auth_wire::{auth_from_wire, auth_to_wire};
 pub(crate) use decide::{compact, read, run};
 pub(crate) use lease::{expire, grant, revoke};
 pub(crate) use rebuild::rebuild;
 pub(crate) use wire::{reply_from_wire, reply_to_wire, txn_from_wire, txn_to_wire};
 
-/// How deep transactions may be nested; deeper ones are refused when they are read back, so whoever takes requests must
-/// not let them in.
+/// The maximum nesting depth of a transaction. A deeper one cannot be decoded from the log, so the API layer
+/// must reject it.
 pub const KV_NESTING_MAX: usize = 32;
 
-/// A transaction: what is done depends on whether all compares hold.
+/// An etcd transaction: runs `success` if all compares are true, and `failure` otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KvTxn {
-    /// None holds always.
+    /// The conditions. An empty list is true.
     pub compares: Vec<KvCompare>,
-    /// When they hold.
+    /// The operations to run if all compares are true.
     pub success: Vec<KvOp>,
-    /// When they do not.
+    /// The operations to run otherwise.
     pub failure: Vec<KvOp>,
 }
 
@@ -53,7 +54,7 @@ impl KvTxn {
         })
     }
 
-    /// Whether its result can hold rows: those of a range, or previous values.
+    /// Whether the result can contain rows, from a range or as previous values.
     #[must_use]
     pub fn returns_rows(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
@@ -64,7 +65,8 @@ impl KvTxn {
         })
     }
 
-    /// Whether it compares or deletes a range of keys. Ranges that it reads are cut off by the result's budget.
+    /// Whether the transaction compares or deletes a range of keys. Range reads do not count, because the
+    /// result budget bounds them.
     pub(crate) fn scans(&self) -> bool {
         self.compares.iter().any(|compare| !compare.range_end.is_empty())
             || self.success.iter().chain(&self.failure).any(|op| match op {
@@ -74,7 +76,7 @@ impl KvTxn {
             })
     }
 
-    /// Whether one of its branches puts a key.
+    /// Whether either branch puts a key.
     pub(crate) fn puts(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             KvOp::Put(_) => true,
@@ -86,7 +88,7 @@ impl KvTxn {
 
 /// One operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvOp {
     Range(KvRange),
     Put(KvPut),
@@ -99,34 +101,35 @@ pub enum KvOp {
 pub struct KvRange {
     /// The first key.
     pub key: Bytes,
-    /// Empty: the key alone. One zero byte: every key from the first one on. Else the first key that is not meant.
+    /// The exclusive end of the range. Empty means `key` alone, and one zero byte means every key from `key`
+    /// on.
     pub range_end: Bytes,
-    /// Rows at most; 0 is no limit.
+    /// The maximum number of rows; 0 means no limit.
     pub limit: u64,
-    /// At which revision; 0 is the present one.
+    /// The revision to read at; 0 means the current one.
     pub revision: u64,
-    /// In which order.
+    /// The sort order.
     pub order: KvOrder,
-    /// Ordered by what.
+    /// The field to sort by.
     pub target: KvTarget,
-    /// Rows without their values.
+    /// Omit the values.
     pub keys_only: bool,
-    /// No rows.
+    /// Return only the count.
     pub count_only: bool,
-    /// Rows that were changed last at or after it.
+    /// Return only rows that were last modified at or after this revision.
     pub min_mod_revision: u64,
-    /// Rows that were changed last at or before it; 0 is no bound.
+    /// Return only rows that were last modified at or before this revision; 0 means no bound.
     pub max_mod_revision: u64,
-    /// Rows that were created at or after it.
+    /// Return only rows that were created at or after this revision.
     pub min_create_revision: u64,
-    /// Rows that were created at or before it; 0 is no bound.
+    /// Return only rows that were created at or before this revision; 0 means no bound.
     pub max_create_revision: u64,
 }
 
-/// The order of a range's rows.
+/// The sort order of a range.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum KvOrder {
-    /// By key; ascending when something else is ordered by.
+    /// No order was requested. The rows are sorted in ascending order of the target.
     #[default]
     None = 0,
     /// The smallest first.
@@ -135,9 +138,9 @@ pub enum KvOrder {
     Descend = 2,
 }
 
-/// What a range is ordered by.
+/// The field that a range is sorted by.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvTarget {
     #[default]
     Key = 0,
@@ -154,13 +157,13 @@ pub struct KvPut {
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
-    /// The lease that the key dies with; 0 is none.
+    /// The lease to attach the key to; 0 means none.
     pub lease: i64,
-    /// The answer has the row that was there.
+    /// Return the previous row.
     pub prev_kv: bool,
-    /// The value stays as it is; the key must exist.
+    /// Keep the current value. The key must exist.
     pub ignore_value: bool,
-    /// The lease stays as it is; the key must exist.
+    /// Keep the current lease. The key must exist.
     pub ignore_lease: bool,
 }
 
@@ -171,27 +174,27 @@ pub struct KvDelete {
     pub key: Bytes,
     /// As in [`KvRange`].
     pub range_end: Bytes,
-    /// The answer has the rows that were there.
+    /// Return the deleted rows.
     pub prev_kv: bool,
 }
 
-/// A condition that every row of a range must meet. A range without rows meets what a row of zeros meets; its value
-/// meets nothing.
+/// A condition that every row in a range must satisfy. An empty range compares as one row whose fields are
+/// all zero, except that a compare of its value is always false.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KvCompare {
     /// As in [`KvRange`].
     pub key: Bytes,
     /// As in [`KvRange`].
     pub range_end: Bytes,
-    /// The row's is this...
+    /// The comparison operator. The row's field is on its left.
     pub relation: KvRelation,
-    /// ...to that.
+    /// The field to compare, and the value to compare it with.
     pub operand: KvOperand,
 }
 
-/// How a row compares.
+/// The operator of a compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvRelation {
     Equal = 0,
     Greater = 1,
@@ -199,9 +202,9 @@ pub enum KvRelation {
     NotEqual = 3,
 }
 
-/// With what a row is compared.
+/// The field that a compare reads, and the value that it is compared with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvOperand {
     Version(i64),
     Create(i64),
@@ -210,66 +213,66 @@ pub enum KvOperand {
     Lease(i64),
 }
 
-/// What a transaction came to.
+/// The response to a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KvReply {
-    /// The keyspace's revision after it.
+    /// The revision of the store after the transaction.
     pub revision: Revision,
-    /// Of the outermost one.
+    /// The result of the outermost transaction.
     pub result: KvTxnResult,
     /// Ranges and previous values are incomplete; [`crate::Image::complete`] fills them in.
     pub rows_omitted: bool,
 }
 
-/// What one of the nested transactions came to.
+/// The result of a transaction, which may be a nested one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KvTxnResult {
-    /// The compares held.
+    /// Whether all compares were true.
     pub succeeded: bool,
-    /// One for each operation of the branch.
+    /// One result for each operation of the chosen branch.
     pub results: Vec<KvResult>,
 }
 
-/// What an operation came to.
+/// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KvResult {
-    /// The keyspace's revision as the operation saw it, or made it.
+    /// The revision that the operation saw or created.
     pub revision: Revision,
-    /// By its kind.
+    /// The data that the operation returns.
     pub kind: KvResultKind,
 }
 
-/// See [`KvResult`].
+/// The data that each kind of operation returns.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvResultKind {
     Range(KvRanged),
-    /// What was there, if it was asked for.
+    /// `before` is the previous row, if `prev_kv` was set.
     Put {
         before: Option<KeyRow>,
     },
     Delete {
         deleted: u64,
-        /// What was there, if it was asked for.
+        /// The deleted rows, if `prev_kv` was set.
         before: Vec<KeyRow>,
     },
     Txn(KvTxnResult),
 }
 
-/// The answer to a range.
+/// The result of a range.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KvRanged {
-    /// In the order that was asked for.
+    /// The rows, in the requested order.
     pub rows: Vec<KeyRow>,
-    /// The limit cut some off.
+    /// Whether the limit left out some rows.
     pub more: bool,
-    /// Keys in the range, whatever the limit.
+    /// The number of keys in the range, regardless of the limit.
     pub count: u64,
 }
 
 /// A row and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub struct KeyRow {
     pub key: Bytes,
     pub row: Arc<Row>,

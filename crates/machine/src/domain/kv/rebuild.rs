@@ -1,7 +1,11 @@
-//! Rebuilds the rows that the result of a transaction left out, from the history.
+//! Rebuilds, from the history, the rows that were left out of a transaction's cached result.
 //!
-//! The change set of the transaction lists its writes in the order of its operations: one for a put, and one for each deleted key.
-//! A range saw the revision before the transaction, with the writes so far laid over it.
+//! The transaction's change set lists its writes in operation order: one for each put, and one for each
+//! deleted key. A range saw the revision before the transaction, overlaid with the transaction's earlier
+//! writes.
+//!
+//! A client that reuses a request id can pair a cached result with another transaction. So each change must
+//! belong to its operation, or the client could read a key that it may only write.
 
 use std::sync::Arc;
 
@@ -9,20 +13,21 @@ use quorate_types::Revision;
 
 use super::{KeyRow, KvOp, KvReply, KvResultKind, KvTxn, KvTxnResult};
 use crate::keyspace::Change;
-use crate::user::{Overlay, User};
+use crate::user::{KvStore, Overlay};
 
-/// The whole reply to `txn`. `None` when a revision that it needs has been compacted, or is not applied here yet.
-pub(crate) fn rebuild(user: &User, txn: &KvTxn, mut reply: KvReply) -> Option<KvReply> {
-    user.check_revision(reply.revision.0).ok()?;
+/// Returns the complete reply to `txn`. Returns `None` if a revision that it needs is compacted or not yet
+/// applied here, or if the reply belongs to another transaction.
+pub(crate) fn rebuild(store: &KvStore, txn: &KvTxn, mut reply: KvReply) -> Option<KvReply> {
+    store.check_revision(reply.revision.0).ok()?;
     let (base, set) = match has_written(&reply.result) {
         true => {
-            let set = user.history(reply.revision).ok()?.next()?;
+            let set = store.history(reply.revision).ok()?.next()?;
             (Revision(reply.revision.0 - 1), Some(set))
         }
         false => (reply.revision, None),
     };
     let mut replay = Replay {
-        user,
+        store,
         base,
         changes: set.as_ref().map_or(&[], |set| &set.changes),
         written: Overlay::new(),
@@ -42,10 +47,10 @@ fn has_written(result: &KvTxnResult) -> bool {
 }
 
 struct Replay<'a> {
-    user: &'a User,
+    store: &'a KvStore,
     /// The revision before the transaction.
     base: Revision,
-    /// The writes of the operations that are still to come.
+    /// The writes of the operations that have not been replayed yet.
     changes: &'a [Change],
     written: Overlay<'a>,
 }
@@ -60,13 +65,18 @@ impl<'a> Replay<'a> {
         for (op, result) in branch.iter().zip(&mut result.results) {
             match (op, &mut result.kind) {
                 (KvOp::Range(range), KvResultKind::Range(ranged)) => {
-                    *ranged = self.user.range_within_txn(range, self.base, &self.written).ok()?;
+                    *ranged = self
+                        .store
+                        .range_within_txn(range, self.base, &self.written)
+                        .ok()?;
                 }
                 (KvOp::Put(put), KvResultKind::Put { before }) => {
-                    *before = self.write(1)?.iter().filter(|_| put.prev_kv).find_map(previous);
+                    let changes = self.write(1, &put.key, &[])?;
+                    *before = changes.iter().filter(|_| put.prev_kv).find_map(previous);
                 }
                 (KvOp::Delete(delete), KvResultKind::Delete { deleted, before }) => {
-                    let changes = self.write(usize::try_from(*deleted).ok()?)?;
+                    let changes =
+                        self.write(usize::try_from(*deleted).ok()?, &delete.key, &delete.range_end)?;
                     *before = changes
                         .iter()
                         .filter(|_| delete.prev_kv)
@@ -80,9 +90,18 @@ impl<'a> Replay<'a> {
         Some(())
     }
 
-    /// The next `count` changes, which later ranges see.
-    fn write(&mut self, count: usize) -> Option<&'a [Change]> {
+    /// Replays the next `count` changes, so that later ranges see them. Returns `None` unless all are in the
+    /// operation's range.
+    fn write(&mut self, count: usize, key: &[u8], range_end: &[u8]) -> Option<&'a [Change]> {
         let changes = self.changes.split_off(..count)?;
+        let is_in_range = |changed: &[u8]| match range_end {
+            [] => changed == key,
+            [0] => changed >= key,
+            _ => key <= changed && changed < range_end,
+        };
+        if !changes.iter().all(|change| is_in_range(&change.key)) {
+            return None;
+        }
         let rows = changes.iter().map(|change| (&change.key, change.after.as_ref()));
         self.written.extend(rows);
         Some(changes)

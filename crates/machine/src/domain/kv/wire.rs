@@ -1,6 +1,6 @@
-//! Transactions and their answers as entries and remembered answers have them.
+//! The stored form of transactions and their results, for log entries and the result cache.
 //!
-//! Promises: what is written reads back the same; what a later release wrote, or nobody could have written, is `None`.
+//! Decoding returns `None` for an invalid message, or one that a newer release wrote.
 
 use std::sync::Arc;
 
@@ -66,20 +66,20 @@ fn compare_to_wire(compare: KvCompare) -> v1::KvCompare {
         range_end: compare.range_end,
         relation: compare.relation as u32,
         operand: Some(match compare.operand {
-            KvOperand::Version(than) => Operand::Version(than),
-            KvOperand::Create(than) => Operand::Create(than),
-            KvOperand::Mod(than) => Operand::Mod(than),
-            KvOperand::Value(than) => Operand::Value(than),
-            KvOperand::Lease(than) => Operand::Lease(than),
+            KvOperand::Version(value) => Operand::Version(value),
+            KvOperand::Create(value) => Operand::Create(value),
+            KvOperand::Mod(value) => Operand::Mod(value),
+            KvOperand::Value(value) => Operand::Value(value),
+            KvOperand::Lease(value) => Operand::Lease(value),
         }),
     }
 }
 
 pub(crate) fn txn_from_wire(txn: v1::KvTxn) -> Option<KvTxn> {
-    txn_within(txn, KV_NESTING_MAX)
+    nested_txn_from_wire(txn, KV_NESTING_MAX)
 }
 
-fn txn_within(txn: v1::KvTxn, depth: usize) -> Option<KvTxn> {
+fn nested_txn_from_wire(txn: v1::KvTxn, depth: usize) -> Option<KvTxn> {
     let depth = depth.checked_sub(1)?;
     let ops = |ops: Vec<v1::KvOp>| -> Option<Vec<_>> {
         ops.into_iter().map(|op| op_from_wire(op, depth)).collect()
@@ -136,7 +136,7 @@ fn op_from_wire(op: v1::KvOp, depth: usize) -> Option<KvOp> {
             range_end: delete.range_end,
             prev_kv: delete.prev_kv,
         }),
-        Op::Txn(txn) => KvOp::Txn(txn_within(txn, depth)?),
+        Op::Txn(txn) => KvOp::Txn(nested_txn_from_wire(txn, depth)?),
     })
 }
 
@@ -152,11 +152,11 @@ fn compare_from_wire(compare: v1::KvCompare) -> Option<KvCompare> {
             _ => return None,
         },
         operand: match compare.operand? {
-            Operand::Version(than) => KvOperand::Version(than),
-            Operand::Create(than) => KvOperand::Create(than),
-            Operand::Mod(than) => KvOperand::Mod(than),
-            Operand::Value(than) => KvOperand::Value(than),
-            Operand::Lease(than) => KvOperand::Lease(than),
+            Operand::Version(value) => KvOperand::Version(value),
+            Operand::Create(value) => KvOperand::Create(value),
+            Operand::Mod(value) => KvOperand::Mod(value),
+            Operand::Value(value) => KvOperand::Value(value),
+            Operand::Lease(value) => KvOperand::Lease(value),
         },
     })
 }
@@ -170,7 +170,7 @@ pub(crate) fn reply_to_wire(reply: KvReply) -> v1::KvReply {
 }
 
 fn result_to_wire(result: KvTxnResult) -> v1::KvTxnResult {
-    let one = |KvResult { revision, kind }| v1::KvResult {
+    let convert = |KvResult { revision, kind }| v1::KvResult {
         revision: revision.0,
         result: Some(match kind {
             KvResultKind::Range(ranged) => Kind::Range(v1::KvRanged {
@@ -191,7 +191,7 @@ fn result_to_wire(result: KvTxnResult) -> v1::KvTxnResult {
     };
     v1::KvTxnResult {
         succeeded: result.succeeded,
-        results: result.results.into_iter().map(one).collect(),
+        results: result.results.into_iter().map(convert).collect(),
     }
 }
 
@@ -212,7 +212,7 @@ pub(crate) fn reply_from_wire(reply: v1::KvReply) -> Option<KvReply> {
 
 fn result_from_wire(result: v1::KvTxnResult) -> Option<KvTxnResult> {
     let rows = |rows: Vec<v1::StoredRow>| rows.into_iter().map(row_from_wire).collect::<Option<Vec<_>>>();
-    let one = |result: v1::KvResult| {
+    let convert = |result: v1::KvResult| {
         let kind = match result.result? {
             Kind::Range(ranged) => KvResultKind::Range(KvRanged {
                 rows: rows(ranged.rows)?,
@@ -235,7 +235,7 @@ fn result_from_wire(result: v1::KvTxnResult) -> Option<KvTxnResult> {
     };
     Some(KvTxnResult {
         succeeded: result.succeeded,
-        results: result.results.into_iter().map(one).collect::<Option<_>>()?,
+        results: result.results.into_iter().map(convert).collect::<Option<_>>()?,
     })
 }
 

@@ -1,41 +1,43 @@
-//! What is served follows what becomes of segments, without a gap. The module's head says how.
+//! Keeps rows served without a gap while segments are flushed, compacted and dropped. [`super`] describes the
+//! design.
 
 use quorate_types::limits::REPLACED_SEGMENTS_MAX;
 
 use super::load;
 use crate::domain::data::{Segment, segment};
-use crate::domain::follow::SegmentNews;
+use crate::domain::follow::SegmentEvent;
 use crate::feature;
 use crate::object_id::{CollectionId, QueryReplicaId, SegmentId};
 use crate::table::{Rows, Table, TableTag};
 use crate::txn::Txn;
-use crate::work::{self, Living, Work};
+use crate::work::{self, LiveEpochs, Work};
 
-/// As much as a vector of 128 floats.
+/// The size of a vector of 128 floats.
 const BYTES_PER_WEIGHT: u64 = 512;
 
 const ARRIVALS: Table<(CollectionId, (QueryReplicaId, SegmentId)), Arrival> = Table::new(TableTag::Arrival);
 
-/// Who has the rows of a segment that no node of a replica has held yet.
+/// Records where a segment's rows are served until a node of the replica has loaded it.
 ///
-/// Without anything in it: it was flushed, and its shard's leader has had its rows since they came. Otherwise it was made by a
-/// compaction, and others are searched in its stead; each that takes over with it has the same row.
+/// If both lists are empty, the segment was just flushed, and its shard leader still serves the rows.
+/// Otherwise a compaction created it, and the replaced segments are searched instead. All segments in
+/// `together` have the same row.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Arrival {
-    /// Those that take over together, itself among them. Ascending.
+    /// The segments that enter service together, including this one, in ascending order.
     pub(super) together: Vec<SegmentId>,
-    /// Those that are searched until all of these are held. Ascending.
+    /// The segments that are searched until all of `together` are loaded, in ascending order.
     pub(super) replaced: Vec<SegmentId>,
 }
 
 impl Arrival {
-    /// Whether others are searched in its stead.
+    /// Whether other segments are searched in place of this one.
     pub(super) fn waits(&self) -> bool {
         !self.replaced.is_empty()
     }
 }
 
-/// The work of serving a segment.
+/// The work item for serving a segment.
 pub(super) fn work_of(collection: CollectionId, replica: QueryReplicaId, segment: SegmentId) -> Work {
     Work::QuerySegment {
         collection,
@@ -44,7 +46,7 @@ pub(super) fn work_of(collection: CollectionId, replica: QueryReplicaId, segment
     }
 }
 
-/// The work of leading a shard.
+/// The work item for leading a shard.
 pub(super) fn channel_of(collection: CollectionId, replica: QueryReplicaId, shard: u32) -> Work {
     Work::QueryChannel {
         collection,
@@ -53,10 +55,11 @@ pub(super) fn channel_of(collection: CollectionId, replica: QueryReplicaId, shar
     }
 }
 
-/// What a segment takes of a query node: one for each row, which is looked up and filtered whatever is in it, and one for each
-/// [`BYTES_PER_WEIGHT`] of its rows, which have to be kept in memory and compared.
+/// The weight of a segment on a query node. Each row counts 1, because it is looked up and filtered whatever
+/// its size. Each [`BYTES_PER_WEIGHT`] bytes count 1 more, because they are kept in memory and compared.
 ///
-/// What was loaded below the level of sizes keeps the weight of its rows until it is loaded again; the two are near enough to be added up.
+/// A segment loaded below [`feature::SEGMENT_SIZES`] keeps its row count as its weight until it is reloaded.
+/// The two measures are close enough to be added.
 fn weight(txn: &Txn<'_>, segment: &Segment) -> u64 {
     let by_size = match txn.head.feature_level >= feature::SEGMENT_SIZES {
         true => segment.bytes / BYTES_PER_WEIGHT,
@@ -65,14 +68,15 @@ fn weight(txn: &Txn<'_>, segment: &Segment) -> u64 {
     segment.rows.saturating_add(by_size)
 }
 
-/// A replica is to serve a segment.
+/// Creates the work item for serving a segment in a replica.
 pub(super) fn serve(txn: &mut Txn<'_>, replica: QueryReplicaId, segment: &Segment) {
     let work = work_of(segment.collection, replica, segment.id);
-    work::want(txn, work, weight(txn, segment), 0);
+    work::ensure(txn, work, weight(txn, segment), 0);
 }
 
-/// A replica is not to serve a segment any more. What was to take over with it does so now: were it to wait, the segment could come
-/// back meanwhile and be searched beside those that it replaced.
+/// Stops serving a segment in a replica. Segments that were waiting to enter service with it do so now.
+/// Otherwise it could be loaded again in the meantime, and be searched together with the segments that it
+/// replaced.
 pub(super) fn leave(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -81,36 +85,36 @@ pub(super) fn leave(
 ) {
     work::retire(txn, work_of(collection, replica, segment));
     if let Some(arrival) = take(txn, collection, replica, segment) {
-        end(txn, collection, replica, &arrival.replaced);
+        retire_replaced(txn, collection, replica, &arrival.replaced);
     }
 }
 
-/// What is served follows what became of segments.
-pub(crate) fn follow(txn: &mut Txn<'_>, news: SegmentNews<'_>) {
-    match news {
-        SegmentNews::Flushed(segment) => flushed(txn, segment),
-        SegmentNews::Dropped(segment) => dropped(txn, segment),
-        SegmentNews::Compacted { inputs, outputs } => compacted(txn, inputs, outputs),
-        SegmentNews::Forgotten(segment) => forgotten(txn, segment),
+/// Updates the served segments after a segment event.
+pub(crate) fn on_segment_event(txn: &mut Txn<'_>, event: SegmentEvent<'_>) {
+    match event {
+        SegmentEvent::Flushed(segment) => on_flushed(txn, segment),
+        SegmentEvent::Dropped(segment) => on_dropped(txn, segment),
+        SegmentEvent::Compacted { inputs, outputs } => on_compacted(txn, inputs, outputs),
+        SegmentEvent::Purged(segment) => on_purged(txn, segment),
     }
 }
 
-/// A segment's rows are in files: whoever serves its partition is to hold it. Its shard's leader serves it until then; one that
-/// leads later is told of it, and leads only once it can do the same.
-fn flushed(txn: &mut Txn<'_>, segment: &Segment) {
+/// Starts loading a flushed segment in every replica that serves its partition. The shard leader serves it
+/// until then. A later shard leader is told about the segment, and leads only once it can serve it too.
+fn on_flushed(txn: &mut Txn<'_>, segment: &Segment) {
     let load = load::get(txn, segment.collection);
     let Some(load) = load.filter(|load| load.partitions.has(segment.partition)) else {
         return;
     };
     for replica in &load.replicas {
         serve(txn, replica.id, segment);
-        let place = (segment.collection, (replica.id, segment.id));
-        ARRIVALS.put(txn, place, &Arrival::default());
+        let key = (segment.collection, (replica.id, segment.id));
+        ARRIVALS.put(txn, key, &Arrival::default());
     }
 }
 
-/// A segment is no more. Those that were to take over with it still do so together.
-fn dropped(txn: &mut Txn<'_>, segment: &Segment) {
+/// Stops serving a dropped segment. The others that were waiting with it still enter service together.
+fn on_dropped(txn: &mut Txn<'_>, segment: &Segment) {
     let (collection, id) = (segment.collection, segment.id);
     for replica in replicas(txn, collection) {
         work::retire(txn, work_of(collection, replica, id));
@@ -121,21 +125,21 @@ fn dropped(txn: &mut Txn<'_>, segment: &Segment) {
     }
 }
 
-/// A segment was dropped so long ago that its files may be deleted. One that is searched still, because what replaced it was
-/// never held, goes now.
-fn forgotten(txn: &mut Txn<'_>, segment: &Segment) {
+/// Handles a purged segment, whose files may now be deleted. If it is still searched because its replacements
+/// were never loaded, that ends now.
+fn on_purged(txn: &mut Txn<'_>, segment: &Segment) {
     let (collection, id) = (segment.collection, segment.id);
     for replica in replicas(txn, collection) {
         if is_wanted(txn, work_of(collection, replica, id))
             && let Some(successor) = successor(txn, collection, replica, id)
             && let Some(arrival) = take(txn, collection, replica, successor)
         {
-            end(txn, collection, replica, &arrival.replaced);
+            retire_replaced(txn, collection, replica, &arrival.replaced);
         }
     }
 }
 
-/// One of those that are to take the place of a segment. It goes through all that have not arrived.
+/// One of the segments that are waiting to replace `segment`. Scans all arrivals of the replica.
 fn successor(
     rows: &impl Rows,
     collection: CollectionId,
@@ -143,8 +147,8 @@ fn successor(
     segment: SegmentId,
 ) -> Option<SegmentId> {
     let mut arrivals = ARRIVALS.scan(rows, ARRIVALS.prefix((collection, replica)), None);
-    let (_, waits) = arrivals.find(|(_, arrival)| arrival.replaced.contains(&segment))?;
-    waits.together.first().copied()
+    let (_, waiting) = arrivals.find(|(_, arrival)| arrival.replaced.contains(&segment))?;
+    waiting.together.first().copied()
 }
 
 fn replicas(rows: &impl Rows, collection: CollectionId) -> Vec<QueryReplicaId> {
@@ -157,8 +161,8 @@ fn is_wanted(rows: &impl Rows, work: Work) -> bool {
     work::holding(rows, work).is_some_and(|holding| !holding.retired)
 }
 
-/// Segments of one partition were replaced by others with the same rows.
-fn compacted(txn: &mut Txn<'_>, inputs: &[Segment], outputs: &[Segment]) {
+/// Handles a compaction of segments in one partition.
+fn on_compacted(txn: &mut Txn<'_>, inputs: &[Segment], outputs: &[Segment]) {
     let Some(first) = inputs.first() else {
         return;
     };
@@ -169,7 +173,8 @@ fn compacted(txn: &mut Txn<'_>, inputs: &[Segment], outputs: &[Segment]) {
         if load.partitions.has(first.partition) {
             replace(txn, replica.id, inputs, outputs);
         } else {
-            // It is being released. Should it be loaded again before that is done, nothing may be left of what was replaced.
+            // The partition is being released. If it is loaded again before that finishes, none of the inputs
+            // may remain.
             for input in inputs {
                 leave(txn, load.collection, replica.id, input.id);
             }
@@ -177,13 +182,13 @@ fn compacted(txn: &mut Txn<'_>, inputs: &[Segment], outputs: &[Segment]) {
     }
 }
 
-/// What is searched now stays so until what takes its place is held. An input that was not searched yet itself goes at once, and the
-/// outputs wait for all that it waited for. Where an input was not found yet, because its partition is being loaded, nobody waits: its
-/// rows would be missed, and nobody told.
+/// Keeps the inputs in service until the outputs are loaded. An input that was itself still waiting is
+/// retired at once, and the outputs wait in its place. If an input has no work item yet, because its
+/// partition is being loaded, the outputs do not wait: searches would silently miss that input's rows.
 fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outputs: &[Segment]) {
     let collection = inputs[0].collection;
     let mut arrival = Arrival::default();
-    let mut is_whole = true;
+    let mut all_inputs_served = true;
     for input in inputs.iter().map(|input| input.id) {
         let known = get(txn, collection, replica, input);
         if known.is_some_and(|known| known.waits())
@@ -199,7 +204,7 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
         } else if is_wanted(txn, work) {
             arrival.replaced.push(input);
         } else {
-            is_whole = false;
+            all_inputs_served = false;
         }
     }
     for output in outputs {
@@ -208,14 +213,15 @@ fn replace(txn: &mut Txn<'_>, replica: QueryReplicaId, inputs: &[Segment], outpu
     }
     arrival.together.sort_unstable();
     arrival.replaced.sort_unstable();
-    if is_whole {
+    if all_inputs_served {
         put(txn, collection, replica, &arrival);
     } else {
-        end(txn, collection, replica, &arrival.replaced);
+        retire_replaced(txn, collection, replica, &arrival.replaced);
     }
 }
 
-/// A node holds what it was given. When that was the last one that others waited for, they go.
+/// Handles a node's report that it has loaded a segment. If that was the last of its group, retires the
+/// replaced segments.
 pub(crate) fn arrived(txn: &mut Txn<'_>, work: Work) {
     let Work::QuerySegment {
         collection,
@@ -226,13 +232,13 @@ pub(crate) fn arrived(txn: &mut Txn<'_>, work: Work) {
         return;
     };
     let arrival = get(txn, collection, replica, segment);
-    if let Some(arrival) = arrival.filter(|arrival| is_over(txn, collection, replica, arrival)) {
+    if let Some(arrival) = arrival.filter(|arrival| can_stop_waiting(txn, collection, replica, arrival)) {
         take(txn, collection, replica, segment);
-        end(txn, collection, replica, &arrival.replaced);
+        retire_replaced(txn, collection, replica, &arrival.replaced);
     }
 }
 
-/// An index of a segment was finished or dropped: whoever serves the segment loads it again, in place.
+/// Makes the nodes that serve a segment reload it in place, after one of its indexes has changed.
 pub(crate) fn index_changed(txn: &mut Txn<'_>, collection: CollectionId, segment: SegmentId) {
     let segment = segment::get(txn, collection, segment);
     if let Some((load, segment)) = load::get(txn, collection).zip(segment) {
@@ -246,10 +252,10 @@ pub(crate) fn index_changed(txn: &mut Txn<'_>, collection: CollectionId, segment
     }
 }
 
-/// Whether others serve a segment's rows until a replica holds it.
+/// Whether a segment's rows are served elsewhere until the replica has loaded it.
 pub(super) fn is_covered(
     rows: &impl Rows,
-    living: &mut Living,
+    live: &mut LiveEpochs,
     replica: QueryReplicaId,
     segment: &Segment,
 ) -> bool {
@@ -258,19 +264,19 @@ pub(super) fn is_covered(
         return false;
     };
     let channel = channel_of(collection, replica, segment.shard);
-    let is_led = living.server(rows, channel).is_some();
+    let has_leader = live.server(rows, channel).is_some();
     let mut is_served = |id: &SegmentId| {
-        let is_held = living.server(rows, work_of(collection, replica, *id)).is_some();
-        is_held || (is_led && is_with_leader(rows, collection, replica, *id))
+        let is_held = live.server(rows, work_of(collection, replica, *id)).is_some();
+        is_held || (has_leader && is_with_leader(rows, collection, replica, *id))
     };
     if arrival.waits() {
         arrival.replaced.iter().all(&mut is_served)
     } else {
-        is_led
+        has_leader
     }
 }
 
-/// Whether a segment's rows are with its shard's leader, because no node has held it since it was flushed.
+/// Whether the shard leader serves a segment's rows, because no node has loaded it since it was flushed.
 fn is_with_leader(
     rows: &impl Rows,
     collection: CollectionId,
@@ -280,10 +286,16 @@ fn is_with_leader(
     get(rows, collection, replica, segment).is_some_and(|arrival| !arrival.waits())
 }
 
-/// Whether nothing has to wait any more: all that was waited for is there, or nothing would be lost by going over to it now.
-fn is_over(txn: &Txn<'_>, collection: CollectionId, replica: QueryReplicaId, arrival: &Arrival) -> bool {
-    let mut living = Living::default();
-    let mut is_held = |id: &SegmentId| living.server(txn, work_of(collection, replica, *id)).is_some();
+/// Whether the wait can end: all new segments are loaded, none of the replaced ones is served anyway, or
+/// there are too many to track.
+fn can_stop_waiting(
+    txn: &Txn<'_>,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    arrival: &Arrival,
+) -> bool {
+    let mut live = LiveEpochs::default();
+    let mut is_held = |id: &SegmentId| live.server(txn, work_of(collection, replica, *id)).is_some();
     arrival.together.len().max(arrival.replaced.len()) > REPLACED_SEGMENTS_MAX
         || arrival.together.iter().all(&mut is_held)
         || !arrival
@@ -292,7 +304,7 @@ fn is_over(txn: &Txn<'_>, collection: CollectionId, replica: QueryReplicaId, arr
             .any(|id| is_held(id) || is_with_leader(txn, collection, replica, *id))
 }
 
-/// Takes an arrival out of the rows of all that take over together.
+/// Removes and returns an arrival, deleting its row for every segment of its group.
 fn take(
     txn: &mut Txn<'_>,
     collection: CollectionId,
@@ -307,10 +319,10 @@ fn take(
     Some(arrival)
 }
 
-/// Writes an arrival; when it is over, it is not written, and what was replaced goes.
+/// Writes an arrival. If the wait can already end, retires the replaced segments instead.
 fn put(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplicaId, arrival: &Arrival) {
-    if is_over(txn, collection, replica, arrival) {
-        end(txn, collection, replica, &arrival.replaced);
+    if can_stop_waiting(txn, collection, replica, arrival) {
+        retire_replaced(txn, collection, replica, &arrival.replaced);
         return;
     }
     for id in &arrival.together {
@@ -318,15 +330,20 @@ fn put(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplicaId, arr
     }
 }
 
-/// Nobody searches these any more.
-fn end(txn: &mut Txn<'_>, collection: CollectionId, replica: QueryReplicaId, replaced: &[SegmentId]) {
+/// Stops serving the replaced segments.
+fn retire_replaced(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    replica: QueryReplicaId,
+    replaced: &[SegmentId],
+) {
     for id in replaced {
         work::retire(txn, work_of(collection, replica, *id));
         take(txn, collection, replica, *id);
     }
 }
 
-/// Who has a segment's rows until a node of a replica holds it; `None`: it was held, or nobody has them.
+/// The arrival of a segment. `None` if a node has loaded it, or its rows are not served elsewhere.
 pub(super) fn get(
     rows: &impl Rows,
     collection: CollectionId,
@@ -336,12 +353,12 @@ pub(super) fn get(
     ARRIVALS.get(rows, (collection, (replica, segment)))
 }
 
-/// A row as the arrival that it is.
+/// Decodes a row of the arrivals table.
 pub(super) fn read(key: &[u8], value: &[u8]) -> Option<Arrival> {
     ARRIVALS.decode(key, value)
 }
 
-/// Whether others are searched in the stead of a row's segment; `None` when it is no arrival.
+/// Whether other segments are searched in place of a row's segment; `None` if the row is not an arrival.
 pub(crate) fn waits(key: &[u8], value: &[u8]) -> Option<bool> {
     read(key, value).map(|arrival| arrival.waits())
 }
@@ -355,14 +372,14 @@ mod tests {
     use crate::state::State;
 
     #[test]
-    fn a_segment_weighs_its_rows_and_their_size() {
+    fn segment_weight_counts_rows_and_bytes() {
         let cases = [
             ("nothing in it", feature::SEGMENT_SIZES, 0, 0, 0),
             ("128 floats", feature::SEGMENT_SIZES, 1_000, 512_000, 2_000),
             ("small rows", feature::SEGMENT_SIZES, 1_000, 8_000, 1_015),
             ("huge", feature::SEGMENT_SIZES, u64::MAX, u64::MAX, u64::MAX),
             (
-                "while some replicas know rows alone",
+                "below the feature level of sizes",
                 feature::WORK,
                 1_000,
                 512_000,

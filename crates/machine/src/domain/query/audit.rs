@@ -1,4 +1,4 @@
-//! Whether the rows of what is loaded fit together, and whether exactly that is wanted of workers which follows from them.
+//! Audits the rows of loaded collections, and checks that they imply exactly the work items that exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,16 +13,16 @@ use crate::state::Head;
 use crate::table::{FixedKey, Rows, TableTag};
 use crate::work::{self, ChoreKind, Work, WorkKind, chore};
 
-type Place = (CollectionId, (QueryReplicaId, SegmentId));
+type ArrivalKey = (CollectionId, (QueryReplicaId, SegmentId));
 
-/// See the module.
+/// The rows collected for the query audit.
 #[derive(Default)]
 pub(crate) struct QueryAudit {
     loads: BTreeMap<CollectionId, Load>,
-    arrivals: Vec<(Place, Arrival)>,
-    /// With the replicas that they say they have.
+    arrivals: Vec<(ArrivalKey, Arrival)>,
+    /// Each group with its stored replica count.
     groups: BTreeMap<String, u64>,
-    /// Groups that nodes were put into.
+    /// The groups that nodes were transferred to.
     named: BTreeSet<String>,
 }
 
@@ -31,16 +31,16 @@ fn object<T>(what: &'static str, id: u64) -> Result<T, Damage> {
 }
 
 impl QueryAudit {
-    /// Takes note of a row. `None` when it cannot be read.
-    pub(crate) fn meet(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+    /// Records a row. Returns `None` if it cannot be decoded.
+    pub(crate) fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
         match TableTag::of(key)? {
             TableTag::Load => {
                 let load = load::read(key, value)?;
                 self.loads.insert(load.collection, load);
             }
             TableTag::Arrival => {
-                let (place, _) = Place::read(&key[1..])?;
-                self.arrivals.push((place, arrival::read(key, value)?));
+                let (arrival_key, _) = ArrivalKey::read(&key[1..])?;
+                self.arrivals.push((arrival_key, arrival::read(key, value)?));
             }
             TableTag::ResourceGroup => {
                 let group = group::read(key, value)?;
@@ -55,7 +55,7 @@ impl QueryAudit {
         Some(())
     }
 
-    /// Compares what was met with all other rows.
+    /// Checks the recorded rows against the rest of the state.
     pub(crate) fn check(&self, rows: &impl Rows, head: &Head) -> Result<(), Damage> {
         self.check_groups(head)?;
         for load in self.loads.values() {
@@ -76,12 +76,12 @@ impl QueryAudit {
                 }
             }
         }
-        let said = self
+        let stored = self
             .groups
             .iter()
             .map(|(name, replicas)| (name.as_str(), *replicas));
         let has_default = self.groups.contains_key(DEFAULT_RESOURCE_GROUP);
-        if !counted.into_iter().eq(said)
+        if !counted.into_iter().eq(stored)
             || has_default != (head.feature_level >= feature::WORK)
             || !self.named.iter().all(|name| self.groups.contains_key(name))
         {
@@ -90,21 +90,22 @@ impl QueryAudit {
         Ok(())
     }
 
-    /// Each shard of each replica has its work, and there are no others.
+    /// Checks that each shard of each replica has a work item, and that there are no others.
     fn check_channels(&self, rows: &impl Rows) -> Result<(), Damage> {
-        let mut wanted = BTreeSet::new();
+        let mut expected = BTreeSet::new();
         for load in self.loads.values() {
-            let shards = collection::by_id(rows, load.collection).map_or(0, |of| of.shards.len() as u32);
+            let shards = collection::by_id(rows, load.collection)
+                .map_or(0, |collection_row| collection_row.shards.len() as u32);
             for replica in &load.replicas {
-                wanted.extend((0..shards).map(|shard| Work::QueryChannel {
+                expected.extend((0..shards).map(|shard| Work::QueryChannel {
                     collection: load.collection,
                     replica: replica.id,
                     shard,
                 }));
             }
         }
-        let is = work::of_kind(rows, WorkKind::QueryChannel).filter(|(_, holding)| !holding.retired);
-        if !is.map(|(work, _)| work).eq(wanted) {
+        let actual = work::of_kind(rows, WorkKind::QueryChannel).filter(|(_, holding)| !holding.retired);
+        if !actual.map(|(work, _)| work).eq(expected) {
             return object("a shard to be led among", self.loads.len() as u64);
         }
         Ok(())
@@ -116,60 +117,64 @@ impl QueryAudit {
             let is_wanted = holding.is_some_and(|holding| !holding.retired);
             let is_sorted = arrival.together.is_sorted() && arrival.replaced.is_sorted();
             let is_shared = arrival.together.iter().all(|id| {
-                let place = (*collection, (*replica, *id));
-                let at = self.arrivals.binary_search_by_key(&place, |(place, _)| *place);
+                let arrival_key = (*collection, (*replica, *id));
+                let at = self
+                    .arrivals
+                    .binary_search_by_key(&arrival_key, |(arrival_key, _)| *arrival_key);
                 at.is_ok_and(|at| self.arrivals[at].1 == *arrival)
             });
-            let is_whole = arrival.waits() == arrival.together.contains(segment)
+            let is_well_formed = arrival.waits() == arrival.together.contains(segment)
                 && arrival.waits() != arrival.together.is_empty();
-            if !is_wanted || !is_sorted || !is_shared || !is_whole {
+            if !is_wanted || !is_sorted || !is_shared || !is_well_formed {
                 return object("the arrival of segment", segment.0);
             }
         }
         Ok(())
     }
 
-    /// Where no chore is under way, a replica serves each flushed segment of what is loaded, and otherwise only what was
-    /// replaced and has to wait. What is left of a dropped partition goes as its segments are dropped.
+    /// Checks that a replica without a background job serves exactly the flushed segments of its loaded
+    /// partitions, plus replaced segments that are still needed. Segments of a dropped partition may remain
+    /// until they are dropped.
     fn check_segments(&self, rows: &impl Rows) -> Result<(), Damage> {
-        let chores: BTreeSet<_> = chore::all(rows)
+        let jobs: BTreeSet<_> = chore::all(rows)
             .filter(|chore| matches!(chore.kind, ChoreKind::LoadReplicas | ChoreKind::ReleaseReplicas))
             .map(|chore| (chore.collection, QueryReplicaId(chore.part)))
             .collect();
-        let is_there =
+        let partition_exists =
             |segment: &Segment| partition::get(rows, segment.collection, segment.partition).is_some();
-        let replaced: BTreeSet<Place> = self
+        let replaced: BTreeSet<ArrivalKey> = self
             .arrivals
             .iter()
             .flat_map(|((collection, (replica, _)), arrival)| {
-                let place = |id: &SegmentId| (*collection, (*replica, *id));
-                arrival.replaced.iter().map(place)
+                let arrival_key = |id: &SegmentId| (*collection, (*replica, *id));
+                arrival.replaced.iter().map(arrival_key)
             })
             .collect();
-        let mut wanted = BTreeSet::new();
+        let mut expected = BTreeSet::new();
         for load in self.loads.values() {
             for segment in segment::of_collection(rows, load.collection, SegmentId(0)) {
                 let is_loaded =
                     segment.state == SegmentState::Flushed && load.partitions.has(segment.partition);
-                if is_loaded && is_there(&segment) {
-                    let places = load.replicas.iter().map(|replica| replica.id);
-                    wanted.extend(places.map(|replica| (load.collection, (replica, segment.id))));
+                if is_loaded && partition_exists(&segment) {
+                    let replica_ids = load.replicas.iter().map(|replica| replica.id);
+                    expected.extend(replica_ids.map(|replica| (load.collection, (replica, segment.id))));
                 }
             }
         }
-        wanted.retain(|(collection, (replica, _))| !chores.contains(&(*collection, *replica)));
+        expected.retain(|(collection, (replica, _))| !jobs.contains(&(*collection, *replica)));
         for (work, holding) in work::of_kind(rows, WorkKind::QuerySegment) {
             let (collection, replica, segment) = work.parts();
-            let place = (collection, (QueryReplicaId(replica), SegmentId(segment)));
-            if holding.retired || wanted.remove(&place) || replaced.contains(&place) {
+            let arrival_key = (collection, (QueryReplicaId(replica), SegmentId(segment)));
+            if holding.retired || expected.remove(&arrival_key) || replaced.contains(&arrival_key) {
                 continue;
             }
-            let is_left = segment::get(rows, collection, SegmentId(segment)).is_some_and(|s| !is_there(&s));
-            if !is_left && !chores.contains(&(collection, QueryReplicaId(replica))) {
+            let is_orphan =
+                segment::get(rows, collection, SegmentId(segment)).is_some_and(|s| !partition_exists(&s));
+            if !is_orphan && !jobs.contains(&(collection, QueryReplicaId(replica))) {
                 return object("the work of serving segment", segment);
             }
         }
-        match wanted.first() {
+        match expected.first() {
             Some((_, (_, segment))) => object("the work of serving segment", segment.0),
             None => Ok(()),
         }
@@ -180,7 +185,7 @@ fn check_load(rows: &impl Rows, head: &Head, load: &Load) -> Result<(), Damage> 
     use super::LoadedPartitions::{AllBut, Only};
     let (AllBut(ids) | Only(ids)) = &load.partitions;
     let replicas = load.replicas.iter().map(|replica| replica.id);
-    let is_right = collection::by_id(rows, load.collection)
+    let is_valid = collection::by_id(rows, load.collection)
         .is_some_and(|collection| !load.partitions.is_none(collection.partitions))
         && ids.is_sorted_by(|a, b| a < b)
         && ids
@@ -189,7 +194,7 @@ fn check_load(rows: &impl Rows, head: &Head, load: &Load) -> Result<(), Damage> 
         && !load.replicas.is_empty()
         && replicas.clone().is_sorted_by(|a, b| a < b)
         && replicas.max().is_none_or(|last| last.0 <= head.last_id);
-    if is_right {
+    if is_valid {
         Ok(())
     } else {
         object("what is loaded of collection", load.collection.0)

@@ -10,58 +10,59 @@ pub use quorate_format::v1::{LoadCollection, ReleaseCollection, TransferNode, Tr
 /// A change to what is loaded, or where.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueryCommand {
-    /// Loads a collection or some of its partitions, or changes in how many replicas and where.
+    /// Loads a collection or some of its partitions, or changes the number of its replicas or their resource
+    /// groups.
     Load(LoadCollection),
     /// Releases a collection or some of its partitions.
     Release(ReleaseCollection),
     /// Creates a group of query nodes.
     CreateResourceGroup {
-        /// Unique in the cluster.
+        /// The name, which must be unique in the cluster.
         name: String,
     },
     /// Drops a group without nodes and replicas.
     DropResourceGroup {
-        /// Which.
+        /// The name of the group.
         name: String,
     },
-    /// Puts a query node into another group, whatever it says of itself.
+    /// Moves a query node to another group, overriding the group that it declares.
     TransferNode(TransferNode),
-    /// Puts replicas of a collection into another group.
+    /// Moves replicas of a collection to another group.
     TransferReplicas(TransferReplicas),
-    /// Lets works stay where they are, or spreads them again.
+    /// Pauses or resumes automatic rebalancing.
     PauseBalance {
-        /// Whether they stay.
+        /// True pauses it, false resumes it.
         paused: bool,
     },
 }
 
-/// What a [`QueryCommand`] came to.
+/// The result of a [`QueryCommand`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueryReply {
-    /// It is being loaded, or was already.
+    /// The collection is being loaded, or already was.
     Loaded {
-        /// How many replicas there are now.
+        /// The number of replicas now.
         replicas: u32,
     },
-    /// It is being released.
+    /// The collection or partitions are being released.
     Released {
-        /// Whether something of it was loaded.
+        /// Whether any of them was loaded.
         existed: bool,
     },
-    /// There is the group.
+    /// The group was created.
     ResourceGroupCreated,
-    /// There is no such group any more.
+    /// The group no longer exists.
     ResourceGroupDropped {
-        /// Whether it was there.
+        /// Whether it existed before.
         existed: bool,
     },
     /// The node is in the group.
     NodeTransferred,
-    /// The replicas are in the group; the nodes there load them before the others let go.
+    /// The replicas are in the group. Its nodes load them before the old nodes release them.
     ReplicasTransferred,
-    /// It is as asked for.
+    /// The rebalancing setting was applied.
     BalancePaused {
-        /// Whether works stay where they are.
+        /// Whether rebalancing is paused.
         paused: bool,
     },
 }

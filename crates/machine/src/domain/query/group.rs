@@ -1,8 +1,9 @@
-//! Resource groups: query nodes that serve some replicas and no others; and whether works are moved to spread them better.
+//! Resource groups, which dedicate query nodes to certain replicas, and the setting that pauses rebalancing.
 //!
-//! Milvus (`internal/querycoordv2/meta/resource_manager.go`): there is always a default group, and a group is dropped only when it
-//! has no nodes and no replicas. Milvus moves nodes by number and lets groups ask for some; here a node says itself where it
-//! belongs, and an operator who names it can put it elsewhere. That is kept under its name, so that it outlives restarts.
+//! As in Milvus (`internal/querycoordv2/meta/resource_manager.go`), the default group always exists, and a
+//! group can be dropped only when it has no nodes and no replicas. Milvus transfers nodes by count, and lets
+//! groups request them. Here a node declares its own group, and an operator can transfer it by name. The
+//! transfer is stored under that name, so it survives restarts.
 
 use quorate_types::LogTime;
 use quorate_types::limits::{RESOURCE_GROUPS_MAX, TRANSFERRED_NODES_MAX};
@@ -11,34 +12,35 @@ use super::{QueryReply, TransferNode};
 use crate::domain::root::name;
 use crate::domain::session::{self, Session, Worker, WorkerKind};
 use crate::refusal::{NameKind, Refusal, shown};
-use crate::table::{Key, Rows, Table, TableTag, Under};
+use crate::table::{Key, Rows, ScopedName, Table, TableTag};
 use crate::txn::Txn;
 
 const GROUPS: Table<String, ResourceGroup> = Table::new(TableTag::ResourceGroup);
-/// Nodes that an operator put somewhere.
-const NODES: Table<Under<WorkerKind>, String> = Table::new(TableTag::NodeGroup);
+/// The groups of the nodes that an operator has transferred.
+const NODES: Table<ScopedName<WorkerKind>, String> = Table::new(TableTag::NodeGroup);
 const BALANCE: Table<(), Balance> = Table::new(TableTag::Balance);
 
-/// The group that is always there, and that an empty name stands for. Nodes that name none, or one that is not there, are in it.
+/// The group that always exists, and that an empty name refers to. It contains the nodes that declare no
+/// group, or an unknown one.
 pub const DEFAULT_RESOURCE_GROUP: &str = "__default_resource_group";
 
 /// A group of query nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceGroup {
-    /// Unique in the cluster.
+    /// The name, which is unique in the cluster.
     pub name: String,
-    /// Replicas in it, of all collections.
+    /// The number of replicas in the group, over all collections.
     pub replicas: u64,
     /// Log time of its creation.
     pub created_at: LogTime,
 }
 
-/// Whether works are moved to spread them better.
+/// The setting for automatic rebalancing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Balance {
-    /// They stay where they are. What nobody holds is placed all the same, and nodes that are drained are emptied.
+    /// Whether rebalancing is paused. Unassigned work is still placed, and draining nodes are still emptied.
     pub paused: bool,
-    /// Log time since which that is so; 0: it was always.
+    /// The log time of the last change; 0 if there was none.
     pub since: LogTime,
 }
 
@@ -59,7 +61,7 @@ fn insert(txn: &mut Txn<'_>, name: &str) {
     GROUPS.put(txn, name, &group);
 }
 
-/// The first group, when there is work for workers.
+/// Creates the default group, when the cluster reaches the feature level of assignments.
 pub(crate) fn create_default(txn: &mut Txn<'_>) {
     insert(txn, DEFAULT_RESOURCE_GROUP);
 }
@@ -86,12 +88,12 @@ pub(super) fn drop_group(txn: &mut Txn<'_>, name: &str) -> Result<QueryReply, Re
     if group.replicas > 0 || nodes_of(txn, name).next().is_some() {
         return Err(Refusal::ResourceGroupNotEmpty { name: shown(name) });
     }
-    // Those that are left are of nodes which are not there; when they come back, they are where they say.
+    // The remaining transfers are of absent nodes. If these return, they join the group that they declare.
     let left: Vec<_> = transferred(txn)
         .filter(|(_, group)| group == name)
         .map(|(node, _)| node)
         .collect();
-    for Under(kind, node) in left {
+    for ScopedName(kind, node) in left {
         NODES.delete(txn, (kind, &node));
     }
     GROUPS.delete(txn, name);
@@ -129,12 +131,12 @@ pub(super) fn pause_balance(txn: &mut Txn<'_>, paused: bool) -> QueryReply {
     QueryReply::BalancePaused { paused }
 }
 
-/// The name of a group that is there; an empty one stands for the default group.
+/// Checks that a group exists, and returns its name. An empty name means the default group.
 pub(super) fn find(rows: &impl Rows, name: &str) -> Result<String, Refusal> {
     Ok(describe(rows, name)?.name)
 }
 
-/// Keeps the count of replicas in a group.
+/// Adds `replicas` to a group's replica count.
 pub(super) fn count(txn: &mut Txn<'_>, name: &str, replicas: i64) {
     let mut group = GROUPS
         .get(txn, name)
@@ -143,7 +145,7 @@ pub(super) fn count(txn: &mut Txn<'_>, name: &str, replicas: i64) {
     GROUPS.put(txn, name, &group);
 }
 
-/// A group by its name; an empty one stands for the default group.
+/// A group by its name. An empty name means the default group.
 pub(crate) fn describe(rows: &impl Rows, name: &str) -> Result<ResourceGroup, Refusal> {
     let name = or_default(name);
     GROUPS
@@ -151,12 +153,12 @@ pub(crate) fn describe(rows: &impl Rows, name: &str) -> Result<ResourceGroup, Re
         .ok_or_else(|| Refusal::ResourceGroupNotFound { name: shown(name) })
 }
 
-/// All groups by name.
+/// All groups, in name order.
 pub(crate) fn groups<R: Rows>(rows: &R) -> impl Iterator<Item = ResourceGroup> + use<'_, R> {
     GROUPS.scan(rows, GROUPS.start(), None).map(|(_, group)| group)
 }
 
-/// The group that a worker is in: where an operator put it, or else the one that it names.
+/// The group of a worker: the one that it was transferred to, or else the one that it declares.
 pub(crate) fn group_of(rows: &impl Rows, worker: &Worker) -> String {
     let named = || {
         let named = &worker.resource_group;
@@ -168,7 +170,7 @@ pub(crate) fn group_of(rows: &impl Rows, worker: &Worker) -> String {
         .unwrap_or_else(|| DEFAULT_RESOURCE_GROUP.to_owned())
 }
 
-/// The live query nodes of a group, by name.
+/// The live query nodes of a group, in name order.
 pub(crate) fn nodes_of<'a, R: Rows>(
     rows: &'a R,
     group: &'a str,
@@ -177,30 +179,29 @@ pub(crate) fn nodes_of<'a, R: Rows>(
     nodes.filter(move |session| group_of(rows, &session.worker) == group)
 }
 
-/// Whether works are moved to spread them better.
 pub(crate) fn balance(rows: &impl Rows) -> Balance {
     BALANCE.get(rows, ()).unwrap_or_default()
 }
 
-/// Nodes that an operator put somewhere, with the names of their groups.
-fn transferred<R: Rows>(rows: &R) -> impl Iterator<Item = (Under<WorkerKind>, String)> + use<'_, R> {
+/// The transferred nodes, with the names of their groups.
+fn transferred<R: Rows>(rows: &R) -> impl Iterator<Item = (ScopedName<WorkerKind>, String)> + use<'_, R> {
     NODES.scan(rows, NODES.start(), None).map(|(key, group)| {
-        let node = <Under<WorkerKind> as Key>::read(&key[1..]).expect("a stored row decodes");
+        let node = <ScopedName<WorkerKind> as Key>::read(&key[1..]).expect("a stored row decodes");
         (node, group)
     })
 }
 
-/// A row as the group that it is.
+/// Decodes a row of the groups table.
 pub(super) fn read(key: &[u8], value: &[u8]) -> Option<ResourceGroup> {
     GROUPS.decode(key, value)
 }
 
-/// A row as the name of the group that a node was put into.
+/// Decodes the group name in a transferred node's row.
 pub(super) fn read_node(key: &[u8], value: &[u8]) -> Option<String> {
     NODES.decode(key, value)
 }
 
-/// Whether a row is that of the balance.
+/// Whether a row is a valid rebalancing setting.
 pub(super) fn check_balance(key: &[u8], value: &[u8]) -> bool {
     BALANCE.decode(key, value).is_some()
 }

@@ -1,8 +1,8 @@
-//! What is loaded, in how many replicas, and in which resource groups.
+//! Loads: which partitions of a collection are served, in how many replicas, and in which resource groups.
 //!
-//! Milvus (`internal/querycoordv2/{services.go,job/job_load.go,job/job_release.go}`): loading what is loaded already is no error and may
-//! change the number of replicas; a collection all of whose partitions are released is released; releasing what is not loaded is no
-//! error.
+//! As in Milvus (`internal/querycoordv2/{services.go,job/job_load.go,job/job_release.go}`), loading a loaded
+//! collection is not an error, and may change its number of replicas. Releasing its last partition releases
+//! the collection. Releasing what is not loaded is not an error.
 
 use std::iter::repeat_n;
 
@@ -21,23 +21,23 @@ use crate::work::{self, Chore, ChoreKind, Work, chore};
 
 const LOADS: Table<CollectionId, Load> = Table::new(TableTag::Load);
 
-/// A collection that is loaded, or some partitions of one.
+/// A collection that is loaded, wholly or in part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Load {
-    /// Which.
+    /// The collection.
     pub collection: CollectionId,
-    /// What of it.
+    /// The loaded partitions.
     pub partitions: LoadedPartitions,
-    /// In which copies, by id; never none.
+    /// The replicas, in id order. Never empty.
     pub replicas: Vec<QueryReplica>,
-    /// Log time since which it is loaded.
+    /// The log time at which it was loaded.
     pub since: LogTime,
 }
 
-/// One of the copies in which a collection is served.
+/// One served copy of a collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryReplica {
-    /// Its id.
+    /// The replica id.
     pub id: QueryReplicaId,
     /// The group whose nodes serve it.
     pub resource_group: String,
@@ -51,7 +51,7 @@ impl Load {
     }
 }
 
-/// The work of leading each shard of a replica.
+/// The work items for leading the shards of a replica.
 fn channels(collection: &Collection, replica: QueryReplicaId) -> impl Iterator<Item = Work> + use<> {
     let id = collection.id;
     let shards = 0..collection.shards.len() as u32;
@@ -82,19 +82,19 @@ pub(super) fn load(txn: &mut Txn<'_>, command: &LoadCollection) -> Result<QueryR
     let load = Load {
         collection: collection.id,
         partitions: selected,
-        replicas: arrange(txn, replicas, groups),
+        replicas: assign_groups(txn, replicas, groups),
         since: before.as_ref().map_or(txn.log_time, |load| load.since),
     };
     put(txn, &collection, before.as_ref(), &load);
     if !is_same {
-        fit(txn, &load);
+        reconcile(txn, &load);
     }
     Ok(QueryReply::Loaded {
         replicas: load.replicas.len() as u32,
     })
 }
 
-/// The group of each replica that there is to be.
+/// The resource group of each replica that the command asks for.
 fn wanted_groups(
     txn: &Txn<'_>,
     command: &LoadCollection,
@@ -128,8 +128,9 @@ fn wanted_groups(
     Ok(named.iter().cycle().take(number).cloned().collect())
 }
 
-/// One replica for each group: those that are in the right one stay as they are, others move before new ones are made.
-fn arrange(txn: &mut Txn<'_>, before: &[QueryReplica], mut groups: Vec<String>) -> Vec<QueryReplica> {
+/// Returns one replica for each entry of `groups`. Replicas that are already in a requested group stay, and
+/// the others are moved before new ones are created.
+fn assign_groups(txn: &mut Txn<'_>, before: &[QueryReplica], mut groups: Vec<String>) -> Vec<QueryReplica> {
     let mut after = Vec::new();
     let mut others = Vec::new();
     for replica in before {
@@ -164,7 +165,7 @@ pub(super) fn release(txn: &mut Txn<'_>, command: &ReleaseCollection) -> Result<
         drop_collection(txn, &collection);
     } else if existed {
         LOADS.put(txn, collection.id, &load);
-        fit(txn, &load);
+        reconcile(txn, &load);
     }
     Ok(QueryReply::Released { existed })
 }
@@ -178,16 +179,16 @@ pub(super) fn transfer(txn: &mut Txn<'_>, command: &TransferReplicas) -> Result<
     let collection = collection::describe(txn, &command.database, &command.collection)?;
     let (from, to) = (group::find(txn, &command.from)?, group::find(txn, &command.to)?);
     let before = loaded(txn, &collection)?;
-    let there = before
+    let available = before
         .replicas
         .iter()
         .filter(|replica| replica.resource_group == from)
         .count();
-    if there < wanted {
+    if available < wanted {
         return Err(Refusal::ReplicasTooFew {
             collection: shown(&collection.name),
             resource_group: from,
-            replicas: there as u64,
+            replicas: available as u64,
         });
     }
     let mut after = before.clone();
@@ -202,20 +203,20 @@ pub(super) fn transfer(txn: &mut Txn<'_>, command: &TransferReplicas) -> Result<
     Ok(QueryReply::ReplicasTransferred)
 }
 
-/// Writes what is loaded, and what follows from a change of its replicas.
+/// Writes a load, and starts or stops the replicas that it adds or removes.
 fn put(txn: &mut Txn<'_>, collection: &Collection, before: Option<&Load>, after: &Load) {
-    let was = before.map_or(&[][..], |load| &load.replicas);
-    for replica in was {
+    let old_replicas = before.map_or(&[][..], |load| &load.replicas);
+    for replica in old_replicas {
         group::count(txn, &replica.resource_group, -1);
         if after.replica(replica.id).is_none() {
-            close(txn, collection, replica.id);
+            stop_replica(txn, collection, replica.id);
         }
     }
     for replica in &after.replicas {
         group::count(txn, &replica.resource_group, 1);
-        if !was.iter().any(|before| before.id == replica.id) {
+        if !old_replicas.iter().any(|before| before.id == replica.id) {
             for channel in channels(collection, replica.id) {
-                work::want(txn, channel, 1, 0);
+                work::ensure(txn, channel, 1, 0);
             }
             begin(txn, ChoreKind::LoadReplicas, collection.id, replica.id);
         }
@@ -223,16 +224,16 @@ fn put(txn: &mut Txn<'_>, collection: &Collection, before: Option<&Load>, after:
     LOADS.put(txn, collection.id, after);
 }
 
-/// Nobody serves a replica any more.
-fn close(txn: &mut Txn<'_>, collection: &Collection, replica: QueryReplicaId) {
+/// Stops serving a replica.
+fn stop_replica(txn: &mut Txn<'_>, collection: &Collection, replica: QueryReplicaId) {
     for channel in channels(collection, replica) {
         work::retire(txn, channel);
     }
     begin(txn, ChoreKind::ReleaseReplicas, collection.id, replica);
 }
 
-/// Compares the segments of all replicas with what is loaded now.
-fn fit(txn: &mut Txn<'_>, load: &Load) {
+/// Starts a background job for each replica that reconciles its segments with the load.
+fn reconcile(txn: &mut Txn<'_>, load: &Load) {
     for replica in &load.replicas {
         begin(txn, ChoreKind::LoadReplicas, load.collection, replica.id);
     }
@@ -248,24 +249,25 @@ fn begin(txn: &mut Txn<'_>, kind: ChoreKind, collection: CollectionId, replica: 
     chore::begin(txn, chore);
 }
 
-/// A collection is dropped or released: nothing of it is loaded any more.
+/// Releases a collection, which is being dropped or released.
 pub(crate) fn drop_collection(txn: &mut Txn<'_>, collection: &Collection) {
     let Some(load) = get(txn, collection.id) else {
         return;
     };
     for replica in &load.replicas {
         group::count(txn, &replica.resource_group, -1);
-        close(txn, collection, replica.id);
+        stop_replica(txn, collection, replica.id);
     }
     LOADS.delete(txn, collection.id);
 }
 
-/// A partition is dropped, and `collection` counts it no more. Its segments go one by one, as they are dropped.
+/// Removes a dropped partition from the load. `collection` must no longer count it. Its segments leave
+/// service as they are dropped.
 pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: &Collection, partition: PartitionId) {
     let Some(mut load) = get(txn, collection.id) else {
         return;
     };
-    load.partitions.forget(partition);
+    load.partitions.remove_dropped(partition);
     if load.partitions.is_none(collection.partitions) {
         drop_collection(txn, collection);
     } else {
@@ -273,12 +275,18 @@ pub(crate) fn drop_partition(txn: &mut Txn<'_>, collection: &Collection, partiti
     }
 }
 
-/// Compares the first segment after `after` with what a replica is to serve; its id, or `None` when there are no more.
-pub(crate) fn fit_next(txn: &mut Txn<'_>, collection: CollectionId, replica: u64, after: u64) -> Option<u64> {
+/// Reconciles the first segment after `after` with what a replica should serve. Returns its id, or `None` at
+/// the end.
+pub(crate) fn reconcile_next(
+    txn: &mut Txn<'_>,
+    collection: CollectionId,
+    replica: u64,
+    after: u64,
+) -> Option<u64> {
     let replica = QueryReplicaId(replica);
     let load = get(txn, collection).filter(|load| load.replica(replica).is_some())?;
     let segment = segment::of_collection(txn, collection, SegmentId(after)).next()?;
-    // One that was replaced is not flushed any more: it leaves with those that replace it.
+    // A replaced segment is in the dropped state. It leaves service with the segments that replace it.
     if segment.state == SegmentState::Flushed {
         if load.partitions.has(segment.partition) {
             serve(txn, replica, &segment);
@@ -289,8 +297,8 @@ pub(crate) fn fit_next(txn: &mut Txn<'_>, collection: CollectionId, replica: u64
     Some(segment.id.0)
 }
 
-/// Retires the first segment after `after` of a replica that is no more; its id, or `None` when there are no more.
-pub(crate) fn empty_next(
+/// Retires the first segment after `after` of a removed replica. Returns its id, or `None` at the end.
+pub(crate) fn release_next(
     txn: &mut Txn<'_>,
     collection: CollectionId,
     replica: u64,
@@ -302,19 +310,19 @@ pub(crate) fn empty_next(
     Some(segment.0)
 }
 
-/// What is loaded of a collection; `None` when nothing is.
+/// The load of a collection; `None` if it is not loaded.
 pub(crate) fn get(rows: &impl Rows, collection: CollectionId) -> Option<Load> {
     LOADS.get(rows, collection)
 }
 
-/// What is loaded of a collection.
+/// Like [`get`], but a collection that is not loaded is a rejection.
 pub(crate) fn loaded(rows: &impl Rows, collection: &Collection) -> Result<Load, Refusal> {
     get(rows, collection.id).ok_or_else(|| Refusal::CollectionNotLoaded {
         collection: shown(&collection.name),
     })
 }
 
-/// Everything that is loaded, by collection, after `after`.
+/// The loads after `after`, in order of collection id.
 pub(crate) fn all_after<R: Rows>(rows: &R, after: CollectionId) -> impl Iterator<Item = Load> + use<'_, R> {
     let after = LOADS.key(after);
     LOADS
@@ -322,7 +330,7 @@ pub(crate) fn all_after<R: Rows>(rows: &R, after: CollectionId) -> impl Iterator
         .map(|(_, load)| load)
 }
 
-/// A row as the load that it is.
+/// Decodes a row of the loads table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Load> {
     LOADS.decode(key, value)
 }

@@ -1,21 +1,22 @@
-//! The query coordinator's duties: which collections are served, in how many replicas, and by which group of nodes.
+//! The query coordinator: which collections are served, in how many replicas, and by which groups of nodes.
 //!
-//! Promises: what is loaded has a leader for each shard of each replica and each flushed segment once in each replica, or looks for
-//! somebody; so it goes on through flushes, compactions, drops and finished indexes, in the transaction of each. Loading and
-//! releasing answer at once and are done by chores, which compare each segment with what is to be: a segment that changes while
-//! they are under way is right whichever came first.
+//! Each replica of a loaded collection has one work item for leading each shard, and one for serving each
+//! flushed segment. Flushes, compactions, drops and finished indexes update these in their own transaction.
+//! Loading and releasing return at once. A background job then reconciles each segment with the load, so a
+//! segment that changes meanwhile ends up correct in either order.
 //!
-//! Rows are served all the time while segments change. A flushed segment is served by its shard's leader, which has its rows as
-//! it got them, until a node holds it. What a compaction replaced is served until all segments that replace it are held,
-//! replica by replica, and changes places with them in one entry: an [`Arrival`] remembers what waits for what, and is looked at when a
-//! node says that it holds a segment. With more than [`REPLACED_SEGMENTS_MAX`](quorate_types::limits::REPLACED_SEGMENTS_MAX) nobody
-//! waits. What follows for each segment is its [`Place`], of which the leaders of shards are told.
+//! Rows stay served while segments change. The shard leader, which received the rows of a flushed segment,
+//! serves them until a node has loaded it. In each replica, the inputs of a compaction are served until all
+//! its outputs are loaded, and are then swapped in one entry. An [`Arrival`] records this wait, and is
+//! checked when a node reports that it has loaded a segment. With more than
+//! [`REPLACED_SEGMENTS_MAX`](quorate_types::limits::REPLACED_SEGMENTS_MAX) segments, the swap does not wait.
+//! Shard leaders are sent the resulting [`Place`] of each segment.
 //!
-//! Left out on purpose: which node serves what; that is the planner's business. Nor is an index asked for before a collection is
-//! loaded, as Milvus does: a segment without one is searched slowly.
+//! The planner chooses the nodes. Unlike in Milvus, a collection can be loaded without an index, and is then
+//! searched slowly.
 //!
-//! Where things are: `load` has what is loaded, `arrival` follows segments, `view` says where each is searched, `group` has resource groups
-//! and the balance, `read` says how far it is.
+//! `load` stores the loads, `arrival` handles segment changes, `view` computes where each segment is
+//! searched, `group` has resource groups and the rebalancing setting, and `read` reports progress.
 
 mod arrival;
 mod audit;
@@ -30,7 +31,7 @@ pub(crate) mod view;
 use crate::refusal::Refusal;
 use crate::txn::Txn;
 
-pub(crate) use arrival::{Arrival, arrived, follow, index_changed, waits};
+pub(crate) use arrival::{Arrival, arrived, index_changed, on_segment_event, waits};
 pub(crate) use audit::QueryAudit;
 pub use command::{
     LoadCollection, QueryCommand, QueryReply, ReleaseCollection, TransferNode, TransferReplicas,
@@ -38,13 +39,15 @@ pub use command::{
 pub use group::{Balance, DEFAULT_RESOURCE_GROUP, ResourceGroup};
 pub(crate) use group::{balance, create_default, describe, group_of, groups, nodes_of};
 pub use load::{Load, QueryReplica};
-pub(crate) use load::{all_after, drop_collection, drop_partition, empty_next, fit_next, get, loaded};
+pub(crate) use load::{
+    all_after, drop_collection, drop_partition, get, loaded, reconcile_next, release_next,
+};
 pub use partitions::LoadedPartitions;
 pub use read::{LoadProgress, Served, ServedSegment, ShardLeader};
 pub(crate) use read::{leaders, nodes, progress, segments};
 pub use view::{Place, ShardSegment};
 
-/// Decides a command on what is loaded and where.
+/// Executes a command on loads or resource groups.
 pub(crate) fn decide(txn: &mut Txn<'_>, command: &QueryCommand) -> Result<QueryReply, Refusal> {
     match command {
         QueryCommand::Load(command) => load::load(txn, command),

@@ -1,13 +1,13 @@
-//! Which partitions of a collection are loaded, as a value.
+//! The set of loaded partitions of a collection.
 
 use crate::object_id::PartitionId;
 
-/// See the module. The ids are ascending.
+/// Which partitions of a collection are loaded. The ids are in ascending order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoadedPartitions {
-    /// All but these, also those to come.
+    /// All partitions except these, including future ones.
     AllBut(Vec<PartitionId>),
-    /// These alone.
+    /// Only these partitions.
     Only(Vec<PartitionId>),
 }
 
@@ -21,7 +21,7 @@ impl LoadedPartitions {
         }
     }
 
-    /// Whether it is the whole collection, whatever partitions it will have.
+    /// Whether all partitions are loaded, including future ones.
     #[must_use]
     pub fn is_all(&self) -> bool {
         matches!(self, Self::AllBut(ids) if ids.is_empty())
@@ -40,13 +40,13 @@ impl LoadedPartitions {
         }
     }
 
-    /// A partition is no more.
-    pub(super) fn forget(&mut self, partition: PartitionId) {
+    /// Removes the id of a dropped partition.
+    pub(super) fn remove_dropped(&mut self, partition: PartitionId) {
         let (Self::AllBut(ids) | Self::Only(ids)) = self;
         ids.retain(|id| *id != partition);
     }
 
-    /// Whether none of a collection's `partitions` is loaded.
+    /// Whether no partition is loaded, in a collection that has `partitions` of them.
     pub(super) fn is_none(&self, partitions: u32) -> bool {
         match self {
             Self::AllBut(ids) => ids.len() >= partitions as usize,
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn partitions_are_loaded_and_released_one_by_one() {
         let id = PartitionId;
-        // Of partitions 1, 2 and 3.
+        // The collection has partitions 1, 2 and 3.
         let cases: Vec<(&str, LoadedPartitions, Vec<(u64, bool)>, [bool; 4])> = vec![
             (
                 "all, and the next one",

@@ -1,4 +1,5 @@
-//! How far it is with what is loaded, and who serves it. Computed when asked, from what live workers have said.
+//! Load progress, and the nodes that serve each shard and segment. Both are computed on demand from the
+//! reports of live workers.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +12,14 @@ use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId, Wor
 use crate::page::{Page, PageRequest};
 use crate::refusal::Refusal;
 use crate::table::Rows;
-use crate::work::{self, Living};
+use crate::work::{self, LiveEpochs};
 
-/// How many of something are to be served, and how many are.
+/// How many shards or segments should be served, and how many are.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Served {
-    /// To be served; each replica counts by itself.
+    /// The number that should be served, counted once for each replica.
     pub wanted: u64,
-    /// Served.
+    /// The number that are served.
     pub served: u64,
 }
 
@@ -28,7 +29,7 @@ impl Served {
         self.served += u64::from(is_served);
     }
 
-    /// Both together.
+    /// The sum of both counts.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -37,7 +38,7 @@ impl Served {
         }
     }
 
-    /// From 0 to 100, which it is only when nothing is missing.
+    /// The progress from 0 to 100. It is 100 only when nothing is missing.
     #[must_use]
     pub fn percent(self) -> u32 {
         match self.wanted {
@@ -47,23 +48,24 @@ impl Served {
     }
 }
 
-/// How far a collection is loaded. What others serve until it is held counts as served.
+/// The load progress of a collection. A segment counts as served if its rows are served elsewhere until it is
+/// loaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoadProgress {
-    /// Shards with a leader.
+    /// The shards, which are served if they have a leader.
     pub shards: Served,
-    /// Flushed segments, by partition; none stands for a partition without any.
+    /// The flushed segments of each partition. Partitions without any are omitted.
     pub partitions: BTreeMap<PartitionId, Served>,
 }
 
 impl LoadProgress {
-    /// Shards and segments.
+    /// The totals over shards and segments.
     #[must_use]
     pub fn all(&self) -> Served {
         self.shards.and(self.segments())
     }
 
-    /// All segments.
+    /// The totals over all segments.
     #[must_use]
     pub fn segments(&self) -> Served {
         self.partitions
@@ -72,38 +74,38 @@ impl LoadProgress {
             .fold(Served::default(), Served::and)
     }
 
-    /// The segments of a partition.
+    /// The totals over the segments of a partition.
     #[must_use]
     pub fn segments_of(&self, partition: PartitionId) -> Served {
         self.partitions.get(&partition).copied().unwrap_or_default()
     }
 }
 
-/// Who leads a shard of a replica: it may be asked to search there.
+/// The node that leads a shard of a replica, and accepts searches for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardLeader {
-    /// The shard's place among the collection's, from 0.
+    /// The index of the shard in the collection, from 0.
     pub shard: u32,
-    /// Of which replica.
+    /// The replica.
     pub replica: QueryReplicaId,
     /// The node's session, with its address.
     pub node: Session,
 }
 
-/// A segment of a replica, and who has it.
+/// A segment of a replica, and the node that serves it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServedSegment {
-    /// Which.
+    /// The segment.
     pub segment: SegmentId,
-    /// Its rows; 0 once it is forgotten, and somebody has still to let go of it.
+    /// The number of rows; 0 if the segment is purged and a node has yet to release it.
     pub rows: u64,
-    /// Whether somebody serves it.
+    /// Whether a node serves it.
     pub is_served: bool,
-    /// It is to be let go of.
+    /// Whether it is being released.
     pub is_leaving: bool,
-    /// Who serves it or is to; `None`: nobody yet.
+    /// The node that serves it or is loading it; `None` if it is unassigned.
     pub worker: Option<WorkerId>,
-    /// Why it could not be loaded, when that was tried last.
+    /// Why the last attempt to load it failed.
     pub failure: String,
 }
 
@@ -112,23 +114,23 @@ fn shards(rows: &impl Rows, load: &Load) -> u32 {
     collection.map_or(0, |collection| collection.shards.len() as u32)
 }
 
-/// From so many segments on, who serves them is found out for all at once.
-const MANY: u64 = 1_000;
+/// Above this number of segments, one scan of all assignments replaces a lookup for each segment.
+const BULK_LOOKUP_SEGMENTS: u64 = 1_000;
 
 /// O(segments of the collection).
 pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
-    let mut living = Living::default();
+    let mut live = LiveEpochs::default();
     let mut progress = LoadProgress::default();
     for shard in 0..shards(rows, load) {
         for replica in &load.replicas {
-            let server = living.server(rows, channel_of(load.collection, replica.id, shard));
+            let server = live.server(rows, channel_of(load.collection, replica.id, shard));
             progress.shards.count(server.is_some());
         }
     }
     let collection = load.collection;
-    let is_large = read::size(rows, collection, None).is_ok_and(|size| size.segments > MANY);
+    let is_large = read::size(rows, collection, None).is_ok_and(|size| size.segments > BULK_LOOKUP_SEGMENTS);
     let held = is_large.then(|| work::held_segments(rows, collection));
-    // Segments and not works: while a chore looks at them, there is no work for some.
+    // Count segments and not work items, because a background job may still be creating those.
     let wanted = segment::flushed_heads(rows, collection, SegmentId(0))
         .filter(|segment| load.partitions.has(segment.partition));
     for segment in wanted {
@@ -138,22 +140,22 @@ pub(crate) fn progress(rows: &impl Rows, load: &Load) -> LoadProgress {
                 Some(held) => held.binary_search(&(replica.id, segment.id)).is_ok(),
                 None => {
                     let work = work_of(collection, replica.id, segment.id);
-                    living.server(rows, work).is_some()
+                    live.server(rows, work).is_some()
                 }
             };
-            served.count(is_served || is_covered(rows, &mut living, replica.id, &segment));
+            served.count(is_served || is_covered(rows, &mut live, replica.id, &segment));
         }
     }
     progress
 }
 
-/// The leaders of all shards that have one, by shard and replica.
+/// The leaders of all shards that have one, ordered by shard and replica.
 pub(crate) fn leaders(rows: &impl Rows, load: &Load) -> Vec<ShardLeader> {
-    let mut living = Living::default();
+    let mut live = LiveEpochs::default();
     let mut leaders = Vec::new();
     for shard in 0..shards(rows, load) {
         for replica in &load.replicas {
-            let worker = living.server(rows, channel_of(load.collection, replica.id, shard));
+            let worker = live.server(rows, channel_of(load.collection, replica.id, shard));
             let node = worker.and_then(|worker| work::worker::session(rows, worker));
             leaders.extend(node.map(|node| ShardLeader {
                 shard,
@@ -165,23 +167,24 @@ pub(crate) fn leaders(rows: &impl Rows, load: &Load) -> Vec<ShardLeader> {
     leaders
 }
 
-/// The live query nodes that were given something of a collection, by name, each with the replica that it serves.
+/// The live query nodes that have assignments of a collection, in name order, each with the replica that it
+/// serves.
 pub(crate) fn nodes(rows: &impl Rows, collection: CollectionId) -> Vec<(QueryReplicaId, Session)> {
     session::of_kind(rows, WorkerKind::QueryNode)
         .filter_map(|node| Some((work::replica_at(rows, node.work_as?, collection)?, node)))
         .collect()
 }
 
-/// The segments of a replica, by id.
+/// Lists the segments of a replica in id order.
 pub(crate) fn segments(
     rows: &impl Rows,
     collection: CollectionId,
     replica: QueryReplicaId,
     page: &PageRequest,
 ) -> Result<Page<ServedSegment>, Refusal> {
-    let mut living = Living::default();
+    let mut live = LiveEpochs::default();
     work::segments_page(rows, collection, replica, page, |work, holding| {
-        let server = living.server(rows, work);
+        let server = live.server(rows, work);
         let id = SegmentId(work.parts().2);
         ServedSegment {
             segment: id,

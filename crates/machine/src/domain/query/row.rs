@@ -1,4 +1,4 @@
-//! The rows of what is loaded, and where.
+//! The stored form of loads, arrivals and resource groups.
 
 use prost::Message;
 use quorate_format::v1;
@@ -8,7 +8,7 @@ use super::{Arrival, Balance, Load, LoadedPartitions, QueryReplica, ResourceGrou
 use crate::domain::session::WorkerKind;
 use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId};
 use crate::stored::stored_row;
-use crate::table::{Under, Value};
+use crate::table::{ScopedName, Value};
 
 impl Value<CollectionId> for Load {
     fn encode(&self) -> Vec<u8> {
@@ -60,8 +60,8 @@ stored_row! {
     key () = () => [];
 }
 
-/// The name of the group that a node was put into.
-impl Value<Under<WorkerKind>> for String {
+/// The name of the group that a node was transferred to.
+impl Value<ScopedName<WorkerKind>> for String {
     fn encode(&self) -> Vec<u8> {
         v1::NodeGroupRow {
             resource_group: self.clone(),
@@ -69,7 +69,7 @@ impl Value<Under<WorkerKind>> for String {
         .encode_to_vec()
     }
 
-    fn decode(_: Under<WorkerKind>, bytes: &[u8]) -> Option<Self> {
+    fn decode(_: ScopedName<WorkerKind>, bytes: &[u8]) -> Option<Self> {
         Some(v1::NodeGroupRow::decode(bytes).ok()?.resource_group)
     }
 }

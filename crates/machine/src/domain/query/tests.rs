@@ -1,4 +1,4 @@
-//! Answers as tables; what is served in the course of time stands in `stories`.
+//! Table tests of the commands on loads and resource groups. `stories` tests what is served over time.
 
 mod stories;
 mod story;
@@ -7,7 +7,9 @@ mod watched;
 
 use super::*;
 use crate::command::Command;
-use crate::fixture::{Log, check, create, create_alias, create_partition, drop, open_session, words, worker};
+use crate::fixture::{
+    Log, check, create, create_alias, create_partition, drop, format_outcome, open_session, worker,
+};
 use crate::{FEATURE_LEVEL_MAX, OpenSession};
 
 fn raise() -> Command {
@@ -69,7 +71,7 @@ fn pause(paused: bool) -> Command {
     Command::Query(QueryCommand::PauseBalance { paused })
 }
 
-/// A query node that names a group.
+/// Opens the session of a query node that declares a group.
 fn open_in(name: &str, group: &str) -> Command {
     let mut worker = worker(name);
     worker.resource_group = group.into();
@@ -91,7 +93,7 @@ fn collections_and_partitions_are_loaded_and_released() {
     };
     check(vec![
         (
-            "before its time",
+            "below the feature level",
             vec![create("books")],
             load(0),
             "this request needs feature level 5, but the cluster is at 1",
@@ -134,7 +136,7 @@ fn collections_and_partitions_are_loaded_and_released() {
             "the parameter resource_groups has more than 1 entries",
         ),
         (
-            "groups beyond all measure",
+            "more groups than the replica limit",
             books(),
             many(0, 17),
             "the parameter replicas must be from 0 to 16",
@@ -215,7 +217,7 @@ fn collections_and_partitions_are_loaded_and_released() {
 }
 
 #[test]
-fn resource_groups_come_and_go_when_they_are_empty() {
+fn resource_groups_are_created_and_dropped_when_empty() {
     let group = || vec![raise(), create_group("g")];
     let with = |more: Vec<Command>| [group(), more].concat();
     let long = "g".repeat(256);
@@ -274,13 +276,13 @@ fn resource_groups_come_and_go_when_they_are_empty() {
             "the default resource group cannot be dropped",
         ),
         (
-            "with a node that names it",
+            "with a node that declares it",
             with(vec![open_in("q", "g")]),
             drop_group("g"),
             not_empty,
         ),
         (
-            "with a node that was put there",
+            "with a transferred node",
             with(vec![open_session("q"), transfer_node("q", "g")]),
             drop_group("g"),
             not_empty,
@@ -349,7 +351,7 @@ fn resource_groups_come_and_go_when_they_are_empty() {
 }
 
 #[test]
-fn there_are_limits_on_groups() {
+fn number_of_resource_groups_is_limited() {
     let mut log = Log::new();
     log.apply(&raise()).expect("a beginning");
     log.machine.change(|txn| {
@@ -359,7 +361,7 @@ fn there_are_limits_on_groups() {
         }
     });
     assert_eq!(
-        words(log.apply(&create_group("h"))),
+        format_outcome(log.apply(&create_group("h"))),
         "there are 1024 resource groups, which is the limit; drop one first"
     );
 }

@@ -1,9 +1,8 @@
-//! What the leader of a shard is told of its segments: where each is searched.
+//! The view of a shard: where its leader searches each segment.
 //!
-//! Promises: in every state, the segments of a loaded partition that have a [`Place`] hold each of its rows exactly once. So a
-//! search that asks at all these places misses nothing and counts nothing twice. Nothing is kept for it: a place follows from
-//! the rows of the segment, of who holds it and of what it waits for. Left out on purpose: who is told, and when; that is
-//! [`crate::WorkNews`].
+//! In every state, the segments that have a [`Place`] contain each row of a loaded partition exactly once. So
+//! a search of all these places misses no row and counts none twice. Views are not stored: a place is derived
+//! from the segment, its assignment and its arrival. [`crate::WorkNews`] decides which leaders are notified.
 
 use super::arrival::{self, work_of};
 use super::load;
@@ -13,51 +12,51 @@ use crate::object_id::{CollectionId, PartitionId, QueryReplicaId, SegmentId, Wor
 use crate::table::Rows;
 use crate::work::{self, Work};
 
-/// A segment as its shard's leader in a replica sees it.
+/// A segment in the view of a shard leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardSegment {
-    /// Which.
+    /// The segment.
     pub segment: SegmentId,
     /// The partition of its rows.
     pub partition: PartitionId,
-    /// Its rows; 0 while it grows.
+    /// The number of rows; 0 while the segment is open.
     pub rows: u64,
     /// Where it is searched.
     pub place: Place,
 }
 
-/// See [`ShardSegment`].
+/// Where a segment is searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// At the leader: its rows still come through the shard's channel.
+    /// At the shard leader, because its rows still come through the shard's channel.
     Growing,
-    /// At the leader: it is flushed, and no node has held it yet.
+    /// At the shard leader, because it is flushed and no node has loaded it yet.
     Leader,
-    /// At this node, which may be the leader. It may have died a moment ago, or be loading it again.
+    /// At this node, which may be the shard leader. The node may have just died, or be reloading the segment.
     Node(WorkerId),
-    /// Nowhere: a node is looked for, or is loading it. A search misses its rows, and can say so.
+    /// Nowhere, because it is unassigned or still loading. A search misses its rows, and can report that.
     Nobody,
 }
 
-/// Where a segment is searched; `None`: it is not, since others hold its rows, or its partition is not loaded.
+/// Where a segment is searched. `None` if other segments hold its rows, or its partition is not loaded.
 fn place(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment) -> Option<Place> {
     if segment.state.is_open() {
         return Some(Place::Growing);
     }
     let work = work_of(segment.collection, replica, segment.id);
     let Some(holding) = work::holding(rows, work).filter(|holding| !holding.retired) else {
-        // A load creates its assignments in steps, and the shard can have a leader before the last one. Leaving the
-        // remaining segments out would make its searches look complete.
+        // A load creates its assignments in steps, and the shard can have a leader before the last one.
+        // Leaving the remaining segments out would make its searches look complete.
         return is_to_be_loaded(rows, replica, segment).then_some(Place::Nobody);
     };
     let arrival = arrival::get(rows, segment.collection, replica, segment.id);
     if arrival.as_ref().is_some_and(|arrival| arrival.waits()) {
         return None;
     }
-    let keeper = holding
+    let confirmed_holder = holding
         .holder
-        .filter(|holder| work::has_said(rows, *holder, work));
-    Some(match keeper {
+        .filter(|holder| work::has_reported_held(rows, *holder, work));
+    Some(match confirmed_holder {
         Some(node) => Place::Node(node),
         None if arrival.is_some() => Place::Leader,
         None => Place::Nobody,
@@ -71,7 +70,7 @@ fn is_to_be_loaded(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment)
             .is_some_and(|load| load.replica(replica).is_some() && load.partitions.has(segment.partition))
 }
 
-fn show(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment) -> Option<ShardSegment> {
+fn to_shard_segment(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment) -> Option<ShardSegment> {
     Some(ShardSegment {
         segment: segment.id,
         partition: segment.partition,
@@ -80,7 +79,7 @@ fn show(rows: &impl Rows, replica: QueryReplicaId, segment: &Segment) -> Option<
     })
 }
 
-/// One segment in a replica.
+/// One segment in the view of a replica.
 pub(crate) fn find(
     rows: &impl Rows,
     collection: CollectionId,
@@ -88,10 +87,10 @@ pub(crate) fn find(
     id: SegmentId,
 ) -> Option<ShardSegment> {
     let segment = segment::get(rows, collection, id)?;
-    show(rows, replica, &segment)
+    to_shard_segment(rows, replica, &segment)
 }
 
-/// The segments of a shard that are open.
+/// The open segments of a shard.
 pub(crate) fn open<R: Rows>(
     rows: &R,
     collection: CollectionId,
@@ -106,8 +105,9 @@ pub(crate) fn open<R: Rows>(
     })
 }
 
-/// The flushed segments that a replica searches in a shard, by id after `after`. Yields every segment of the collection, with `None` for
-/// one that is open, in another shard or not searched, so that the caller can stop between any two.
+/// The flushed segments that a replica searches in a shard, by id after `after`. Yields every segment of the
+/// collection, with `None` for one that is open, in another shard or not searched, so that the caller can
+/// stop between any two.
 pub(crate) fn flushed<R: Rows>(
     rows: &R,
     collection: CollectionId,
@@ -117,8 +117,8 @@ pub(crate) fn flushed<R: Rows>(
 ) -> impl Iterator<Item = (SegmentId, Option<ShardSegment>)> + use<'_, R> {
     segment::of_collection(rows, collection, after).map(move |segment| {
         let is_candidate = segment.shard == shard && !segment.state.is_open();
-        let shown = is_candidate.then(|| show(rows, replica, &segment));
-        (segment.id, shown.flatten())
+        let in_view = is_candidate.then(|| to_shard_segment(rows, replica, &segment));
+        (segment.id, in_view.flatten())
     })
 }
 

@@ -1,7 +1,8 @@
 //! Role elections: at most one of a role's candidates holds it. `docs/safety.md` has the argument.
 //!
-//! A grant ends only when its holder releases it, or when the leader expires the holder by its monotonic clock. Log time
-//! decides only who comes next and when to preempt, so a wrong wall clock cannot cause two holders.
+//! A grant ends only when its holder releases it, or when the leader expires the holder by its monotonic
+//! clock. Log time decides only which candidate comes next and when to preempt, so a wrong wall clock cannot
+//! cause two holders.
 
 mod row;
 #[cfg(test)]
@@ -27,12 +28,14 @@ pub(crate) use row::{all, check, counters, get};
 
 stored_as_is!(RoleHeartbeat, TransferRole, ExpireRoleCandidate, RoleStatus);
 
-/// How long a vacant role is kept for each better candidate. A dead standby delays the grant by this much.
-const TURN_MS: u64 = 500;
+/// How long a vacant role is reserved for each higher-ranked candidate. A dead standby delays the grant by
+/// this much.
+const RESERVATION_MS: u64 = 500;
 /// Tokens follow log time up to here, so that they stay exact in JSON and cannot overflow.
 const TOKEN_TIME_MAX: u64 = 1 << 52;
 
-/// How long after a heartbeat its sender may be expired. The extra tenth allows for clocks that run at different rates.
+/// How long after a heartbeat its sender may be expired. The extra tenth allows for clocks that run at
+/// different rates.
 #[must_use]
 pub fn role_expiry_ms(ttl_ms: u64) -> u64 {
     ttl_ms.saturating_add(ttl_ms / 10)
@@ -61,13 +64,13 @@ pub(crate) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &RoleHeartbeat) -> Result<
             update(candidate, heartbeat, now_ms);
             if heartbeat.eligible && role.holder.is_some() {
                 preempt(&mut role, heartbeat, now_ms);
-            } else if heartbeat.eligible && earlier_clusters_are_over(&counters, heartbeat) {
+            } else if heartbeat.eligible && earlier_grants_have_expired(&counters, heartbeat) {
                 acquire(&mut role, &mut counters, id, now_ms);
             }
         }
     } else {
         // No grant yet: this may be a delayed heartbeat of a candidate that has resigned or died.
-        check_room(txn, &role)?;
+        check_limits(txn, &role)?;
         let mut candidate = RoleCandidate::default();
         update(&mut candidate, heartbeat, now_ms);
         role.candidates.insert(0, candidate);
@@ -129,8 +132,9 @@ fn update(candidate: &mut RoleCandidate, heartbeat: &RoleHeartbeat, now_ms: u64)
     };
 }
 
-/// Whether the grants of an earlier cluster have run out. After a restore or a recovery, the state may lack some of them.
-fn earlier_clusters_are_over(counters: &RoleCountersRow, heartbeat: &RoleHeartbeat) -> bool {
+/// Whether all grants of an earlier cluster have expired. After a restore or a recovery, the state may lack
+/// some of them.
+fn earlier_grants_have_expired(counters: &RoleCountersRow, heartbeat: &RoleHeartbeat) -> bool {
     match counters.cluster.is_empty() {
         // Probably a new cluster, which should not wait for the longest possible TTL.
         true => heartbeat.uptime_ms >= role_expiry_ms(heartbeat.ttl_ms),
@@ -138,13 +142,14 @@ fn earlier_clusters_are_over(counters: &RoleCountersRow, heartbeat: &RoleHeartbe
     }
 }
 
-/// Grants the vacant role if it is this candidate's turn. Only its own heartbeat does this, so a dead one is never granted.
+/// Grants the vacant role, once the reservations for higher-ranked candidates have passed. Only a candidate's
+/// own heartbeat does this, so a dead candidate never gets the role.
 fn acquire(role: &mut Role, counters: &mut RoleCountersRow, id: &Bytes, now_ms: u64) {
     let since_ms = *role.contested_since_ms.get_or_insert(now_ms);
     let mut standbys = role.standbys();
     standbys.sort_by_key(|standby| standby.id != role.successor);
     let ahead = standbys.iter().take_while(|standby| standby.id != *id).count() as u64;
-    if now_ms.saturating_sub(since_ms) < ahead * TURN_MS {
+    if now_ms.saturating_sub(since_ms) < ahead * RESERVATION_MS {
         return;
     }
     // Following the clock keeps tokens rising after a restore has set the counter back.
@@ -196,7 +201,7 @@ fn save(txn: &mut Txn<'_>, mut role: Role, mut counters: RoleCountersRow) -> Rol
     role.status()
 }
 
-fn check_room(txn: &Txn<'_>, role: &Role) -> Result<(), Refusal> {
+fn check_limits(txn: &Txn<'_>, role: &Role) -> Result<(), Refusal> {
     let too_many =
         |what: &str, max: usize| Refusal::parameter(what, ParameterRule::TooMany { max: max as u64 });
     if role.candidates.len() >= ROLE_CANDIDATES_MAX {

@@ -14,9 +14,9 @@ pub(super) const COUNTERS: Table<(), RoleCountersRow> = Table::new(TableTag::Rol
 /// A role and its candidates.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Role {
-    /// Its name.
+    /// The name of the role.
     pub name: String,
-    /// The newest first. The holder is one of them.
+    /// The candidates, newest first. The holder is one of them.
     pub candidates: Vec<RoleCandidate>,
     /// `None` while the role is vacant.
     pub holder: Option<RoleHolder>,
@@ -52,18 +52,19 @@ impl Role {
         self.holder.as_ref().filter(|holder| holder.candidate == *id)
     }
 
-    /// The eligible candidates other than the holder, by priority. Among equals the newest is first, so that a restarted
-    /// candidate comes before its dead predecessor.
+    /// The eligible candidates other than the holder, by priority. Among equals the newest is first, so that
+    /// a restarted candidate comes before its dead predecessor.
     #[must_use]
     pub fn standbys(&self) -> Vec<&RoleCandidate> {
-        let is_standby =
-            |one: &&RoleCandidate| one.eligible_since_ms.is_some() && self.grant_of(&one.id).is_none();
+        let is_standby = |candidate: &&RoleCandidate| {
+            candidate.eligible_since_ms.is_some() && self.grant_of(&candidate.id).is_none()
+        };
         let mut standbys: Vec<_> = self.candidates.iter().filter(is_standby).collect();
         standbys.sort_by_key(|standby| Reverse(standby.priority));
         standbys
     }
 
-    /// The grant as a candidate that does not hold it sees it.
+    /// The status of the role, as a candidate other than the holder sees it.
     #[must_use]
     pub fn status(&self) -> RoleStatus {
         self.holder
@@ -140,7 +141,7 @@ pub(crate) fn counters(rows: &impl Rows) -> RoleCountersRow {
     COUNTERS.get(rows, ()).unwrap_or_default()
 }
 
-/// Whether a row of either table is valid. A holder that is no candidate would never expire.
+/// Whether a row of either table is valid. A holder that is not a candidate would never expire.
 pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
     match ROLES.decode(key, value) {
         Some(role) => {

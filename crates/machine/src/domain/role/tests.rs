@@ -1,10 +1,10 @@
 use super::*;
 use crate::feature;
-use crate::fixture::{Log, words};
+use crate::fixture::{Log, format_outcome};
 use crate::reply::{Outcome, Reply};
 use crate::{Command, Machine};
 
-/// Candidates of the role `db`. A name stands for an id, and a digit at its end is the priority.
+/// An election for the role `db`. Each candidate's name is also its id, and a final digit is its priority.
 struct Election {
     log: Log,
     now_ms: u64,
@@ -122,7 +122,7 @@ fn only_a_release_or_a_current_expiry_ends_a_grant() {
 }
 
 #[test]
-fn tokens_rise_after_a_role_was_forgotten_and_when_the_clock_stands_still() {
+fn tokens_rise_after_a_role_was_removed_and_while_the_clock_stands_still() {
     let mut election = Election::of(&[]);
     let mut tokens = Vec::new();
     for _ in 0..3 {
@@ -135,22 +135,28 @@ fn tokens_rise_after_a_role_was_forgotten_and_when_the_clock_stands_still() {
 }
 
 #[test]
-fn candidates_take_turns_by_priority_and_ineligible_ones_have_none() {
+fn vacant_role_goes_to_eligible_candidates_in_priority_order() {
     let mut election = Election::of(&["a1", "b2", "c3", "d4"]);
     election.beat_with("d4", |beat| beat.eligible = false);
     election.resign("a1");
-    election.now_ms += 10 * TURN_MS;
+    election.now_ms += 10 * RESERVATION_MS;
     assert!(!election.beat_with("d4", |beat| beat.eligible = false).holds);
-    assert!(!election.beat("b2").holds, "turns begin with the first request");
+    assert!(
+        !election.beat("b2").holds,
+        "reservations begin with the first request"
+    );
     assert!(election.beat("c3").holds);
 
     election.beat("d4");
     election.resign("c3");
     assert!(!election.beat("b2").holds);
-    election.now_ms += TURN_MS - 1;
+    election.now_ms += RESERVATION_MS - 1;
     assert!(!election.beat("b2").holds);
     election.now_ms += 1;
-    assert!(election.beat("b2").holds, "d4 is silent and has missed its turn");
+    assert!(
+        election.beat("b2").holds,
+        "d4 is silent and its reservation has passed"
+    );
 }
 
 #[test]
@@ -268,7 +274,7 @@ fn a_grant_from_a_backup_is_not_renewed() {
 #[test]
 fn invalid_requests_and_limits() {
     let mut election = Election::of(&[]);
-    assert!(words(election.transfer(0, "", false)).contains("names no role"));
+    assert!(format_outcome(election.transfer(0, "", false)).contains("names no role"));
     let cases: [(fn(&mut RoleHeartbeat), &str); 6] = [
         (|beat| beat.role.clear(), "role is empty"),
         (
@@ -284,27 +290,27 @@ fn invalid_requests_and_limits() {
         ),
     ];
     for (change, want) in cases {
-        let told = words(election.try_beat("a", change));
-        assert!(told.contains(want), "{told}");
+        let message = format_outcome(election.try_beat("a", change));
+        assert!(message.contains(want), "{message}");
     }
     election.beat("a");
-    assert!(words(election.transfer(0, "", false)).contains("has no holder"));
+    assert!(format_outcome(election.transfer(0, "", false)).contains("has no holder"));
     election.beat("a");
-    assert!(words(election.transfer(0, "", false)).contains("no eligible standby"));
-    assert!(words(election.transfer(0, "b", false)).contains("to names no eligible standby"));
+    assert!(format_outcome(election.transfer(0, "", false)).contains("no eligible standby"));
+    assert!(format_outcome(election.transfer(0, "b", false)).contains("to names no eligible standby"));
     for number in 1..ROLE_CANDIDATES_MAX {
         election.beat(&format!("b{number}"));
     }
-    assert!(words(election.try_beat("c", |_| ())).contains("candidates has more than 16"));
+    assert!(format_outcome(election.try_beat("c", |_| ())).contains("candidates has more than 16"));
     for number in 1..ROLES_MAX {
         election.beat_with("a", |beat| beat.role = format!("r{number}"));
     }
     let one_more = election.try_beat("a", |beat| beat.role = "more".into());
-    assert!(words(one_more).contains("roles has more than 256"));
+    assert!(format_outcome(one_more).contains("roles has more than 256"));
     assert!(election.beat("a").holds);
 
     election.log = Log::new();
-    let too_early = words(election.try_beat("a", |_| ()));
+    let too_early = format_outcome(election.try_beat("a", |_| ()));
     assert_eq!(
         too_early,
         "this request needs feature level 10, but the cluster is at 1"

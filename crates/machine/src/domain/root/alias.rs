@@ -1,9 +1,11 @@
-//! Aliases: second names of collections, which can be moved from one to another in one step.
+//! Aliases: alternative names of collections, which can be moved to another collection atomically.
 //!
-//! Milvus (`internal/rootcoord/meta_table.go`): aliases and collections share one space of names in a database; an alias
-//! points at a collection, never at an alias; creating it again for the same collection is no error, for another it is;
-//! dropping one that is not there is no error. Here the collection's row names its aliases, so that whoever watches the
-//! collection sees them come and go; hence the limit on their number.
+//! As in Milvus (`internal/rootcoord/meta_table.go`), aliases and collections share one namespace in a
+//! database, and an alias cannot point at another alias. Creating an existing alias is an error only if it
+//! points at another collection. Dropping a missing alias is not an error.
+//!
+//! Here a collection's row lists its aliases, so that watchers of the collection see them change. That is why
+//! their number is limited.
 
 use quorate_types::limits::ALIASES_PER_COLLECTION_MAX;
 
@@ -15,17 +17,17 @@ use crate::object_id::{CollectionId, DatabaseId};
 use crate::page::{Page, PageRequest};
 use crate::refusal::{NameKind, Refusal, shown};
 use crate::reply::Reply;
-use crate::table::{Rows, Table, TableTag, Under};
+use crate::table::{Rows, ScopedName, Table, TableTag};
 use crate::txn::Txn;
 
-const ALIASES: Table<Under<DatabaseId>, Alias> = Table::new(TableTag::Alias);
+const ALIASES: Table<ScopedName<DatabaseId>, Alias> = Table::new(TableTag::Alias);
 
 /// An alias.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alias {
-    /// Unique among the collections and aliases of its database.
+    /// The name, which is unique among the collections and aliases of its database.
     pub name: String,
-    /// The database it is in, with its collection.
+    /// The database of the alias and of its collection.
     pub database_id: DatabaseId,
     /// The collection it points at.
     pub collection_id: CollectionId,
@@ -101,23 +103,23 @@ fn check_limit(collection: &Collection) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Points an alias at a collection, and names it in the collection's row.
+/// Points an alias at a collection, and adds it to the collection's row.
 fn attach(txn: &mut Txn<'_>, collection: &mut Collection, name: &str) {
-    let Err(place) = collection
+    let Err(index) = collection
         .aliases
         .binary_search_by(|alias| alias.as_str().cmp(name))
     else {
         return;
     };
-    collection.aliases.insert(place, name.to_owned());
+    collection.aliases.insert(index, name.to_owned());
     ALIASES.put(txn, (collection.database_id, name), &alias_of(collection, name));
     collection::put(txn, collection);
 }
 
-/// Takes an alias out of its collection's row; the alias's own row is the caller's.
+/// Removes an alias from its collection's row. The caller updates the alias's own row.
 fn detach(txn: &mut Txn<'_>, alias: &Alias) {
     let mut collection =
-        collection::by_id(txn, alias.collection_id).expect("a collection stands behind its alias");
+        collection::by_id(txn, alias.collection_id).expect("an alias refers to an existing collection");
     collection.aliases.retain(|name| *name != alias.name);
     collection::put(txn, &collection);
 }
@@ -131,8 +133,8 @@ fn alias_of(collection: &Collection, name: &str) -> Alias {
     }
 }
 
-/// Tells the aliases of a collection its new name.
-pub(super) fn follow_rename(txn: &mut Txn<'_>, collection: &Collection) {
+/// Stores a collection's new name in its aliases.
+pub(super) fn update_collection_name(txn: &mut Txn<'_>, collection: &Collection) {
     for name in &collection.aliases {
         ALIASES.put(txn, (collection.database_id, name), &alias_of(collection, name));
     }
@@ -159,12 +161,12 @@ pub(crate) fn describe(rows: &impl Rows, database: &str, name: &str) -> Result<A
         })
 }
 
-/// Whether there is an alias of the name. Without the database there is none.
+/// Whether an alias has this name. False if the database does not exist.
 pub(crate) fn has(rows: &impl Rows, database: &str, name: &str) -> bool {
     describe(rows, database, name).is_ok()
 }
 
-/// Aliases by name: of one collection, or, when its name is empty, of all in the database.
+/// Lists the aliases of a collection in name order, or those of the whole database if `collection` is empty.
 pub(crate) fn list(
     rows: &impl Rows,
     database: &str,
@@ -185,7 +187,7 @@ pub(crate) fn list(
     page.collect(keyed.filter(|(key, _)| after.as_ref().is_none_or(|after| key > after)))
 }
 
-/// A row as the alias that it is.
+/// Decodes a row of the aliases table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Alias> {
     ALIASES.decode(key, value)
 }
@@ -193,7 +195,7 @@ pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Alias> {
 #[cfg(test)]
 mod tests {
     use crate::command::Command;
-    use crate::fixture::{Log, check, create, create_alias, create_database, words};
+    use crate::fixture::{Log, check, create, create_alias, create_database, format_outcome};
     use crate::{AlterAlias, DropAlias, PageRequest};
 
     fn alter(alias: &str, collection: &str) -> Command {
@@ -212,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alias_is_a_second_name_of_one_collection() {
+    fn aliases_are_created_moved_and_dropped() {
         let two = || vec![create("books"), create("films"), create_alias("a", "books")];
         check(vec![
             (
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn the_collection_knows_its_aliases() {
+    fn collection_lists_its_aliases() {
         let mut log = Log::new();
         for command in [
             create("books"),
@@ -325,15 +327,15 @@ mod tests {
     }
 
     #[test]
-    fn a_collection_has_at_most_256() {
+    fn collection_has_at_most_256_aliases() {
         let mut log = Log::new();
         assert!(log.apply(&create("books")).is_ok() && log.apply(&create("films")).is_ok());
         for number in 0..256 {
             assert!(log.apply(&create_alias(&format!("a{number}"), "books")).is_ok());
         }
         let limit = "collection \"books\" has 256 aliases, which is the limit; drop one first";
-        assert_eq!(words(log.apply(&create_alias("b", "books"))), limit);
+        assert_eq!(format_outcome(log.apply(&create_alias("b", "books"))), limit);
         assert!(log.apply(&create_alias("b", "films")).is_ok());
-        assert_eq!(words(log.apply(&alter("b", "books"))), limit);
+        assert_eq!(format_outcome(log.apply(&alter("b", "books"))), limit);
     }
 }

@@ -1,8 +1,9 @@
 //! Channels: the streams that carry a collection's writes.
 //!
-//! Physical channels are few and shared by all collections; each shard of a collection has a virtual channel on one of
-//! them. A new collection takes the least used ones, ties by number, so that the load spreads and every replica picks the
-//! same. A collection has at most as many shards as there are physical channels, and takes each at most once.
+//! There are few physical channels, shared by all collections. Each shard has a virtual channel on one of
+//! them. A new collection takes the least used ones, breaking ties by number, so that the load is spread and
+//! every replica chooses the same. A collection uses each physical channel at most once, which limits its
+//! number of shards.
 
 use quorate_types::limits::PHYSICAL_CHANNELS;
 
@@ -12,7 +13,7 @@ use crate::txn::Txn;
 
 const USE: Table<(), ChannelUse> = Table::new(TableTag::ChannelUse);
 
-/// Physical channels are called this and their number.
+/// The name of a physical channel is this prefix and its number.
 const PREFIX: &str = "q-dml_";
 
 /// A shard of a collection.
@@ -37,20 +38,20 @@ impl ChannelUse {
         channels
     }
 
-    /// Counts the shards that a collection has.
+    /// Counts the shards of a collection.
     pub(crate) fn add(&mut self, shards: &[Shard]) {
-        for count in self.counts_of(shards) {
-            self.0[count] += 1;
+        for channel in self.channels_of(shards) {
+            self.0[channel] += 1;
         }
     }
 
     fn remove(&mut self, shards: &[Shard]) {
-        for count in self.counts_of(shards) {
-            self.0[count] -= 1;
+        for channel in self.channels_of(shards) {
+            self.0[channel] -= 1;
         }
     }
 
-    fn counts_of(&self, shards: &[Shard]) -> Vec<usize> {
+    fn channels_of(&self, shards: &[Shard]) -> Vec<usize> {
         let channels = self.0.len();
         let numbers = shards.iter().filter_map(|shard| number(&shard.physical_channel));
         numbers.filter(|&number| number < channels).collect()
@@ -61,8 +62,8 @@ fn number(physical_channel: &str) -> Option<usize> {
     physical_channel.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// Takes channels for a new collection.
-pub(super) fn take(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) -> Vec<Shard> {
+/// Allocates channels for a new collection.
+pub(super) fn allocate(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) -> Vec<Shard> {
     let mut used = USE.get(txn, ()).unwrap_or_default();
     let chosen = used.least_used(shards as usize);
     let shards: Vec<Shard> = (0..)
@@ -77,8 +78,8 @@ pub(super) fn take(txn: &mut Txn<'_>, collection: CollectionId, shards: u32) -> 
     shards
 }
 
-/// Gives back the channels of a collection.
-pub(super) fn give_back(txn: &mut Txn<'_>, shards: &[Shard]) {
+/// Releases the channels of a dropped collection.
+pub(super) fn release_channels(txn: &mut Txn<'_>, shards: &[Shard]) {
     let mut used = USE.get(txn, ()).unwrap_or_default();
     used.remove(shards);
     USE.put(txn, (), &used);
@@ -89,7 +90,7 @@ pub(crate) fn in_use(rows: &impl Rows) -> ChannelUse {
     USE.get(rows, ()).unwrap_or_default()
 }
 
-/// Whether bytes are the row.
+/// Whether a row of this table is valid.
 pub(crate) fn check(key: &[u8], value: &[u8]) -> bool {
     USE.decode(key, value).is_some()
 }
@@ -100,11 +101,11 @@ mod tests {
     use crate::state::State;
 
     #[test]
-    fn the_least_used_channels_are_taken_ties_by_number() {
+    fn least_used_channels_are_allocated_first() {
         let mut state = State::empty();
         let mut txn = Txn::begin(&mut state);
         let mut names = |id: u64, shards| -> Vec<String> {
-            let shards = take(&mut txn, CollectionId(id), shards);
+            let shards = allocate(&mut txn, CollectionId(id), shards);
             shards.into_iter().map(|shard| shard.virtual_channel).collect()
         };
         assert_eq!(names(7, 3), ["q-dml_0_7v0", "q-dml_1_7v1", "q-dml_2_7v2"]);
@@ -118,13 +119,16 @@ mod tests {
     }
 
     #[test]
-    fn channels_that_are_given_back_are_taken_again() {
+    fn released_channels_are_reused() {
         let mut state = State::empty();
         let mut txn = Txn::begin(&mut state);
-        let first = take(&mut txn, CollectionId(1), 2);
-        take(&mut txn, CollectionId(2), 14);
-        give_back(&mut txn, &first);
-        assert_eq!(take(&mut txn, CollectionId(3), 1)[0].physical_channel, "q-dml_0");
+        let first = allocate(&mut txn, CollectionId(1), 2);
+        allocate(&mut txn, CollectionId(2), 14);
+        release_channels(&mut txn, &first);
+        assert_eq!(
+            allocate(&mut txn, CollectionId(3), 1)[0].physical_channel,
+            "q-dml_0"
+        );
         assert_eq!(in_use(&txn).0[..3], [1, 0, 1]);
     }
 }

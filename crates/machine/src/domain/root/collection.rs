@@ -1,10 +1,12 @@
 //! Collections.
 //!
-//! Milvus (`internal/rootcoord/create_collection_task.go`, `drop_collection_task.go`, `meta_table.go`,
-//! `ddl_callbacks_rename_collection.go`): creating one that is there and the same answers with its id, and properties do
-//! not count for that; dropping one that is not there is no error; neither dropping nor renaming goes by alias; one with
-//! aliases is not dropped and does not move to another database. Milvus also compares partitions that were added by hand
-//! when it decides whether two collections are the same; here they do not count, so that a retry stays a retry.
+//! As in Milvus (`internal/rootcoord/create_collection_task.go`, `drop_collection_task.go`, `meta_table.go`,
+//! `ddl_callbacks_rename_collection.go`), creating an identical collection again returns its id, even if its
+//! properties differ. Dropping a missing collection is not an error. A collection cannot be dropped or
+//! renamed through an alias. One that has aliases cannot be dropped or moved to another database.
+//!
+//! Milvus also compares manually added partitions to decide whether two collections are identical. Here they
+//! are ignored, so that a retried create still succeeds.
 
 use quorate_types::LogTime;
 use quorate_types::limits::{
@@ -22,16 +24,16 @@ use crate::object_id::{CollectionId, DatabaseId};
 use crate::page::{Page, PageRequest};
 use crate::refusal::{AliasConflict, NameKind, ParameterRule, Refusal, ShapeRule, shown};
 use crate::reply::Reply;
-use crate::table::{Rows, Table, TableTag, Under};
+use crate::table::{Rows, ScopedName, Table, TableTag};
 use crate::txn::Txn;
 
 const COLLECTIONS: Table<CollectionId, Collection> = Table::new(TableTag::Collection);
-const BY_NAME: Table<Under<DatabaseId>, CollectionId> = Table::new(TableTag::CollectionName);
+const BY_NAME: Table<ScopedName<DatabaseId>, CollectionId> = Table::new(TableTag::CollectionName);
 
-const STANDS_BEHIND: &str = "a collection stands behind its name's row";
+const INDEXED_ROW_EXISTS: &str = "the index refers to an existing collection";
 
 codes! {
-    /// How fresh a search wants its data to be, unless it says otherwise.
+    /// How fresh the data of a search must be.
     ConsistencyLevel {
         Strong = 1 => "strong",
         Session = 2 => "session",
@@ -43,31 +45,31 @@ codes! {
 /// A collection.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Collection {
-    /// Its id.
+    /// The collection id.
     pub id: CollectionId,
     /// The database it is in.
     pub database_id: DatabaseId,
-    /// Unique among the collections and aliases of its database.
+    /// The name, which is unique among the collections and aliases of its database.
     pub name: String,
-    /// What its owner says of it.
+    /// A free-form description.
     pub description: String,
-    /// Its fields.
+    /// The schema.
     pub schema: Schema,
-    /// Its shards, in their order.
+    /// The shards, in index order.
     pub shards: Vec<Shard>,
-    /// How fresh a search wants its data to be, unless it says otherwise.
+    /// The default consistency level of searches.
     pub consistency_level: ConsistencyLevel,
-    /// What its owner noted on it.
+    /// User-defined properties.
     pub properties: Properties,
     /// Log time of its creation.
     pub created_at: LogTime,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: u32,
     /// The aliases that point at it, sorted.
     pub aliases: Vec<String>,
 }
 
-/// How many shards and partitions a command asks for, defaults filled in.
+/// The numbers of shards and partitions that a command requests, with defaults applied.
 struct Sizes {
     shards: u32,
     partitions: u32,
@@ -106,7 +108,7 @@ impl Sizes {
 }
 
 impl Collection {
-    /// Whether it is what a command would create.
+    /// Whether the command would create this collection.
     fn is_same(&self, command: &CreateCollection, sizes: &Sizes) -> bool {
         self.description == command.description
             && self.consistency_level == command.consistency_level
@@ -148,7 +150,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, command: &CreateCollection) -> Result<Re
         return Err(alias_conflict(database, name, AliasConflict::NameTaken));
     }
     if let Some(id) = BY_NAME.get(txn, (database_id, name)) {
-        let existing = COLLECTIONS.get(txn, id).expect(STANDS_BEHIND);
+        let existing = COLLECTIONS.get(txn, id).expect(INDEXED_ROW_EXISTS);
         if existing.is_same(command, &sizes) {
             let shards = existing.shards;
             return Ok(Reply::CollectionCreated { id, shards });
@@ -184,7 +186,7 @@ fn insert(
         name: command.name.clone(),
         description: command.description.clone(),
         schema: command.schema.numbered(),
-        shards: channel::take(txn, id, sizes.shards),
+        shards: channel::allocate(txn, id, sizes.shards),
         consistency_level: command.consistency_level,
         properties: command.properties.clone(),
         created_at: txn.log_time,
@@ -193,7 +195,7 @@ fn insert(
     };
     put(txn, &collection);
     BY_NAME.put(txn, (database_id, &collection.name), &id);
-    partition::create_first(txn, &collection);
+    partition::create_initial(txn, &collection);
     data::open_channels(txn, &collection);
     txn.head.tally.collections += 1;
     collection
@@ -210,7 +212,7 @@ pub(crate) fn drop_collection(txn: &mut Txn<'_>, command: &DropCollection) -> Re
     let Some(id) = BY_NAME.get(txn, (database_id, name)) else {
         return Ok(Reply::CollectionDropped { existed: false });
     };
-    let collection = COLLECTIONS.get(txn, id).expect(STANDS_BEHIND);
+    let collection = COLLECTIONS.get(txn, id).expect(INDEXED_ROW_EXISTS);
     if !collection.aliases.is_empty() {
         return Err(collection.conflict(database, AliasConflict::HasAliases));
     }
@@ -218,7 +220,7 @@ pub(crate) fn drop_collection(txn: &mut Txn<'_>, command: &DropCollection) -> Re
     query::drop_collection(txn, &collection);
     index::collection_dropped(txn, id);
     partition::drop_all(txn, &collection);
-    channel::give_back(txn, &collection.shards);
+    channel::release_channels(txn, &collection.shards);
     BY_NAME.delete(txn, (database_id, name));
     COLLECTIONS.delete(txn, id);
     txn.head.tally.collections -= 1;
@@ -269,11 +271,10 @@ pub(crate) fn rename(txn: &mut Txn<'_>, command: &RenameCollection) -> Result<Re
     collection.database_id = new_database_id;
     put(txn, &collection);
     BY_NAME.put(txn, (new_database_id, new_name), &collection.id);
-    alias::follow_rename(txn, &collection);
+    alias::update_collection_name(txn, &collection);
     Ok(Reply::CollectionRenamed)
 }
 
-/// Writes a collection's row.
 pub(super) fn put(txn: &mut Txn<'_>, collection: &Collection) {
     COLLECTIONS.put(txn, collection.id, collection);
 }
@@ -286,12 +287,12 @@ pub(super) fn any_in(rows: &impl Rows, database: DatabaseId) -> bool {
         .is_some()
 }
 
-/// Whether a collection has the name itself, not by alias.
+/// Whether this is the name of a collection, and not of an alias.
 pub(super) fn is_own_name(rows: &impl Rows, database: DatabaseId, name: &str) -> bool {
     BY_NAME.has(rows, (database, name))
 }
 
-/// A collection by its own name; an alias is refused.
+/// A collection by its own name. An alias is rejected.
 pub(super) fn by_own_name(rows: &impl Rows, database: &str, name: &str) -> Result<Collection, Refusal> {
     let database_id = database::find(rows, database)?;
     if alias::exists(rows, database_id, name) {
@@ -299,7 +300,7 @@ pub(super) fn by_own_name(rows: &impl Rows, database: &str, name: &str) -> Resul
     }
     let id = BY_NAME.get(rows, (database_id, name));
     let id = id.ok_or_else(|| not_found(database, name))?;
-    Ok(COLLECTIONS.get(rows, id).expect(STANDS_BEHIND))
+    Ok(COLLECTIONS.get(rows, id).expect(INDEXED_ROW_EXISTS))
 }
 
 /// A collection's id by its name or an alias.
@@ -311,19 +312,17 @@ pub(super) fn find(rows: &impl Rows, database: &str, name: &str) -> Result<Colle
         .ok_or_else(|| not_found(database, name))
 }
 
-/// The first collection after an id, in whatever database.
+/// The collection with the next id after `id`, in any database.
 pub(crate) fn next_after(rows: &impl Rows, id: CollectionId) -> Option<Collection> {
     let after = COLLECTIONS.key(id);
     let next = COLLECTIONS.scan(rows, COLLECTIONS.start(), Some(&after)).next();
     next.map(|(_, collection)| collection)
 }
 
-/// Whether there is a collection, in whatever database.
 pub(crate) fn exists(rows: &impl Rows, id: CollectionId) -> bool {
     COLLECTIONS.has(rows, id)
 }
 
-/// A collection by its id.
 pub(crate) fn by_id(rows: &impl Rows, id: CollectionId) -> Option<Collection> {
     COLLECTIONS.get(rows, id)
 }
@@ -331,15 +330,15 @@ pub(crate) fn by_id(rows: &impl Rows, id: CollectionId) -> Option<Collection> {
 /// A collection by its name or an alias.
 pub(crate) fn describe(rows: &impl Rows, database: &str, name: &str) -> Result<Collection, Refusal> {
     let id = find(rows, database, name)?;
-    Ok(COLLECTIONS.get(rows, id).expect(STANDS_BEHIND))
+    Ok(COLLECTIONS.get(rows, id).expect(INDEXED_ROW_EXISTS))
 }
 
-/// Whether there is a collection or an alias of the name. Without the database there is none, as in Milvus.
+/// Whether a collection or an alias has this name. As in Milvus, false if the database does not exist.
 pub(crate) fn has(rows: &impl Rows, database: &str, name: &str) -> bool {
     find(rows, database, name).is_ok()
 }
 
-/// Collections of a database by name.
+/// Lists the collections of a database in name order.
 pub(crate) fn list(
     rows: &impl Rows,
     database: &str,
@@ -347,21 +346,21 @@ pub(crate) fn list(
 ) -> Result<Page<Collection>, Refusal> {
     let database_id = database::find(rows, database)?;
     page.read(BY_NAME, rows, BY_NAME.prefix(database_id), |id| {
-        COLLECTIONS.get(rows, id).expect(STANDS_BEHIND)
+        COLLECTIONS.get(rows, id).expect(INDEXED_ROW_EXISTS)
     })
 }
 
-/// A row as the collection that it is.
+/// Decodes a row of the collections table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Collection> {
     COLLECTIONS.decode(key, value)
 }
 
-/// A row of the index, as the id in it.
+/// Decodes the id in a row of the name index.
 pub(crate) fn read_name(key: &[u8], value: &[u8]) -> Option<CollectionId> {
     BY_NAME.decode(key, value)
 }
 
-/// The key that the index has for a collection.
+/// The collection's key in the name index.
 pub(crate) fn name_key(collection: &Collection) -> Vec<u8> {
     BY_NAME.key((collection.database_id, &collection.name))
 }

@@ -1,7 +1,7 @@
-//! Databases: the spaces in which collections and aliases have their names.
+//! Databases: the namespaces of collections and aliases.
 //!
-//! Milvus (`internal/rootcoord/meta_table.go`): at most 64; the default one is always there; one with collections cannot
-//! be dropped; dropping one that is not there is no error.
+//! As in Milvus (`internal/rootcoord/meta_table.go`), there are at most 64, and the default one always
+//! exists. A database with collections cannot be dropped. Dropping a missing one is not an error.
 
 use quorate_types::LogTime;
 use quorate_types::limits::DATABASES_MAX;
@@ -20,23 +20,23 @@ use crate::txn::Txn;
 const DATABASES: Table<DatabaseId, Database> = Table::new(TableTag::Database);
 const BY_NAME: Table<String, DatabaseId> = Table::new(TableTag::DatabaseName);
 
-/// The database that is always there, and that an empty name stands for.
+/// The database that always exists, and that an empty name refers to.
 pub const DEFAULT_DATABASE: &str = "default";
 
 /// A database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Database {
-    /// Its id; the default database's is 1.
+    /// The database id. That of the default database is 1.
     pub id: DatabaseId,
-    /// Unique in the cluster.
+    /// The name, which is unique in the cluster.
     pub name: String,
-    /// What its owner noted on it.
+    /// User-defined properties.
     pub properties: Properties,
     /// Log time of its creation.
     pub created_at: LogTime,
 }
 
-/// The first write of a cluster.
+/// Creates the default database, as the first write of a cluster.
 pub(crate) fn create_default(txn: &mut Txn<'_>) {
     insert(txn, DEFAULT_DATABASE, Properties::new());
 }
@@ -94,7 +94,7 @@ fn insert(txn: &mut Txn<'_>, name: &str, properties: Properties) -> DatabaseId {
     database.id
 }
 
-/// The id behind a name; an empty one stands for the default database.
+/// The id of the named database. An empty name means the default database.
 pub(super) fn find(rows: &impl Rows, name: &str) -> Result<DatabaseId, Refusal> {
     let name = or_default(name);
     BY_NAME
@@ -106,30 +106,29 @@ pub(crate) fn describe(rows: &impl Rows, name: &str) -> Result<Database, Refusal
     let id = find(rows, name)?;
     Ok(DATABASES
         .get(rows, id)
-        .expect("a database stands behind its name's row"))
+        .expect("the index refers to an existing database"))
 }
 
-/// Whether there is a database of the name.
 pub(crate) fn has(rows: &impl Rows, name: &str) -> bool {
     find(rows, name).is_ok()
 }
 
-/// Databases by id, which is the order of their creation.
+/// Lists databases in id order, which is the order of creation.
 pub(crate) fn list(rows: &impl Rows, page: &PageRequest) -> Result<Page<Database>, Refusal> {
     page.read(DATABASES, rows, DATABASES.start(), |database| database)
 }
 
-/// A row as the database that it is.
+/// Decodes a row of the databases table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Database> {
     DATABASES.decode(key, value)
 }
 
-/// A row of the index, as the id in it.
+/// Decodes the id in a row of the name index.
 pub(crate) fn read_name(key: &[u8], value: &[u8]) -> Option<DatabaseId> {
     BY_NAME.decode(key, value)
 }
 
-/// The key that the index has for a database.
+/// The database's key in the name index.
 pub(crate) fn name_key(database: &Database) -> Vec<u8> {
     BY_NAME.key(&database.name)
 }
@@ -137,7 +136,7 @@ pub(crate) fn name_key(database: &Database) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use crate::command::Command;
-    use crate::fixture::{Log, check, create, create_database, create_with, words};
+    use crate::fixture::{Log, check, create, create_database, create_with, format_outcome};
     use crate::{AlterDatabase, DropDatabase, PageRequest};
 
     fn drop(name: &str) -> Command {
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn databases_come_and_go_but_the_default_one_stays() {
+    fn databases_are_created_altered_and_dropped() {
         let in_db = || create_with("books", |create| create.database = "db".into());
         check(vec![
             (
@@ -170,7 +169,7 @@ mod tests {
                 "database \"default\" already exists",
             ),
             (
-                "a name has a shape",
+                "an invalid name",
                 vec![],
                 create_database("d b"),
                 "the database name \"d b\" may contain only letters, digits and underscores",
@@ -182,7 +181,7 @@ mod tests {
                 "DatabaseDropped { existed: true }",
             ),
             (
-                "one that is not there is no error",
+                "dropping a missing one succeeds",
                 vec![],
                 drop("db"),
                 "DatabaseDropped { existed: false }",
@@ -206,7 +205,7 @@ mod tests {
                 "the default database cannot be dropped",
             ),
             (
-                "what is not there is not altered",
+                "a missing one cannot be altered",
                 vec![],
                 alter("db", &[], &[]),
                 "there is no database \"db\"",
@@ -233,14 +232,14 @@ mod tests {
     }
 
     #[test]
-    fn there_are_at_most_sixty_four() {
+    fn cluster_has_at_most_64_databases() {
         let mut log = Log::new();
         for number in 1..64 {
             assert!(log.apply(&create_database(&format!("db{number}"))).is_ok());
         }
         let outcome = log.apply(&create_database("one_more"));
         assert_eq!(
-            words(outcome),
+            format_outcome(outcome),
             "there are 64 databases, which is the limit; drop one first"
         );
         assert!(log.apply(&drop("db7")).is_ok());

@@ -1,8 +1,8 @@
-//! The catalog: databases, collections, partitions, aliases, channels, with Milvus's rules and meanings.
+//! The catalog: databases, collections, partitions, aliases and channels, with Milvus' semantics.
 //!
-//! The rules were read in Milvus's source (2.5 and 2.6: `internal/proxy/{util,task}.go`, `internal/rootcoord/*.go`,
-//! `pkg/common`, `configs/milvus.yaml`) and are told here in our own words. Where the two releases differ, the file says
-//! which one is followed. Left out on purpose: functions, struct fields, clustering keys, adding fields.
+//! The rules follow Milvus 2.5 and 2.6 (`internal/proxy/{util,task}.go`, `internal/rootcoord/*.go`,
+//! `pkg/common`, `configs/milvus.yaml`), restated in our own words. Where those releases differ, each file
+//! says which it follows. Functions, struct fields, clustering keys and adding fields are not supported.
 
 pub(crate) mod alias;
 pub(crate) mod channel;

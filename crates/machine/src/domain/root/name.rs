@@ -1,16 +1,17 @@
-//! What names may look like.
+//! Validates names.
 //!
-//! Milvus (`internal/proxy/util.go`): databases, collections, aliases and fields start with a letter or an underscore and
-//! go on with letters, digits and underscores; partitions may also start with a digit and hold hyphens; 255 bytes. Field
-//! names must not be words of the query language, nor those of the system's own fields. Milvus trims white space around
-//! names before it looks at them, but stores them untrimmed; here it is refused.
+//! As in Milvus (`internal/proxy/util.go`), the name of a database, collection, alias or field starts with a
+//! letter or an underscore, followed by letters, digits and underscores. A partition name may also start with
+//! a digit and contain hyphens. The limit is 255 bytes. A field must not be named after a keyword of the
+//! query language or a system field. Milvus trims white space before it validates a name, but stores the name
+//! untrimmed. Here such a name is rejected.
 
 use quorate_types::limits::NAME_BYTES_MAX;
 
 use crate::refusal::{NameKind, NameRule, Refusal, shown};
 
-/// The system's own fields, and the words of Milvus's query language (`pkg/common/field_name_keywords`). The dynamic field
-/// and the namespace field start with a dollar sign, which no name may hold.
+/// The system fields, and keywords of Milvus' query language (`pkg/common/field_name_keywords`). The dynamic
+/// field and the namespace field start with a dollar sign, which no name may contain.
 const RESERVED_FIELDS: &[&str] = &["RowID", "Timestamp", "True", "False"];
 /// Words that are reserved in lower and in upper case.
 const RESERVED_WORDS: &[&str] = &[
@@ -31,7 +32,6 @@ const RESERVED_WORDS: &[&str] = &[
 /// Words that are reserved in lower case only.
 const RESERVED_LOWER: &[&str] = &["and", "in", "like", "not", "or"];
 
-/// Refuses what is no name of its kind.
 pub(crate) fn check(kind: NameKind, name: &str) -> Result<(), Refusal> {
     match broken_rule(kind, name) {
         None => Ok(()),

@@ -1,8 +1,9 @@
-//! Partitions: the parts of a collection that are loaded and dropped by themselves.
+//! Partitions: the parts of a collection that can be loaded and dropped separately.
 //!
-//! Milvus (`internal/rootcoord/{create,drop}_partition_task.go`, the proxy's tasks of the same names): a collection has
-//! its default partition, which stays, and others that come and go; with a partition key it has a fixed number of them
-//! instead. Creating one that is there and dropping one that is not are no errors.
+//! As in Milvus (`internal/rootcoord/{create,drop}_partition_task.go`, and the proxy's tasks of the same
+//! names), a collection has a default partition that cannot be dropped, and others that can be created and
+//! dropped. With a partition key, it has a fixed set of partitions instead. Creating an existing partition
+//! and dropping a missing one are not errors.
 
 use quorate_types::LogTime;
 use quorate_types::limits::{GENERAL_CAPACITY_MAX, PARTITIONS_PER_COLLECTION_MAX};
@@ -15,11 +16,11 @@ use crate::object_id::{CollectionId, PartitionId};
 use crate::page::{Page, PageRequest};
 use crate::refusal::{FixedPartition, NameKind, Refusal, shown};
 use crate::reply::Reply;
-use crate::table::{Rows, Table, TableTag, Under};
+use crate::table::{Rows, ScopedName, Table, TableTag};
 use crate::txn::Txn;
 
 const PARTITIONS: Table<(CollectionId, PartitionId), Partition> = Table::new(TableTag::Partition);
-const BY_NAME: Table<Under<CollectionId>, PartitionId> = Table::new(TableTag::PartitionName);
+const BY_NAME: Table<ScopedName<CollectionId>, PartitionId> = Table::new(TableTag::PartitionName);
 
 /// The partition that a collection without a partition key always has.
 pub const DEFAULT_PARTITION: &str = "_default";
@@ -27,11 +28,11 @@ pub const DEFAULT_PARTITION: &str = "_default";
 /// A partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
-    /// Its id.
+    /// The partition id.
     pub id: PartitionId,
-    /// The collection it is a part of.
+    /// The collection that it belongs to.
     pub collection_id: CollectionId,
-    /// Unique in its collection.
+    /// The name, which is unique in the collection.
     pub name: String,
     /// Log time of its creation.
     pub created_at: LogTime,
@@ -94,7 +95,7 @@ fn check_manual(collection: &Collection, name: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Keeps the counts of partitions and of shards times partitions.
+/// Updates the totals of partitions, and of shards times partitions.
 fn count(txn: &mut Txn<'_>, collection: &Collection, partitions: i64) {
     let tally = &mut txn.head.tally;
     tally.partitions = tally.partitions.wrapping_add_signed(partitions);
@@ -102,8 +103,8 @@ fn count(txn: &mut Txn<'_>, collection: &Collection, partitions: i64) {
     tally.capacity = tally.capacity.wrapping_add_signed(capacity);
 }
 
-/// Gives a new collection, whose row has its number of partitions already, these partitions.
-pub(super) fn create_first(txn: &mut Txn<'_>, collection: &Collection) {
+/// Creates the partitions of a new collection, whose row already has their number.
+pub(super) fn create_initial(txn: &mut Txn<'_>, collection: &Collection) {
     if collection.schema.has_partition_key() {
         for number in 0..collection.partitions {
             insert(txn, collection.id, &format!("{DEFAULT_PARTITION}_{number}"));
@@ -114,7 +115,7 @@ pub(super) fn create_first(txn: &mut Txn<'_>, collection: &Collection) {
     count(txn, collection, collection.partitions.into());
 }
 
-/// Drops all partitions of a collection that goes.
+/// Drops all partitions of a collection that is being dropped.
 pub(super) fn drop_all(txn: &mut Txn<'_>, collection: &Collection) {
     let all: Vec<_> = PARTITIONS
         .scan(txn, PARTITIONS.prefix(collection.id), None)
@@ -160,7 +161,7 @@ pub(crate) fn describe(
     let id = find(rows, &collection, name)?;
     Ok(PARTITIONS
         .get(rows, (collection.id, id))
-        .expect("a partition stands behind its name's row"))
+        .expect("the index refers to an existing partition"))
 }
 
 /// A partition's id by its name.
@@ -172,12 +173,11 @@ pub(crate) fn find(rows: &impl Rows, collection: &Collection, name: &str) -> Res
     })
 }
 
-/// A partition by its id.
 pub(crate) fn get(rows: &impl Rows, collection: CollectionId, id: PartitionId) -> Option<Partition> {
     PARTITIONS.get(rows, (collection, id))
 }
 
-/// Partitions by id, which is the order of their creation.
+/// Lists partitions in id order, which is the order of creation.
 pub(crate) fn list(
     rows: &impl Rows,
     database: &str,
@@ -190,17 +190,17 @@ pub(crate) fn list(
     })
 }
 
-/// A row as the partition that it is.
+/// Decodes a row of the partitions table.
 pub(crate) fn read(key: &[u8], value: &[u8]) -> Option<Partition> {
     PARTITIONS.decode(key, value)
 }
 
-/// A row of the index, as the id in it.
+/// Decodes the id in a row of the name index.
 pub(crate) fn read_name(key: &[u8], value: &[u8]) -> Option<PartitionId> {
     BY_NAME.decode(key, value)
 }
 
-/// The key that the index has for a partition.
+/// The partition's key in the name index.
 pub(crate) fn name_key(partition: &Partition) -> Vec<u8> {
     BY_NAME.key((partition.collection_id, &partition.name))
 }
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::command::Command;
     use crate::fixture::{
-        Log, check, create, create_alias, create_partition, create_with, keyed_schema, words,
+        Log, check, create, create_alias, create_partition, create_with, format_outcome, keyed_schema,
     };
 
     fn drop(collection: &str, name: &str) -> Command {
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_come_and_go_but_fixed_ones_stay() {
+    fn partitions_are_created_and_dropped_unless_fixed() {
         let books = || vec![create("books"), create_partition("books", "p")];
         let keyed = || vec![create_with("k", |create| create.schema = keyed_schema())];
         let by_key =
@@ -298,19 +298,19 @@ mod tests {
     }
 
     #[test]
-    fn a_collection_has_at_most_4096() {
+    fn collection_has_at_most_4096_partitions() {
         let mut log = Log::new();
         assert!(log.apply(&create("books")).is_ok());
         for number in 1..PARTITIONS_PER_COLLECTION_MAX {
             assert!(log.apply(&create_partition("books", &number.to_string())).is_ok());
         }
-        let refused = log.apply(&create_partition("books", "p"));
+        let outcome = log.apply(&create_partition("books", "p"));
         assert_eq!(
-            words(refused),
+            format_outcome(outcome),
             "collection \"books\" has 4096 partitions, which is the limit; drop one first"
         );
         assert!(log.apply(&drop("books", "7")).is_ok());
         assert!(log.apply(&create_partition("books", "p")).is_ok());
-        log.machine.image().audit().expect("a state that fits together");
+        log.machine.image().audit().expect("a consistent state");
     }
 }

@@ -1,4 +1,4 @@
-//! Properties: what owners note on their objects. Most are opaque; the few that every worker reads are checked.
+//! User-defined properties of catalog objects. Most are opaque, and the few that workers read are validated.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use quorate_types::limits::{
 
 use crate::refusal::{ParameterRule, Refusal, ShapeRule};
 
-/// By key.
+/// Property values by key.
 pub type Properties = BTreeMap<String, String>;
 
 /// Seconds until an entity expires; -1 for never (Milvus `common.CollectionTTLConfigKey`, `MaxTTLSeconds`).
 const TTL_SECONDS: &str = "collection.ttl.seconds";
 const TTL_SECONDS_MAX: i64 = 3_155_760_000;
-/// Keys whose values are booleans to Milvus.
+/// The keys whose values Milvus parses as booleans.
 const BOOLEANS: &[&str] = &["mmap.enabled", PARTITION_KEY_ISOLATION];
-/// Searches within one value of the partition key; needs such a key.
+/// Restricts searches to one value of the partition key, so it needs a partition key.
 const PARTITION_KEY_ISOLATION: &str = "partitionkey.isolation";
 
-/// Refuses what no object may carry.
+/// Validates the properties of any object.
 pub(super) fn check(parameter: &str, properties: &Properties) -> Result<(), Refusal> {
     if properties.len() > PROPERTIES_MAX {
         let max = PROPERTIES_MAX as u64;
@@ -54,7 +54,7 @@ pub(super) fn check(parameter: &str, properties: &Properties) -> Result<(), Refu
     Ok(())
 }
 
-/// Refuses what only a collection with a partition key may carry.
+/// Like [`check`], and also rejects properties that need a partition key if the collection has none.
 pub(super) fn check_collection(
     parameter: &str,
     properties: &Properties,
@@ -71,7 +71,8 @@ pub(super) fn check_collection(
     Ok(())
 }
 
-/// The properties after a change. A key cannot be both set and removed; removing one that is not there is no error.
+/// Returns the properties after a change. A key cannot be both set and removed. Removing a missing key is not
+/// an error.
 pub(crate) fn merge(
     properties: &Properties,
     set: &Properties,
@@ -102,7 +103,7 @@ fn is_ttl(value: &str) -> bool {
         .is_ok_and(|seconds| (-1..=TTL_SECONDS_MAX).contains(&seconds))
 }
 
-/// The texts that Go's `strconv.ParseBool`, and hence Milvus, takes for booleans.
+/// Accepts the same strings as Go's `strconv.ParseBool`, which Milvus uses.
 pub(crate) fn parse_bool(value: &str) -> Option<bool> {
     match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_and_known_keys_are_checked() {
+    fn limits_and_known_keys_are_checked() {
         let long_key = "k".repeat(256);
         let long_value = "v".repeat(4097);
         type Pairs<'a> = &'a [(&'a str, &'a str)];

@@ -12,9 +12,9 @@ use super::schema::{DefaultValue, Field, Schema};
 use super::{Alias, DEFAULT_DATABASE};
 use crate::object_id::{CollectionId, DatabaseId, PartitionId};
 use crate::stored::{Stored, stored_enum, stored_row, stored_struct, stored_with};
-use crate::table::{Under, Value};
+use crate::table::{ScopedName, Value};
 
-/// The name that an empty one stands for.
+/// Replaces an empty database name with the default.
 pub(super) fn or_default(database: &str) -> &str {
     if database.is_empty() {
         DEFAULT_DATABASE
@@ -37,7 +37,7 @@ stored_row! {
     key (CollectionId, PartitionId) = (collection_id, id) => [collection_id, id];
 
     Alias <=> v1::AliasRow { collection_id, collection_name }
-    key Under<DatabaseId> = Under(database_id, name) => [database_id, name];
+    key ScopedName<DatabaseId> = ScopedName(database_id, name) => [database_id, name];
 }
 
 impl Value<()> for ChannelUse {
@@ -61,7 +61,7 @@ impl Value<()> for ChannelUse {
     }
 }
 
-/// The row of a name that leads to an id.
+/// The value of a name index row, which is an id.
 macro_rules! id_row {
     ($key:ty => $id:ident) => {
         impl Value<$key> for $id {
@@ -77,8 +77,8 @@ macro_rules! id_row {
 }
 
 id_row!(String => DatabaseId);
-id_row!(Under<DatabaseId> => CollectionId);
-id_row!(Under<CollectionId> => PartitionId);
+id_row!(ScopedName<DatabaseId> => CollectionId);
+id_row!(ScopedName<CollectionId> => PartitionId);
 
 stored_struct! {
     Shard <=> v1::Shard { virtual_channel, physical_channel }

@@ -1,10 +1,10 @@
 //! Schemas of collections.
 //!
-//! Milvus (`internal/proxy/task.go` `createCollectionTask.PreExecute`, `internal/proxy/util.go`,
-//! `internal/rootcoord/util.go` `checkFieldSchema`): exactly one primary key, an int64 or a varchar; at least one vector
-//! and at most four; at most one partition key; nullable and default values where they make sense. Vectors cannot be null
-//! (2.5 and 2.6.0; later releases allow it). Parameters that a field's type does not have are refused here; Milvus
-//! ignores most of them.
+//! As in Milvus (`createCollectionTask.PreExecute` in `internal/proxy/task.go`, `internal/proxy/util.go`,
+//! `checkFieldSchema` in `internal/rootcoord/util.go`), a schema has exactly one primary key, which is an
+//! int64 or a varchar, one to four vectors, and at most one partition key. Only some fields can be nullable
+//! or have a default value. Vectors cannot be null, as in 2.5 and 2.6.0; later releases allow it. Parameters
+//! that do not apply to a field's type are rejected, whereas Milvus ignores most of them.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::codes::codes;
 use crate::refusal::{NameKind, Refusal, SchemaRule, shown};
 
 codes! {
-    /// What a field holds. The numbers are Milvus's.
+    /// The type of a field. The numbers are Milvus'.
     DataType {
         Bool = 1 => "bool",
         Int8 = 2 => "int8",
@@ -47,7 +47,7 @@ impl DataType {
         self.number() >= Self::BinaryVector.number()
     }
 
-    /// Whether an array can hold it.
+    /// Whether it can be the element type of an array.
     #[must_use]
     pub fn is_element(self) -> bool {
         self.number() <= Self::VarChar.number()
@@ -56,10 +56,10 @@ impl DataType {
 
 /// A field's default value.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum DefaultValue {
     Bool(bool),
-    /// Of an integer of any width.
+    /// The default of an integer field of any width.
     Int(i64),
     Float(f32),
     Double(f64),
@@ -69,33 +69,33 @@ pub enum DefaultValue {
 /// A field of a schema.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Field {
-    /// Given by the machine, from 100 upwards in the order of the schema; 0 in a command.
+    /// Assigned by the state machine, from 100 upwards in schema order; 0 in a command.
     pub id: u64,
-    /// Unique in the schema.
+    /// The name, which is unique in the schema.
     pub name: String,
-    /// What its owner says of it.
+    /// A free-form description.
     pub description: String,
-    /// What it holds.
+    /// The type.
     pub data_type: DataType,
-    /// Of an array: what its elements are.
+    /// The element type of an array.
     pub element_type: Option<DataType>,
-    /// Identifies an entity.
+    /// Whether this is the primary key.
     pub primary_key: bool,
-    /// The primary key's values are given by the system.
+    /// Whether the system generates the primary key's values.
     pub auto_id: bool,
-    /// Decides the partition of an entity.
+    /// Whether this field decides the partition of an entity.
     pub partition_key: bool,
-    /// May be missing in an entity.
+    /// Whether the value may be missing.
     pub nullable: bool,
-    /// Stands in for a missing value.
+    /// The value to use when it is missing.
     pub default_value: Option<DefaultValue>,
-    /// Of a vector other than a sparse one, otherwise 0.
+    /// The dimension of a vector that is not sparse; otherwise 0.
     pub dimension: u32,
-    /// Of a varchar or an array of them, bytes, otherwise 0.
+    /// The maximum bytes of a varchar, or of each varchar in an array; otherwise 0.
     pub max_length: u32,
-    /// Of an array, elements, otherwise 0.
+    /// The maximum number of elements of an array; otherwise 0.
     pub max_capacity: u32,
-    /// What its owner noted on it.
+    /// User-defined properties.
     pub properties: Properties,
 }
 
@@ -125,20 +125,20 @@ impl Field {
 /// The fields of a collection.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Schema {
-    /// In the order in which they were declared.
+    /// The fields, in declaration order.
     pub fields: Vec<Field>,
-    /// Entities may carry fields that are not named here.
+    /// Whether entities may have fields that are not declared here.
     pub dynamic_fields: bool,
 }
 
 impl Schema {
-    /// Whether entities find their partition by a field.
+    /// Whether a field is the partition key.
     #[must_use]
     pub fn has_partition_key(&self) -> bool {
         self.fields.iter().any(|field| field.partition_key)
     }
 
-    /// The schema with field ids in their order.
+    /// Returns a copy with field ids assigned in order.
     pub(super) fn numbered(&self) -> Self {
         let mut schema = self.clone();
         for (id, field) in (FIELD_ID_FIRST..).zip(&mut schema.fields) {
@@ -147,31 +147,31 @@ impl Schema {
         schema
     }
 
-    /// Refuses what is no schema, naming the first field that breaks a rule.
+    /// Validates the schema. A rejection names the first field that breaks a rule.
     pub(super) fn check(&self) -> Result<(), Refusal> {
         let fields = &self.fields;
         if fields.is_empty() {
-            return Err(whole(SchemaRule::NoFields));
+            return Err(schema_error(SchemaRule::NoFields));
         }
         if fields.len() > FIELDS_MAX {
-            return Err(whole(SchemaRule::TooManyFields));
+            return Err(schema_error(SchemaRule::TooManyFields));
         }
         match fields.iter().filter(|field| field.data_type.is_vector()).count() {
-            0 => return Err(whole(SchemaRule::NoVector)),
-            vectors if vectors > VECTOR_FIELDS_MAX => return Err(whole(SchemaRule::TooManyVectors)),
+            0 => return Err(schema_error(SchemaRule::NoVector)),
+            vectors if vectors > VECTOR_FIELDS_MAX => return Err(schema_error(SchemaRule::TooManyVectors)),
             _ => {}
         }
         let mut names = BTreeSet::new();
         for field in fields {
             name::check(NameKind::Field, &field.name)?;
             if !names.insert(&field.name) {
-                return Err(of(field, SchemaRule::DuplicateName));
+                return Err(field_error(field, SchemaRule::DuplicateName));
             }
         }
         self.check_keys()?;
         for field in fields {
             if let Some(rule) = field.broken_rule() {
-                return Err(of(field, rule));
+                return Err(field_error(field, rule));
             }
             properties::check(&format!("schema.{}.properties", field.name), &field.properties)?;
         }
@@ -181,26 +181,26 @@ impl Schema {
     fn check_keys(&self) -> Result<(), Refusal> {
         let mut primary_keys = self.fields.iter().filter(|field| field.primary_key);
         let Some(primary) = primary_keys.next() else {
-            return Err(whole(SchemaRule::NoPrimaryKey));
+            return Err(schema_error(SchemaRule::NoPrimaryKey));
         };
         if let Some(second) = primary_keys.next() {
-            return Err(of(second, SchemaRule::SecondPrimaryKey));
+            return Err(field_error(second, SchemaRule::SecondPrimaryKey));
         }
         if !is_key(primary.data_type) {
-            return Err(of(primary, SchemaRule::PrimaryKeyType));
+            return Err(field_error(primary, SchemaRule::PrimaryKeyType));
         }
         if primary.nullable {
-            return Err(of(primary, SchemaRule::PrimaryKeyNullable));
+            return Err(field_error(primary, SchemaRule::PrimaryKeyNullable));
         }
         if primary.default_value.is_some() {
-            return Err(of(primary, SchemaRule::PrimaryKeyDefault));
+            return Err(field_error(primary, SchemaRule::PrimaryKeyDefault));
         }
         if let Some(field) = self
             .fields
             .iter()
             .find(|field| field.auto_id && !field.primary_key)
         {
-            return Err(of(field, SchemaRule::AutoIdNotPrimary));
+            return Err(field_error(field, SchemaRule::AutoIdNotPrimary));
         }
 
         let mut partition_keys = self.fields.iter().filter(|field| field.partition_key);
@@ -208,16 +208,16 @@ impl Schema {
             return Ok(());
         };
         if let Some(second) = partition_keys.next() {
-            return Err(of(second, SchemaRule::SecondPartitionKey));
+            return Err(field_error(second, SchemaRule::SecondPartitionKey));
         }
         if partition.primary_key {
-            return Err(of(partition, SchemaRule::PartitionKeyPrimary));
+            return Err(field_error(partition, SchemaRule::PartitionKeyPrimary));
         }
         if partition.nullable {
-            return Err(of(partition, SchemaRule::PartitionKeyNullable));
+            return Err(field_error(partition, SchemaRule::PartitionKeyNullable));
         }
         if !is_key(partition.data_type) {
-            return Err(of(partition, SchemaRule::PartitionKeyType));
+            return Err(field_error(partition, SchemaRule::PartitionKeyType));
         }
         Ok(())
     }
@@ -227,14 +227,14 @@ fn is_key(data_type: DataType) -> bool {
     matches!(data_type, DataType::Int64 | DataType::VarChar)
 }
 
-fn whole(rule: SchemaRule) -> Refusal {
+fn schema_error(rule: SchemaRule) -> Refusal {
     Refusal::InvalidSchema {
         field: String::new(),
         rule,
     }
 }
 
-fn of(field: &Field, rule: SchemaRule) -> Refusal {
+fn field_error(field: &Field, rule: SchemaRule) -> Refusal {
     Refusal::InvalidSchema {
         field: shown(&field.name),
         rule,
@@ -242,7 +242,7 @@ fn of(field: &Field, rule: SchemaRule) -> Refusal {
 }
 
 impl Field {
-    /// The first rule that the field breaks by itself.
+    /// The first rule that the field breaks on its own.
     fn broken_rule(&self) -> Option<SchemaRule> {
         if self.description.len() > DESCRIPTION_BYTES_MAX {
             return Some(SchemaRule::DescriptionTooLong);

@@ -1,7 +1,7 @@
-//! One page: some rows as bytes, and where it stands among the others.
+//! A page: consecutive rows encoded in one allocation.
 //!
-//! Promises: a page is found by what stands in the tree, nearly always without a look at its bytes. Left out on purpose: how long a page may be;
-//! see [`super`].
+//! Pages are ordered by their first key. A prefix of that key is stored in the tree, so a search rarely reads
+//! a page's bytes. [`super`] decides when pages are split and merged.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -13,40 +13,42 @@ use quorate_types::Revision;
 use super::super::Row;
 use super::super::shelf::{RowRef, ScannedKey};
 
-/// See the module.
+/// An immutable page with at least one row.
 #[derive(Debug, Clone)]
 pub(super) struct Page {
     head: Head,
-    /// The length of what all keys begin with, and that; rows, ascending; where each begins after the first, and how many there are, in two
-    /// bytes each. A row is the length of the rest of its key, that rest, its numbers, its value.
+    /// The layout is: the length of the keys' common prefix, that prefix, the rows in key order, the offset
+    /// of each row from the first, and the row count. Offsets and the count take two bytes each. A row is the
+    /// length of its key's suffix, that suffix, its revisions and version, and its value.
     body: Arc<[u8]>,
 }
 
-/// The beginning of a page's first key, followed by zeros. It stands in the tree, and most pages differ in it: who looks for one need not fetch the
-/// others from memory. That and comparing them took some 28 % of the replicas' time while a million segments were loaded.
+/// The first bytes of a page's first key, padded with zeros. Most pages differ in these, so a search need not
+/// fetch the other pages from memory. Without this, fetching and comparing keys took about 28% of a replica's
+/// time while loading a million segments.
 type Head = [u64; 3];
 
-/// A key that is looked for.
-pub(super) struct Sought<'a> {
+/// A key to search for among the pages.
+pub(super) struct SearchKey<'a> {
     head: Head,
     key: &'a [u8],
 }
 
-/// A key as a page has it: what all its keys begin with, and the rest.
+/// A key in two parts: the page's common prefix, and the suffix.
 type SplitKey<'a> = [&'a [u8]; 2];
 
-/// A row on its way into a page.
+/// A row that is ready to be written into a page.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Loose<'a> {
+pub(super) struct EncodedRow<'a> {
     key: SplitKey<'a>,
-    /// Its numbers and its value; see [`encode`].
+    /// The revisions, the version and the value; see [`encode`].
     rest: &'a [u8],
 }
 
-/// Bytes that say where a row begins, or how many there are.
-const PLACE: usize = 2;
+/// The size of a row offset, and of the row count.
+const OFFSET_BYTES: usize = 2;
 
-impl<'a> Loose<'a> {
+impl<'a> EncodedRow<'a> {
     pub(super) fn new(key: &'a [u8], rest: &'a [u8]) -> Self {
         Self {
             key: [key, &[]],
@@ -63,10 +65,10 @@ impl<'a> Loose<'a> {
         self.key[0].starts_with(first) && self.key[1].starts_with(second)
     }
 
-    /// Bytes that it takes in a page whose keys share their first `shared` bytes, with its place.
+    /// The size of the row and its offset, in a page whose keys have a common prefix of `shared` bytes.
     pub(super) fn size(self, shared: usize) -> usize {
         let key = self.key_length() - shared;
-        length_of(key as u64) + key + self.rest.len() + PLACE
+        varint_len(key as u64) + key + self.rest.len() + OFFSET_BYTES
     }
 
     fn write(self, shared: usize, out: &mut Vec<u8>) {
@@ -79,31 +81,31 @@ impl<'a> Loose<'a> {
     }
 }
 
-/// With how many bytes all keys of these rows begin; they stand in their order.
-pub(super) fn shared(rows: &[Loose<'_>]) -> usize {
+/// The length of the common prefix of the keys. `rows` must be sorted.
+pub(super) fn shared(rows: &[EncodedRow<'_>]) -> usize {
     match rows {
         [] => 0,
         [only] => only.key_length(),
-        [first, .., last] => same(first.key, last.key),
+        [first, .., last] => common_prefix_len(first.key, last.key),
     }
 }
 
-/// How many bytes are the same at the beginning of both.
-fn same(one: SplitKey<'_>, other: SplitKey<'_>) -> usize {
+/// The length of the common prefix of two keys.
+fn common_prefix_len(one: SplitKey<'_>, other: SplitKey<'_>) -> usize {
     let pairs = one.into_iter().flatten().zip(other.into_iter().flatten());
     pairs.take_while(|(one, other)| one == other).count()
 }
 
-/// Bytes of a page of these rows.
-pub(super) fn size(rows: &[Loose<'_>]) -> usize {
+/// The size of a page that holds these rows, in bytes.
+pub(super) fn size(rows: &[EncodedRow<'_>]) -> usize {
     let shared = shared(rows);
     let each = rows.iter().map(|row| row.size(shared));
-    length_of(shared as u64) + shared + each.sum::<usize>() + PLACE
+    varint_len(shared as u64) + shared + each.sum::<usize>() + OFFSET_BYTES
 }
 
 impl Page {
-    /// At least one row; more only if they are not longer than a page may be.
-    pub(super) fn new(rows: &[Loose<'_>]) -> Self {
+    /// There must be at least one row. If there are more, they must fit the page size limit.
+    pub(super) fn new(rows: &[EncodedRow<'_>]) -> Self {
         let shared = shared(rows);
         let mut bytes = Vec::with_capacity(size(rows));
         write(&mut bytes, shared as u64);
@@ -111,13 +113,13 @@ impl Page {
             bytes.extend(first.key.into_iter().flatten().take(shared));
         }
         let begin = bytes.len();
-        let mut places = Vec::with_capacity(PLACE * rows.len());
+        let mut offsets = Vec::with_capacity(OFFSET_BYTES * rows.len());
         for row in rows {
-            write_place(&mut places, bytes.len() - begin);
+            write_offset(&mut offsets, bytes.len() - begin);
             row.write(shared, &mut bytes);
         }
-        bytes.extend_from_slice(&places);
-        write_place(&mut bytes, rows.len());
+        bytes.extend_from_slice(&offsets);
+        write_offset(&mut bytes, rows.len());
         Self::of(bytes)
     }
 
@@ -130,8 +132,9 @@ impl Page {
         page
     }
 
-    /// The same page with `new` at `at`: before the row there, or in its place if that is `replaced`. Nothing new takes that row out.
-    pub(super) fn edited(&self, at: usize, replaced: bool, new: Option<Loose<'_>>) -> Self {
+    /// Returns a copy with `new` inserted at index `at`. If `replaced` is true, the row at that index is
+    /// removed.
+    pub(super) fn edited(&self, at: usize, replaced: bool, new: Option<EncodedRow<'_>>) -> Self {
         let (shared, area) = self.areas();
         let next = at + usize::from(replaced);
         if new.is_some_and(|new| !new.begins_with(shared)) {
@@ -150,35 +153,35 @@ impl Page {
         }
         let added = bytes.len() - begin;
         bytes.extend_from_slice(&area[to..end]);
-        bytes.extend_from_slice(&area[end..end + PLACE * at]);
+        bytes.extend_from_slice(&area[end..end + OFFSET_BYTES * at]);
         if new.is_some() {
-            write_place(&mut bytes, from);
+            write_offset(&mut bytes, from);
         }
         for row in next..rows {
-            write_place(&mut bytes, start(area, row) - to + from + added);
+            write_offset(&mut bytes, start(area, row) - to + from + added);
         }
-        write_place(&mut bytes, at + usize::from(new.is_some()) + rows - next);
+        write_offset(&mut bytes, at + usize::from(new.is_some()) + rows - next);
         Self::of(bytes)
     }
 
-    /// All bytes of it.
+    /// The size of the page, in bytes.
     pub(super) fn size(&self) -> usize {
         self.body.len()
     }
 
-    /// All bytes at most when it has this row, too.
-    pub(super) fn size_with(&self, new: Loose<'_>) -> usize {
+    /// An upper bound on the size of the page after inserting `new`.
+    pub(super) fn size_with(&self, new: EncodedRow<'_>) -> usize {
         let shared = self.areas().0;
         if new.begins_with(shared) {
             return self.size() + new.size(shared.len());
         }
-        let remain = same(new.key, [shared, &[]]);
-        // Each row's key gets longer, and may need a byte more to say how long.
-        let longer = (shared.len() - remain + 1) * self.len();
-        self.size() + longer + new.size(remain)
+        let new_prefix_len = common_prefix_len(new.key, [shared, &[]]);
+        // Each key's suffix gets longer, and its length may need one more byte.
+        let longer = (shared.len() - new_prefix_len + 1) * self.len();
+        self.size() + longer + new.size(new_prefix_len)
     }
 
-    /// What all keys begin with; rows and places.
+    /// The common prefix, and the rest of the page: rows, offsets and count.
     fn areas(&self) -> (&[u8], &[u8]) {
         split_key(&self.body)
     }
@@ -189,14 +192,14 @@ impl Page {
 
     /// The row at `at`, and its key.
     pub(super) fn entry(&self, at: usize) -> (SplitKey<'_>, RowRef<'_>) {
-        let Loose { key, rest } = self.loose(at);
+        let EncodedRow { key, rest } = self.loose(at);
         (key, decode(rest))
     }
 
-    fn loose(&self, at: usize) -> Loose<'_> {
+    fn loose(&self, at: usize) -> EncodedRow<'_> {
         let (shared, area) = self.areas();
         let (key, rest) = split_key(&area[start(area, at)..start(area, at + 1)]);
-        Loose {
+        EncodedRow {
             key: [shared, key],
             rest,
         }
@@ -206,24 +209,24 @@ impl Page {
         self.loose(at).key
     }
 
-    /// The row at `at`; who keeps it does not keep the page.
+    /// Copies the row at `at`, so that it does not keep the page alive.
     pub(super) fn copy(&self, at: usize) -> Arc<Row> {
         let (_, row) = self.entry(at);
         Arc::new(row.owned(Bytes::copy_from_slice(row.value)))
     }
 
-    /// Its memory, for those who keep rows of it.
+    /// The page's memory, for values that share it.
     pub(super) fn shared(&self) -> Bytes {
         Bytes::from_owner(Arc::clone(&self.body))
     }
 
-    /// Tells whether the page is in memory still.
+    /// A weak reference, to test whether the page is still in memory.
     #[cfg(test)]
     pub(super) fn watched(&self) -> std::sync::Weak<[u8]> {
         Arc::downgrade(&self.body)
     }
 
-    /// Where a key stands, or would stand.
+    /// The index of a key, or the index at which it would be inserted.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let (shared, area) = self.areas();
         let (mut from, mut to, end) = (0, self.len(), end(area));
@@ -232,7 +235,7 @@ impl Page {
         };
         while from < to {
             let middle = usize::midpoint(from, to);
-            let start = place(area, end + PLACE * middle);
+            let start = read_offset(area, end + OFFSET_BYTES * middle);
             match split_key(&area[start..]).0.cmp(rest) {
                 Ordering::Less => from = middle + 1,
                 Ordering::Equal => return Ok(middle),
@@ -242,43 +245,43 @@ impl Page {
         Err(from)
     }
 
-    /// All rows, for another page.
-    pub(super) fn all(&self) -> Vec<Loose<'_>> {
+    /// All rows, for building another page.
+    pub(super) fn all(&self) -> Vec<EncodedRow<'_>> {
         (0..self.len()).map(|at| self.loose(at)).collect()
     }
 }
 
-fn place(area: &[u8], at: usize) -> usize {
+fn read_offset(area: &[u8], at: usize) -> usize {
     usize::from(u16::from_be_bytes([area[at], area[at + 1]]))
 }
 
-/// How many rows there are, by what ends with that.
+/// The row count, from the last two bytes.
 fn count(area: &[u8]) -> usize {
-    place(area, area.len() - PLACE)
+    read_offset(area, area.len() - OFFSET_BYTES)
 }
 
-/// Where the rows end.
+/// The offset at which the rows end.
 fn end(area: &[u8]) -> usize {
-    area.len() - PLACE * (count(area) + 1)
+    area.len() - OFFSET_BYTES * (count(area) + 1)
 }
 
-/// Where a row begins; after the last one, where the rows end.
+/// The offset of the row at index `at`, or the end of the rows if there is none.
 fn start(area: &[u8], at: usize) -> usize {
     match end(area) {
-        end if at < count(area) => place(area, end + PLACE * at),
+        end if at < count(area) => read_offset(area, end + OFFSET_BYTES * at),
         end => end,
     }
 }
 
-fn write_place(out: &mut Vec<u8>, place: usize) {
-    out.extend_from_slice(&(place as u16).to_be_bytes());
+fn write_offset(out: &mut Vec<u8>, offset: usize) {
+    out.extend_from_slice(&(offset as u16).to_be_bytes());
 }
 
-/// A row without its key.
+/// Encodes a row without its key.
 pub(super) fn encode(row: &Row) -> Vec<u8> {
     let created = row.create_revision.0;
     let numbers = [created, row.mod_revision.0.wrapping_sub(created), row.version];
-    let length = numbers.into_iter().map(length_of).sum::<usize>();
+    let length = numbers.into_iter().map(varint_len).sum::<usize>();
     let mut bytes = Vec::with_capacity(length + row.value.len());
     for number in numbers {
         write(&mut bytes, number);
@@ -300,13 +303,13 @@ fn decode(mut rest: &[u8]) -> RowRef<'_> {
     }
 }
 
-/// What a length and so many bytes stand for, and what follows them.
+/// Splits a length-prefixed key from the bytes that follow it.
 fn split_key(mut bytes: &[u8]) -> (&[u8], &[u8]) {
     let length = read(&mut bytes);
     bytes.split_at(length as usize)
 }
 
-/// Seven bits in a byte, the lowest first; the highest bit says that more follow.
+/// Writes a LEB128 varint.
 fn write(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -315,12 +318,12 @@ fn write(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// Bytes that [`write`] writes.
-fn length_of(number: u64) -> usize {
+/// The encoded length of a varint.
+fn varint_len(number: u64) -> usize {
     number.checked_ilog2().unwrap_or(0) as usize / 7 + 1
 }
 
-/// Takes a number off the front.
+/// Reads a varint from the front of `bytes`.
 fn read(bytes: &mut &[u8]) -> u64 {
     let (mut number, mut shift) = (0, 0);
     while let Some((byte, rest)) = bytes.split_first() {
@@ -334,7 +337,7 @@ fn read(bytes: &mut &[u8]) -> u64 {
     number
 }
 
-/// As `u64`s, which are compared at once, in the order of the bytes.
+/// Packs the first bytes of a key into big-endian `u64`s, which compare quickly and in byte order.
 fn head([first, second]: SplitKey<'_>) -> Head {
     let mut words = [[0; 8]; 3];
     let known = words.as_flattened_mut();
@@ -345,20 +348,20 @@ fn head([first, second]: SplitKey<'_>) -> Head {
     words.map(u64::from_be_bytes)
 }
 
-/// In one piece.
-pub(super) fn whole([first, second]: SplitKey<'_>) -> ScannedKey {
+/// Joins the two parts of a key.
+pub(super) fn join_key([first, second]: SplitKey<'_>) -> ScannedKey {
     let mut key = ScannedKey::from_slice(first);
     key.extend_from_slice(second);
     key
 }
 
-/// A key beside one of a page.
+/// Compares a plain key with a split one.
 fn compare(key: &[u8], with: SplitKey<'_>) -> Ordering {
     let (first, second) = key.split_at(key.len().min(with[0].len()));
     first.cmp(with[0]).then_with(|| second.cmp(with[1]))
 }
 
-impl<'a> Sought<'a> {
+impl<'a> SearchKey<'a> {
     pub(super) fn new(key: &'a [u8]) -> Self {
         Self {
             head: head([key, &[]]),
@@ -367,15 +370,15 @@ impl<'a> Sought<'a> {
     }
 }
 
-// A page stands where its first key stands.
-impl Comparable<Page> for Sought<'_> {
+// A page is ordered by its first key.
+impl Comparable<Page> for SearchKey<'_> {
     fn compare(&self, page: &Page) -> Ordering {
         let heads = self.head.cmp(&page.head);
         heads.then_with(|| compare(self.key, page.key(0)))
     }
 }
 
-impl Equivalent<Page> for Sought<'_> {
+impl Equivalent<Page> for SearchKey<'_> {
     fn equivalent(&self, page: &Page) -> bool {
         self.compare(page).is_eq()
     }
@@ -398,6 +401,6 @@ impl PartialOrd for Page {
 impl Ord for Page {
     fn cmp(&self, other: &Self) -> Ordering {
         let heads = self.head.cmp(&other.head);
-        heads.then_with(|| compare(&whole(self.key(0)), other.key(0)))
+        heads.then_with(|| compare(&join_key(self.key(0)), other.key(0)))
     }
 }

@@ -1,4 +1,4 @@
-//! Beside a plain map, and how full pages are.
+//! Compares packed rows with a plain map, and checks how full the pages are.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ fn row(value: &[u8], created: u64, modified: u64, version: u64) -> Row {
     }
 }
 
-/// Puts a row; gives what stood there.
+/// Puts a row, and returns the previous one.
 fn put(packed: &mut Packed, key: &Bytes, row: &Row) -> Option<Arc<Row>> {
     let Put { before, after, .. } = packed.put(key.clone(), |_| row.clone());
     assert_eq!(*after, *row);
@@ -27,7 +27,7 @@ fn put(packed: &mut Packed, key: &Bytes, row: &Row) -> Option<Arc<Row>> {
 }
 
 #[test]
-fn what_is_packed_comes_out_again() {
+fn packed_rows_round_trip() {
     let long = vec![7; 100_000];
     let cases: [(&str, &[u8], Row); 5] = [
         ("nothing", b"", row(b"", 0, 0, 0)),
@@ -53,7 +53,7 @@ fn what_is_packed_comes_out_again() {
     }
 }
 
-/// Every page as the others rely on it.
+/// Checks the invariants of every page.
 fn check_pages(packed: &Packed) {
     let mut last: Option<Vec<u8>> = None;
     for page in packed.pages.iter() {
@@ -67,7 +67,8 @@ fn check_pages(packed: &Packed) {
     }
 }
 
-/// A key for each number: many begin the same way, some are the beginning of others, and some are longer than a page.
+/// The key for a number. Many keys share a prefix, some are a prefix of others, and some are longer than a
+/// page.
 fn key(number: u16) -> Vec<u8> {
     let [high, low] = number.to_be_bytes();
     match number % 7 {
@@ -81,7 +82,7 @@ fn key(number: u16) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn it_holds_what_a_map_holds(
+    fn packed_rows_behave_like_a_map(
         writes in vec((0_u16..300, prop_oneof![
             2 => Just(None),
             7 => (0_usize..120).prop_map(Some),
@@ -94,7 +95,7 @@ proptest! {
         for (at, (number, length)) in writes.iter().enumerate() {
             let key = Bytes::from(key(*number));
             if let Some(length) = length {
-                // Some come in the same revision.
+                // Some rows share their create revision.
                 let row = row(&vec![at as u8; *length], at as u64 / 8, at as u64, 1);
                 let before = put(&mut packed, &key, &row);
                 prop_assert_eq!(before, map.insert(key, Arc::new(row)));
@@ -132,9 +133,9 @@ proptest! {
     }
 }
 
-/// Also where heads are the same.
+/// Includes keys whose heads are equal.
 #[test]
-fn pages_stand_in_the_order_of_their_first_keys() {
+fn pages_are_ordered_by_their_first_keys() {
     let long = [7; 30];
     let keys: Vec<&[u8]> = vec![
         b"",
@@ -150,11 +151,15 @@ fn pages_stand_in_the_order_of_their_first_keys() {
     ];
     let mut sorted = keys.clone();
     sorted.sort_unstable();
-    let page = |key: &[u8]| Page::new(&[Loose::new(key, &encode(&row(b"", 1, 1, 1)))]);
+    let page = |key: &[u8]| Page::new(&[EncodedRow::new(key, &encode(&row(b"", 1, 1, 1)))]);
     for (at, key) in sorted.iter().enumerate() {
         for (other_at, other) in sorted.iter().enumerate() {
             let want = at.cmp(&other_at);
-            assert_eq!(Sought::new(key).compare(&page(other)), want, "{key:?} {other:?}");
+            assert_eq!(
+                SearchKey::new(key).compare(&page(other)),
+                want,
+                "{key:?} {other:?}"
+            );
             assert_eq!(page(key).cmp(&page(other)), want, "{key:?} {other:?}");
         }
     }
@@ -173,15 +178,15 @@ fn pages_are_well_filled_whatever_the_order() {
             put(&mut packed, &Bytes::copy_from_slice(&key.to_be_bytes()), &row);
         }
         assert_eq!(packed.len(), ROWS as usize);
-        let taken: usize = packed.pages.iter().map(|page| page.size()).sum();
-        bytes as f64 / taken as f64
+        let page_bytes: usize = packed.pages.iter().map(|page| page.size()).sum();
+        bytes as f64 / page_bytes as f64
     };
-    // Name, the key and the revision of each row, the least part of the pages that is to be rows.
+    // Each case has a name, the key and revision of each row, and the minimum fill ratio of the pages.
     type Order = fn(u32) -> (u32, u64);
     let cases: [(&str, Order, f64); 4] = [
         ("ascending", |n| (n, n.into()), 0.9),
         ("descending", |n| (ROWS - n, n.into()), 0.45),
-        ("by chance", |n| (n.wrapping_mul(2_654_435_761), n.into()), 0.6),
+        ("random", |n| (n.wrapping_mul(2_654_435_761), n.into()), 0.6),
         (
             "hundreds in their order, each before those that came earlier",
             |n| (ROWS - n / 100 * 100 + n % 100, u64::from(n / 100)),
@@ -195,20 +200,21 @@ fn pages_are_well_filled_whatever_the_order() {
 }
 
 #[test]
-fn what_all_keys_of_a_page_begin_with_stands_there_once() {
+fn common_key_prefix_is_stored_once_per_page() {
     const ROWS: usize = 10_000;
     let mut packed = Packed::default();
     for number in 0..ROWS as u32 {
         let key = [&[1; 30][..], &number.to_be_bytes()].concat();
         put(&mut packed, &Bytes::from(key), &row(&[7; 10], 1, 1, 1));
     }
-    let taken: usize = packed.pages.iter().map(|page| page.size()).sum();
-    // The value, three numbers, the rest of the key with its length, the place, and what a page has once.
-    assert!(taken < ROWS * 20, "{} for each row", taken / ROWS);
+    let page_bytes: usize = packed.pages.iter().map(|page| page.size()).sum();
+    // A row takes its value, three numbers, its key suffix with a length, its offset, and a share of the
+    // page's prefix.
+    assert!(page_bytes < ROWS * 20, "{} for each row", page_bytes / ROWS);
 }
 
 #[test]
-fn pages_that_become_small_join() {
+fn small_pages_are_merged() {
     let mut packed = Packed::default();
     let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
     for number in 0..10_000 {
@@ -228,7 +234,7 @@ fn pages_that_become_small_join() {
 }
 
 #[test]
-fn what_was_drained_is_let_go() {
+fn drained_pages_are_freed() {
     let mut packed = Packed::default();
     for number in 0..10_000u32 {
         put(

@@ -1,10 +1,11 @@
-//! etcd's users and roles: who there is, and what each may do.
+//! etcd's users, roles and permissions.
 //!
-//! Promises: rows are the truth, and what is looked up is kept up to date beside them; a permission is asked for without
-//! decoding anything. Left out on purpose: which changes are allowed ([`crate::domain::kv`]), and how somebody proves to be a user,
-//! which is the business of whoever takes requests: what arrives here is a name and the revision of that proof.
+//! The rows are authoritative. A decoded view is updated with them, so that a permission check decodes
+//! nothing. [`crate::domain::kv`] decides which changes are allowed. The API layer authenticates users, and
+//! passes in a name and the auth revision at which the user logged in.
 //!
-//! The auth revision is etcd's: it counts changes of users and roles, not of keys, and to enable is none.
+//! As in etcd, the auth revision counts changes to users and roles. Writing a key or enabling authentication
+//! does not increment it.
 
 mod permit;
 mod ranges;
@@ -16,32 +17,32 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use quorate_types::Revision;
 
-use crate::keyspace::{History, Keyspace, KeyspaceTag, Whole};
+use crate::keyspace::{History, Keyspace, KeyspaceTag, SharedRows};
 use ranges::Ranges;
 
 pub use permit::{KvCaller, KvNeed};
 pub(crate) use row::Head;
 pub use row::{KvAccess, KvPassword, KvPasswordKind, KvPermission, KvSecret, KvUser};
 
-/// The user that rules while authentication is enabled, and the role that makes a user one that may do everything.
+/// The name of the administrator, and of the role that has every permission.
 pub const KV_ROOT: &str = "root";
 
-/// Revision of the rows before the first.
+/// The revision of the auth keyspace before its first write.
 const FIRST: Revision = Revision(1);
 
-/// Which table a row is of: the first byte of its key.
+/// The first byte of a key identifies its table.
 const HEAD: u8 = 1;
 const USER: u8 = 2;
 const ROLE: u8 = 3;
 
-/// See the module. A clone costs the same whatever the size.
+/// The users, the roles and the auth settings. Cloning is O(1).
 #[derive(Debug, Clone)]
 pub struct KvAuth {
-    rows: Keyspace<Whole>,
+    rows: Keyspace<SharedRows>,
     view: View,
 }
 
-/// What the rows say.
+/// The decoded rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct View {
     head: Head,
@@ -59,8 +60,10 @@ struct Role {
 impl Role {
     fn new(permissions: Vec<KvPermission>) -> Self {
         let ranges = |access| {
-            let those = permissions.iter().filter(|one| one.access.includes(access));
-            Ranges::new(those.map(|one| (&one.key, &one.range_end)))
+            let matching = permissions
+                .iter()
+                .filter(|permission| permission.access.includes(access));
+            Ranges::new(matching.map(|permission| (&permission.key, &permission.range_end)))
         };
         Self {
             read: ranges(KvAccess::Read),
@@ -70,11 +73,11 @@ impl Role {
     }
 }
 
-/// One write of a row.
+/// A write of one auth row. `None` deletes the row.
 pub(crate) enum AuthWrite {
     Head(Head),
     User(String, Option<KvUser>),
-    /// By key.
+    /// The permissions are sorted by key.
     Role(String, Option<Vec<KvPermission>>),
 }
 
@@ -87,7 +90,7 @@ impl View {
         }
     }
 
-    /// Takes a write over, and gives it as a row.
+    /// Applies a write to the view, and returns the key and value to store.
     fn write(&mut self, write: AuthWrite) -> (Bytes, Option<Bytes>) {
         match write {
             AuthWrite::Head(head) => {
@@ -115,8 +118,8 @@ impl View {
         }
     }
 
-    /// `None` when a row cannot be read.
-    fn read(rows: &Whole) -> Option<Self> {
+    /// Returns `None` if a row cannot be decoded.
+    fn read(rows: &SharedRows) -> Option<Self> {
         let mut view = Self::new();
         for (key, row) in rows {
             let (table, name) = key.split_first()?;
@@ -136,7 +139,6 @@ impl View {
 }
 
 impl KvAuth {
-    /// Without users.
     pub(super) fn new() -> Self {
         Self {
             rows: rows(FIRST, OrdMap::new()),
@@ -144,50 +146,50 @@ impl KvAuth {
         }
     }
 
-    /// From the parts of a snapshot; `None` when a row cannot be read.
-    pub(super) fn from_parts(revision: Revision, of: Whole) -> Option<Self> {
-        let view = View::read(&of)?;
+    /// Restores from a snapshot. Returns `None` if a row cannot be decoded.
+    pub(super) fn from_parts(revision: Revision, stored: SharedRows) -> Option<Self> {
+        let view = View::read(&stored)?;
         Some(Self {
-            rows: rows(revision, of),
+            rows: rows(revision, stored),
             view,
         })
     }
 
-    pub(super) fn rows(&self) -> &Keyspace<Whole> {
+    pub(super) fn rows(&self) -> &Keyspace<SharedRows> {
         &self.rows
     }
 
-    /// Makes writes that belong together.
+    /// Applies the writes as one revision of the rows.
     pub(super) fn write(&mut self, writes: impl Iterator<Item = AuthWrite>) {
         let writes = writes.map(|write| self.view.write(write)).collect();
         self.rows.commit(writes);
-        // Nobody watches them.
-        self.rows.forget(self.rows.revision().next());
+        // These rows cannot be watched, so they need no history.
+        self.rows.discard_history_before(self.rows.revision().next());
     }
 
-    /// Whether what is kept up to date is what follows from the rows.
-    pub(super) fn fits(&self) -> bool {
-        let again = View::read(self.rows.rows());
-        again.as_ref() == Some(&self.view) && self.rows.digest() == self.rows.recomputed_digest()
+    /// Whether the view and the digest match the rows.
+    pub(super) fn is_consistent(&self) -> bool {
+        let decoded = View::read(self.rows.rows());
+        decoded.as_ref() == Some(&self.view) && self.rows.digest() == self.rows.recomputed_digest()
     }
 
     pub(crate) fn head(&self) -> &Head {
         &self.view.head
     }
 
-    /// Only known users are served.
+    /// Whether authentication is enabled.
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.view.head.is_on
     }
 
-    /// Counts changes of users and roles, from 1.
+    /// The auth revision, which counts changes to users and roles, starting at 1.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.view.head.revision
     }
 
-    /// What tokens are signed with; none while it was never enabled.
+    /// The secret that signs tokens, if one has been set.
     #[must_use]
     pub fn secret(&self) -> Option<&KvSecret> {
         self.view.head.secret.as_ref()
@@ -199,7 +201,7 @@ impl KvAuth {
         self.view.users.get(name).map(|user| &**user)
     }
 
-    /// Users and their names, ascending.
+    /// All users with their names, in name order.
     pub fn users(&self) -> impl Iterator<Item = (&str, &KvUser)> + use<'_> {
         self.view.users.iter().map(|(name, user)| (&name[..], &**user))
     }
@@ -208,13 +210,13 @@ impl KvAuth {
         self.view.users.len()
     }
 
-    /// The permissions of a role by its name.
+    /// The permissions of the role with this name.
     #[must_use]
     pub fn role(&self, name: &str) -> Option<&[KvPermission]> {
         self.view.roles.get(name).map(|role| &role.permissions[..])
     }
 
-    /// The names of all roles, ascending.
+    /// The names of all roles, in ascending order.
     pub fn roles(&self) -> impl Iterator<Item = &str> + use<'_> {
         self.view.roles.keys().map(|name| &name[..])
     }
@@ -224,9 +226,9 @@ impl KvAuth {
     }
 }
 
-fn rows(revision: Revision, of: Whole) -> Keyspace<Whole> {
+fn rows(revision: Revision, stored: SharedRows) -> Keyspace<SharedRows> {
     let history = History::restored(revision.next(), []);
-    Keyspace::from_parts(KeyspaceTag::Auth, revision, of, history)
+    Keyspace::from_parts(KeyspaceTag::Auth, revision, stored, history)
 }
 
 fn key(table: u8, name: &str) -> Bytes {
@@ -236,8 +238,8 @@ fn key(table: u8, name: &str) -> Bytes {
     Bytes::from(key)
 }
 
-/// What a secret has to be.
-pub(crate) fn is_secret(secret: &KvSecret) -> bool {
+/// Whether the secret has the required length.
+pub(crate) fn is_valid_secret(secret: &KvSecret) -> bool {
     secret.0.len() == row::SECRET_BYTES
 }
 
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_say_what_is_looked_up() {
+    fn view_matches_the_rows() {
         let permission = KvPermission {
             access: KvAccess::ReadWrite,
             key: Bytes::from_static(b"k"),
@@ -283,23 +285,23 @@ mod tests {
             AuthWrite::User("one".to_owned(), None),
         ];
         auth.write(writes.into_iter());
-        assert!(auth.fits());
-        let again = KvAuth::from_parts(auth.rows.revision(), auth.rows.rows().clone());
-        let again = again.expect("rows that can be read");
+        assert!(auth.is_consistent());
+        let restored = KvAuth::from_parts(auth.rows.revision(), auth.rows.rows().clone());
+        let restored = restored.expect("rows that can be read");
         assert_eq!(
-            (&again.view, again.rows.digest()),
+            (&restored.view, restored.rows.digest()),
             (&auth.view, auth.rows.digest())
         );
-        assert_eq!(again.head(), &head);
-        assert_eq!(again.user("one"), None);
-        assert_eq!(again.user("two"), Some(&user(4)));
-        assert_eq!(again.role("a"), Some(&[permission][..]));
+        assert_eq!(restored.head(), &head);
+        assert_eq!(restored.user("one"), None);
+        assert_eq!(restored.user("two"), Some(&user(4)));
+        assert_eq!(restored.role("a"), Some(&[permission][..]));
         auth.view.users = OrdMap::new();
-        assert!(!auth.fits());
+        assert!(!auth.is_consistent());
     }
 
     #[test]
-    fn rows_that_nobody_wrote_are_no_users() {
+    fn invalid_rows_are_rejected() {
         let row = |value: &'static [u8]| {
             Arc::new(Row {
                 value: Bytes::from_static(value),
@@ -324,9 +326,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_shows_a_password_or_a_secret() {
+    fn debug_output_hides_passwords_and_secrets() {
         let secret = KvSecret(Bytes::from_static(b"secret"));
-        let shown = format!("{:?} {secret:?}", user(1));
-        assert!(!shown.contains("hash") && !shown.contains("secret"), "{shown}");
+        let formatted = format!("{:?} {secret:?}", user(1));
+        assert!(
+            !formatted.contains("hash") && !formatted.contains("secret"),
+            "{formatted}"
+        );
     }
 }

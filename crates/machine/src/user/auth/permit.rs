@@ -1,63 +1,70 @@
-//! What a user may do.
+//! Permission checks.
 //!
-//! Promises: the verdict is that of the state at hand, so the same question is asked where a request comes in, to spare the log
-//! what would be refused, and again when its entry is applied, to be right. A transaction is judged as a whole, both branches
-//! and all that is nested, before anything of it is looked at. Left out on purpose: whether somebody is who they say.
+//! A check uses the state that it is given. The API layer checks a request on arrival, to keep denied
+//! requests out of the log. The state machine checks again when it applies the entry, and that check decides.
+//! A transaction is checked as a whole before any of it is evaluated, including both branches and all nested
+//! transactions. Authentication happens in the API layer.
 
 use super::{KV_ROOT, KvAccess, KvAuth, KvUser, Ranges, ranges};
 use crate::domain::kv::{KvOp, KvPut, KvTxn};
 use crate::refusal::KvAuthRule as No;
-use crate::user::User;
+use crate::user::KvStore;
 use bytes::Bytes;
 
-/// A user that has proved to be it.
+/// An authenticated user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KvCaller {
-    /// Its name.
+    /// The user name.
     pub user: String,
-    /// The auth revision at which it did.
+    /// The auth revision at which the user authenticated.
     pub revision: u64,
 }
 
-/// What somebody has to be, or be allowed, for what they ask.
+/// The permission that a request needs.
 #[derive(Debug, Clone, Copy)]
 pub enum KvNeed<'a> {
-    /// Any known user.
+    /// Any authenticated user may make the request.
     Known,
-    /// One with the root role.
+    /// The root role.
     Root,
-    /// To read a range.
+    /// Read access to a range.
     Read {
         /// As in [`crate::KvRange`].
         key: &'a Bytes,
         /// As in [`crate::KvRange`].
         range_end: &'a Bytes,
     },
-    /// To do all that a transaction might do.
+    /// Access for every compare and operation of a transaction.
     Txn(&'a KvTxn),
-    /// To write every key of a lease.
+    /// Write access to every key of a lease.
     WriteLease(i64),
-    /// To read every key of a lease.
+    /// Read access to every key of a lease.
     ReadLease(i64),
-    /// To read every key that has a lease.
+    /// Read access to every key that has a lease.
     ReadLeases,
-    /// To be this user, or root.
+    /// The caller must be this user, or have the root role.
     User(&'a str),
-    /// To have this role, or root's.
+    /// The caller must have this role, or the root role.
     Role(&'a str),
 }
 
 impl KvAuth {
-    /// The user behind a caller, unless what it has proved counts no more: it is gone, its password was changed, or
-    /// authentication was enabled anew.
+    /// Returns the caller's user. Returns `None` if the credentials are out of date: since the login, the
+    /// user was deleted, its password was changed, or authentication was enabled again.
     #[must_use]
-    pub fn standing(&self, by: &KvCaller) -> Option<&KvUser> {
-        let user = self.user(&by.user)?;
-        (by.revision >= user.since.max(self.head().enabled_at)).then_some(user)
+    pub fn standing(&self, caller: &KvCaller) -> Option<&KvUser> {
+        let user = self.user(&caller.user)?;
+        (caller.revision >= user.since.max(self.head().enabled_at)).then_some(user)
     }
 
-    /// Whether a user's roles together include a range.
-    fn reaches(&self, user: &KvUser, access: KvAccess, key: &Bytes, range_end: &Bytes) -> Result<(), No> {
+    /// Checks that the user's roles together grant `access` to the whole range.
+    fn check_access(
+        &self,
+        user: &KvUser,
+        access: KvAccess,
+        key: &Bytes,
+        range_end: &Bytes,
+    ) -> Result<(), No> {
         let roles = user.roles.iter().filter_map(|role| self.view.roles.get(role));
         let sets = roles.map(|role| -> &Ranges {
             match access {
@@ -65,11 +72,11 @@ impl KvAuth {
                 KvAccess::Write | KvAccess::ReadWrite => &role.write,
             }
         });
-        permitted(ranges::cover(sets, key, range_end))
+        require(ranges::cover(sets, key, range_end))
     }
 }
 
-fn permitted(is_permitted: bool) -> Result<(), No> {
+fn require(is_permitted: bool) -> Result<(), No> {
     match is_permitted {
         true => Ok(()),
         false => Err(No::PermissionDenied),
@@ -78,47 +85,49 @@ fn permitted(is_permitted: bool) -> Result<(), No> {
 
 static NO_END: Bytes = Bytes::new();
 
-impl User {
-    /// Whether `by` may. Everybody may while authentication is off.
-    pub(crate) fn permits(&self, by: Option<&KvCaller>, need: &KvNeed<'_>) -> Result<(), No> {
+impl KvStore {
+    /// Checks that `caller` has the permission. Every request is allowed while authentication is disabled.
+    pub(crate) fn permits(&self, caller: Option<&KvCaller>, need: &KvNeed<'_>) -> Result<(), No> {
         let auth = self.auth();
         if !auth.is_on() {
             return Ok(());
         }
-        let by = by.ok_or(No::UserEmpty)?;
-        let user = auth.standing(by).ok_or(No::OldRevision)?;
+        let caller = caller.ok_or(No::UserEmpty)?;
+        let user = auth.standing(caller).ok_or(No::OldRevision)?;
         if user.has_role(KV_ROOT) {
             return Ok(());
         }
         match *need {
             KvNeed::Known => Ok(()),
             KvNeed::Root => Err(No::PermissionDenied),
-            KvNeed::Read { key, range_end } => auth.reaches(user, KvAccess::Read, key, range_end),
+            KvNeed::Read { key, range_end } => auth.check_access(user, KvAccess::Read, key, range_end),
             KvNeed::Txn(txn) => self.permits_txn(user, txn),
             KvNeed::WriteLease(lease) => self.permits_lease(user, KvAccess::Write, lease),
             KvNeed::ReadLease(lease) => self.permits_lease(user, KvAccess::Read, lease),
             KvNeed::ReadLeases => {
                 let mut keys = self.leased_keys();
-                keys.try_for_each(|key| auth.reaches(user, KvAccess::Read, key, &NO_END))
+                keys.try_for_each(|key| auth.check_access(user, KvAccess::Read, key, &NO_END))
             }
-            KvNeed::User(name) => permitted(by.user == name),
-            KvNeed::Role(role) => permitted(user.has_role(role)),
+            KvNeed::User(name) => require(caller.user == name),
+            KvNeed::Role(role) => require(user.has_role(role)),
         }
     }
 
     fn permits_txn(&self, user: &KvUser, txn: &KvTxn) -> Result<(), No> {
         let auth = self.auth();
         for compare in &txn.compares {
-            auth.reaches(user, KvAccess::Read, &compare.key, &compare.range_end)?;
+            auth.check_access(user, KvAccess::Read, &compare.key, &compare.range_end)?;
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match op {
-                KvOp::Range(range) => auth.reaches(user, KvAccess::Read, &range.key, &range.range_end)?,
+                KvOp::Range(range) => {
+                    auth.check_access(user, KvAccess::Read, &range.key, &range.range_end)?
+                }
                 KvOp::Put(put) => self.permits_put(user, put)?,
                 KvOp::Delete(delete) => {
-                    auth.reaches(user, KvAccess::Write, &delete.key, &delete.range_end)?;
+                    auth.check_access(user, KvAccess::Write, &delete.key, &delete.range_end)?;
                     if delete.prev_kv {
-                        auth.reaches(user, KvAccess::Read, &delete.key, &delete.range_end)?;
+                        auth.check_access(user, KvAccess::Read, &delete.key, &delete.range_end)?;
                     }
                 }
                 KvOp::Txn(nested) => self.permits_txn(user, nested)?,
@@ -127,15 +136,15 @@ impl User {
         Ok(())
     }
 
-    /// To put a key under a lease takes what it takes to revoke that lease.
+    /// Attaching a key to a lease needs the same permission as revoking that lease.
     fn permits_put(&self, user: &KvUser, put: &KvPut) -> Result<(), No> {
         let auth = self.auth();
-        auth.reaches(user, KvAccess::Write, &put.key, &NO_END)?;
+        auth.check_access(user, KvAccess::Write, &put.key, &NO_END)?;
         if put.lease != 0 {
             self.permits_lease(user, KvAccess::Write, put.lease)?;
         }
         if put.prev_kv {
-            auth.reaches(user, KvAccess::Read, &put.key, &NO_END)?;
+            auth.check_access(user, KvAccess::Read, &put.key, &NO_END)?;
         }
         Ok(())
     }
@@ -143,7 +152,7 @@ impl User {
     fn permits_lease(&self, user: &KvUser, access: KvAccess, lease: i64) -> Result<(), No> {
         let auth = self.auth();
         self.lease_keys(lease)
-            .try_for_each(|key| auth.reaches(user, access, key, &NO_END))
+            .try_for_each(|key| auth.check_access(user, access, key, &NO_END))
     }
 }
 

@@ -1,17 +1,19 @@
-//! Questions to one state: root, a writer of `a` to `m`, a reader of `k` and of everything from `x` on, and somebody without roles.
+//! Permission checks against one store. Its users include root, a writer of `[a, m)`, a reader of `k` and of
+//! everything from `x` on, and a user without roles.
 
 use super::*;
 use crate::domain::kv::{KvCompare, KvDelete, KvOperand, KvRange, KvRelation};
-use crate::keyspace::Written;
+use crate::keyspace::RowWrite;
 use crate::user::auth::{AuthWrite, Head, KvPermission, KvSecret};
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Authentication is on since revision 5; `late` came at 8. Lease 1 has the keys b and c, lease 2 has b and z.
-fn state() -> User {
-    let mut user = User::new();
+/// Authentication was enabled at auth revision 5, and `late` was added at 8. Lease 1 has the keys `b0` and
+/// `c0`, and lease 2 has `b1` and `z1`.
+fn state() -> KvStore {
+    let mut store = KvStore::new();
     let permission = |access, key, range_end| KvPermission {
         access,
         key: bytes(key),
@@ -37,7 +39,7 @@ fn state() -> User {
     ];
     let writes = vec![permission(KvAccess::Write, "a", "m")];
     let named = |name: &str| name.to_owned();
-    user.write_auth([
+    store.write_auth([
         AuthWrite::Head(head),
         AuthWrite::User(named("root"), with(&["root"], 2)),
         AuthWrite::User(named("writer"), with(&["writes"], 2)),
@@ -49,17 +51,17 @@ fn state() -> User {
         AuthWrite::Role(named("reads"), Some(reads)),
     ]);
     for (lease, key) in [(1, "b0"), (1, "c0"), (2, "b1"), (2, "z1")] {
-        if user.lease_table().get(lease).is_none() {
-            user.grant(lease, 60);
+        if store.lease_table().get(lease).is_none() {
+            store.grant(lease, 60);
         }
         let value = bytes("v");
-        user.put(bytes(key), Written { value, lease });
-        user.close();
+        store.put(bytes(key), RowWrite { value, lease });
+        store.close();
     }
-    user
+    store
 }
 
-fn by(user: &str) -> KvCaller {
+fn caller_named(user: &str) -> KvCaller {
     KvCaller {
         user: user.to_owned(),
         revision: 5,
@@ -89,7 +91,7 @@ fn delete(key: &str, range_end: &str, prev_kv: bool) -> KvOp {
     })
 }
 
-fn done(ops: Vec<KvOp>) -> KvTxn {
+fn txn_of(ops: Vec<KvOp>) -> KvTxn {
     KvTxn {
         success: ops,
         ..KvTxn::default()
@@ -97,7 +99,7 @@ fn done(ops: Vec<KvOp>) -> KvTxn {
 }
 
 #[test]
-fn who_may_do_what() {
+fn transactions_need_permission_for_every_operation() {
     let state = state();
     let compares = |key: &str, range_end: &str| KvTxn {
         compares: vec![KvCompare {
@@ -112,8 +114,8 @@ fn who_may_do_what() {
         failure: vec![op],
         ..KvTxn::default()
     };
-    let nested = |txn| done(vec![KvOp::Txn(done(vec![KvOp::Txn(txn)]))]);
-    let one = |put| done(vec![KvOp::Put(put)]);
+    let nested = |txn| txn_of(vec![KvOp::Txn(txn_of(vec![KvOp::Txn(txn)]))]);
+    let one = |put| txn_of(vec![KvOp::Put(put)]);
     let leased = |key, lease| one(KvPut { lease, ..put(key) });
     let before = |key| {
         one(KvPut {
@@ -121,35 +123,39 @@ fn who_may_do_what() {
             ..put(key)
         })
     };
-    // What is done, and whether writer, reader, both and nobody may.
+    // Each case has a transaction, and whether the users `writer`, `reader`, `both` and `nobody` may run it.
     let cases = [
         ("nothing", KvTxn::default(), [true, true, true, true]),
         ("put", one(put("k")), [true, false, true, false]),
         ("put beyond", one(put("m")), [false; 4]),
-        ("put and see", before("k"), [false, false, true, false]),
-        ("put and see what is not seen", before("b"), [false; 4]),
+        ("put with prev_kv", before("k"), [false, false, true, false]),
+        ("put with prev_kv, unreadable key", before("b"), [false; 4]),
         ("put under a lease", leased("k", 1), [true, false, true, false]),
         ("put under another's lease", leased("k", 2), [false; 4]),
         ("put under no lease", leased("k", 3), [true, false, true, false]),
-        ("get", done(vec![get("k", "")]), [false, true, true, false]),
-        ("get on", done(vec![get("y", "\0")]), [false, true, true, false]),
-        ("get more", done(vec![get("k", "\0")]), [false; 4]),
+        ("get", txn_of(vec![get("k", "")]), [false, true, true, false]),
+        (
+            "get an unbounded range",
+            txn_of(vec![get("y", "\0")]),
+            [false, true, true, false],
+        ),
+        ("get more", txn_of(vec![get("k", "\0")]), [false; 4]),
         (
             "delete",
-            done(vec![delete("a", "m", false)]),
+            txn_of(vec![delete("a", "m", false)]),
             [true, false, true, false],
         ),
         (
-            "delete and see",
-            done(vec![delete("k", "", true)]),
+            "delete with prev_kv",
+            txn_of(vec![delete("k", "", true)]),
             [false, false, true, false],
         ),
         (
-            "delete and see more",
-            done(vec![delete("j", "l", true)]),
+            "delete with prev_kv, unreadable range",
+            txn_of(vec![delete("j", "l", true)]),
             [false; 4],
         ),
-        ("delete all", done(vec![delete("a", "\0", false)]), [false; 4]),
+        ("delete all", txn_of(vec![delete("a", "\0", false)]), [false; 4]),
         ("compare", compares("x", "y"), [false, true, true, false]),
         ("compare more", compares("w", "y"), [false; 4]),
         (
@@ -165,32 +171,36 @@ fn who_may_do_what() {
         ),
         (
             "one of several",
-            done(vec![KvOp::Put(put("k")), get("k", "")]),
+            txn_of(vec![KvOp::Put(put("k")), get("k", "")]),
             [false, false, true, false],
         ),
     ];
     for (name, txn, want) in cases {
         let need = KvNeed::Txn(&txn);
         for (user, want) in ["writer", "reader", "both", "nobody"].into_iter().zip(want) {
-            let may = state.permits(Some(&by(user)), &need);
+            let allowed = state.permits(Some(&caller_named(user)), &need);
             let want = if want { Ok(()) } else { Err(No::PermissionDenied) };
-            assert_eq!(may, want, "{name}: {user}");
+            assert_eq!(allowed, want, "{name}: {user}");
         }
-        assert_eq!(state.permits(Some(&by("root")), &need), Ok(()), "{name}: root");
+        assert_eq!(
+            state.permits(Some(&caller_named("root")), &need),
+            Ok(()),
+            "{name}: root"
+        );
         assert_eq!(state.permits(None, &need), Err(No::UserEmpty), "{name}");
-        assert_eq!(User::new().permits(None, &need), Ok(()), "{name}: it is off");
+        assert_eq!(KvStore::new().permits(None, &need), Ok(()), "{name}: it is off");
     }
 }
 
 #[test]
-fn who_may_ask_what() {
+fn other_requests_need_their_permissions() {
     let state = state();
     let (k, x, end) = (bytes("k"), bytes("x"), bytes("\0"));
     let (key, range_end) = (&k, &NO_END);
     let one = KvNeed::Read { key, range_end };
     let (key, range_end) = (&x, &end);
     let all = KvNeed::Read { key, range_end };
-    // Whether writer, reader, both and nobody may.
+    // Whether the users `writer`, `reader`, `both` and `nobody` have the permission.
     let cases = [
         (KvNeed::Known, [true; 4]),
         (KvNeed::Root, [false; 4]),
@@ -209,15 +219,19 @@ fn who_may_ask_what() {
     ];
     for (need, want) in cases {
         for (user, want) in ["writer", "reader", "both", "nobody"].into_iter().zip(want) {
-            let may = state.permits(Some(&by(user)), &need).is_ok();
-            assert_eq!(may, want, "{need:?}: {user}");
+            let allowed = state.permits(Some(&caller_named(user)), &need).is_ok();
+            assert_eq!(allowed, want, "{need:?}: {user}");
         }
-        assert_eq!(state.permits(Some(&by("root")), &need), Ok(()), "{need:?}");
+        assert_eq!(
+            state.permits(Some(&caller_named("root")), &need),
+            Ok(()),
+            "{need:?}"
+        );
     }
 }
 
 #[test]
-fn what_was_proved_before_counts_no_more() {
+fn outdated_credentials_are_rejected() {
     let state = state();
     let cases = [
         ("root", 4, false),

@@ -1,16 +1,15 @@
-//! Sets of keys, as permissions name them.
+//! The sets of keys that permissions cover.
 //!
-//! Promises: what is covered by several ranges together is covered, as in etcd, so a role for `[a, m)` and one for `[m, z)` let
-//! a user read `[a, z)`. Left out on purpose: what may be done with the keys.
+//! As in etcd, ranges combine: a role for `[a, m)` and a role for `[m, z)` together let a user read `[a, z)`.
 
 use bytes::Bytes;
 
-/// Where a range ends.
+/// The end of a range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
-    /// The first key behind it.
+    /// The range ends before this key.
     Before(Bytes),
-    /// Nowhere.
+    /// The range is unbounded.
     Never,
 }
 
@@ -23,7 +22,7 @@ impl End {
         }
     }
 
-    fn is_behind(&self, key: &[u8]) -> bool {
+    fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < &end[..],
             Self::Never => true,
@@ -31,7 +30,7 @@ impl End {
     }
 }
 
-/// The key right behind `key`.
+/// The smallest key that is greater than `key`.
 fn successor(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
@@ -39,16 +38,16 @@ fn successor(key: &[u8]) -> Bytes {
     Bytes::from(next)
 }
 
-/// See the module. Ascending; no two overlap or touch.
+/// A set of keys, as sorted ranges that neither overlap nor touch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ranges(Vec<(Bytes, End)>);
 
 impl Ranges {
-    /// Of keys and their range ends.
+    /// Builds the set from pairs of `key` and `range_end`.
     pub(super) fn new<'a>(ranges: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Self {
         let mut all: Vec<_> = ranges
             .map(|(key, range_end)| (key.clone(), End::of(key, range_end)))
-            .filter(|(key, end)| end.is_behind(key))
+            .filter(|(key, end)| end.is_after(key))
             .collect();
         all.sort_unstable();
         let mut merged: Vec<(Bytes, End)> = Vec::with_capacity(all.len());
@@ -65,15 +64,15 @@ impl Ranges {
         Self(merged)
     }
 
-    /// The end of the range that `key` is in.
-    fn end_around(&self, key: &[u8]) -> Option<&End> {
-        let behind = self.0.partition_point(|(first, _)| first[..] <= *key);
-        let (_, end) = self.0.get(behind.checked_sub(1)?)?;
-        end.is_behind(key).then_some(end)
+    /// The end of the range that contains `key`.
+    fn end_of_range_containing(&self, key: &[u8]) -> Option<&End> {
+        let next_index = self.0.partition_point(|(first, _)| first[..] <= *key);
+        let (_, end) = self.0.get(next_index.checked_sub(1)?)?;
+        end.is_after(key).then_some(end)
     }
 }
 
-/// Whether some sets together have all keys of a range, which must have its first key even when it is empty otherwise.
+/// Whether the sets together contain every key of a range. Even for an empty range, they must contain `key`.
 pub(super) fn cover<'a>(
     sets: impl Iterator<Item = &'a Ranges> + Clone,
     key: &Bytes,
@@ -82,8 +81,12 @@ pub(super) fn cover<'a>(
     let wanted = End::of(key, range_end);
     let mut at = key;
     loop {
-        // As far as one of them leads; each step is at least one range further.
-        let Some(reached) = sets.clone().filter_map(|set| set.end_around(at)).max() else {
+        // Advance to the furthest end of a range that contains `at`. Each step passes at least one range.
+        let Some(reached) = sets
+            .clone()
+            .filter_map(|set| set.end_of_range_containing(at))
+            .max()
+        else {
             return false;
         };
         match reached {
@@ -111,8 +114,8 @@ mod tests {
     }
 
     #[test]
-    fn one_set_covers_what_its_ranges_do_together() {
-        let of: &[(&[(&str, &str)], &str, &str, bool)] = &[
+    fn ranges_of_one_set_combine() {
+        let cases: &[(&[(&str, &str)], &str, &str, bool)] = &[
             (&[], "a", "", false),
             (&[("a", "")], "a", "", true),
             (&[("a", "")], "a\0", "", false),
@@ -140,12 +143,12 @@ mod tests {
             (&[("b", "\0"), ("a", "b")], "a", "\0", true),
             (&[("b", "\0"), ("c", "d")], "c", "z", true),
             (&[("\0", "\0")], "\0", "\0", true),
-            // Empty ranges: permitted where their first key is.
+            // An empty range is covered if its first key is.
             (&[("b", "d")], "c", "a", true),
             (&[("b", "d")], "d", "a", false),
             (&[("d", "b")], "c", "", false),
         ];
-        for (set, key, range_end, want) in of {
+        for (set, key, range_end, want) in cases {
             assert_eq!(
                 covered(&[&ranges(set)], key, range_end),
                 *want,
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn several_sets_cover_together_as_one_does() {
+    fn several_sets_cover_the_same_keys_as_their_union() {
         let parts = [("b", "d"), ("d", "f"), ("e", "h"), ("h", "\0")];
         let whole = ranges(&parts);
         let each = parts.map(|part| ranges(&[part]));

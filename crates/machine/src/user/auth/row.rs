@@ -1,8 +1,7 @@
-//! Users and roles, as they are and as rows have them.
+//! The types for users, roles and permissions, and their stored form.
 //!
-//! Promises: what is written reads back the same; what nobody could have written is `None`. Passwords and secrets show
-//! themselves to nobody, not in debugging output either. Left out on purpose: how a password is derived from, which takes long
-//! and is done before anything is proposed.
+//! Decoding returns `None` for an invalid row. Debug output never shows a password hash or a secret. Hashing
+//! a password is slow, so the API layer does it before it proposes a command.
 
 use std::fmt;
 
@@ -10,11 +9,10 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_format::v1;
 
-/// What tokens are signed with.
+/// The secret that signs tokens.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KvSecret(pub Bytes);
 
-/// Bytes of a secret.
 pub(super) const SECRET_BYTES: usize = 32;
 
 impl fmt::Debug for KvSecret {
@@ -23,25 +21,26 @@ impl fmt::Debug for KvSecret {
     }
 }
 
-/// How a password is derived from. The numbers are durable.
+/// The password hashing algorithm. The numbers are stored, and must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KvPasswordKind {
     /// PBKDF2 with HMAC-SHA-512.
     Pbkdf2HmacSha512 = 1,
-    /// bcrypt, from feature level 9. `rounds` is the cost, and `hash` the usual text, which includes the salt.
+    /// bcrypt, from feature level 9. `rounds` is the cost, and `hash` the usual text, which includes the
+    /// salt.
     Bcrypt = 2,
 }
 
-/// What a password was turned into, so that it can be recognised and not be had back.
+/// A password hash with its parameters.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KvPassword {
-    /// How.
+    /// The algorithm.
     pub kind: KvPasswordKind,
-    /// How often.
+    /// The number of iterations, or bcrypt's cost.
     pub rounds: u32,
-    /// At random.
+    /// The random salt.
     pub salt: Bytes,
-    /// What came of it.
+    /// The hash.
     pub hash: Bytes,
 }
 
@@ -95,16 +94,16 @@ impl KvPassword {
     }
 }
 
-/// A user.
+/// An etcd user.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KvUser {
-    /// It cannot prove anything by a password.
+    /// Whether password login is disabled for this user.
     pub no_password: bool,
-    /// `None`: none fits.
+    /// The password hash. If it is `None`, no password matches.
     pub password: Option<KvPassword>,
-    /// Ascending.
+    /// The user's roles, in ascending order.
     pub roles: Vec<String>,
-    /// The auth revision at which it came to be, or its password was changed.
+    /// The auth revision at which the user was created or its password last changed.
     pub since: u64,
 }
 
@@ -133,16 +132,16 @@ impl KvUser {
         })
     }
 
-    /// Whether it has a role.
+    /// Whether the user has the role.
     #[must_use]
     pub fn has_role(&self, role: &str) -> bool {
-        self.roles.iter().any(|has| has == role)
+        self.roles.iter().any(|name| name == role)
     }
 }
 
-/// What may be done. The numbers are durable.
+/// The access that a permission grants. The numbers are stored, and must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs)] // The names say it.
+#[allow(missing_docs)] // The names are self-explanatory.
 pub enum KvAccess {
     Read = 1,
     Write = 2,
@@ -150,16 +149,15 @@ pub enum KvAccess {
 }
 
 impl KvAccess {
-    /// Whether it lets its owner do this.
-    pub(super) fn includes(self, what: Self) -> bool {
-        self == Self::ReadWrite || self == what
+    pub(super) fn includes(self, access: Self) -> bool {
+        self == Self::ReadWrite || self == access
     }
 }
 
-/// What may be done with a range of keys.
+/// A permission on a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KvPermission {
-    /// What.
+    /// The access that it grants.
     pub access: KvAccess,
     /// The first key.
     pub key: Bytes,
@@ -189,8 +187,8 @@ impl KvPermission {
         })
     }
 
-    /// Whether it is on this very range.
-    pub(crate) fn is_on(&self, key: &[u8], range_end: &[u8]) -> bool {
+    /// Whether the permission is for exactly this range.
+    pub(crate) fn is_for_range(&self, key: &[u8], range_end: &[u8]) -> bool {
         self.key[..] == *key && self.range_end[..] == *range_end
     }
 }
@@ -208,7 +206,7 @@ pub(super) fn decode_role(row: &[u8]) -> Option<Vec<KvPermission>> {
     permissions.map(KvPermission::from_wire).collect()
 }
 
-/// What holds for all users.
+/// The auth settings that apply to all users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) is_on: bool,
@@ -218,7 +216,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// As etcd begins to count.
+    /// etcd's auth revision starts at 1.
     pub(super) const FIRST: Self = Self {
         is_on: false,
         revision: 1,

@@ -12,8 +12,8 @@ fn collection(world: &World) -> CollectionId {
     described.expect("it is there").id
 }
 
-/// What is said of a segment in the first replica; in none when its collection is not loaded.
-fn said_of(world: &World, segment: SegmentId) -> String {
+/// The explanation of a segment in the first replica, or in replica 0 if its collection is not loaded.
+fn segment_explanation(world: &World, segment: SegmentId) -> String {
     let collection = collection(world);
     let load = world.image().load(collection);
     let replica = load.map_or(QueryReplicaId(0), |load| load.replicas[0].id);
@@ -22,7 +22,7 @@ fn said_of(world: &World, segment: SegmentId) -> String {
         replica,
         segment,
     };
-    said(world, copy)
+    explanation(world, copy)
 }
 
 fn release(world: &mut World, partitions: &[&str]) {
@@ -34,7 +34,7 @@ fn release(world: &mut World, partitions: &[&str]) {
 }
 
 #[test]
-fn a_segment_from_its_beginning_to_its_end() {
+fn a_segment_is_explained_at_each_stage_of_its_life() {
     let (mut world, _, _) = world(&["d1", "q1"], 0);
     world.settle();
     let collection = collection(&world);
@@ -44,31 +44,31 @@ fn a_segment_from_its_beginning_to_its_end() {
     let led =
         "Query nodes load it after the flush. Meanwhile its shard leader, query node q1, serves its rows.";
     let stays = "It stays there: no eligible worker has a load low enough to justify a move.";
-    let mut say = |step: &dyn Fn(&mut World), want: &str| {
+    let mut check = |step: &dyn Fn(&mut World), want: &str| {
         step(&mut world);
-        assert_eq!(said_of(&world, segment), want);
+        assert_eq!(segment_explanation(&world, segment), want);
     };
-    say(
+    check(
         &|_| (),
         &format!(
             "{growing} It is not served because its collection is not loaded; run `quorate load` to load \
              it."
         ),
     );
-    say(
+    check(
         &|world| world.load("a", 1, &[]),
         &format!(
             "{growing} Query nodes load it after the flush. Meanwhile its rows are not served, because \
              shard 0 has no leader yet."
         ),
     );
-    say(
+    check(
         &|world| {
             world.settle();
         },
         &format!("{growing} {led}"),
     );
-    say(
+    check(
         &|world| {
             world.apply(&Command::CreatePartition(CreatePartition {
                 collection: "a".to_owned(),
@@ -82,23 +82,23 @@ fn a_segment_from_its_beginning_to_its_end() {
              --partition` to load it."
         ),
     );
-    say(
+    check(
         &|world| {
             world.load("a", 1, &[]);
             world.seal(collection, segment);
         },
         &format!("Absent: The segment is sealed and is waiting for data node d1 to flush it. {led}"),
     );
-    say(
+    check(
         &|world| world.save(collection, segment, SegmentState::Flushing, 0),
         &format!("Absent: The segment is being flushed and is waiting for data node d1 to finish. {led}"),
     );
-    say(
+    check(
         &|world| world.save(collection, segment, SegmentState::Flushed, 5_000),
         "Free: No query node has loaded the segment. Meanwhile its shard leader, query node q1, serves \
          its rows. It is queued for placement; query node q1 would get it now.",
     );
-    say(
+    check(
         &|world| {
             world.run();
         },
@@ -107,11 +107,11 @@ fn a_segment_from_its_beginning_to_its_end() {
              leader, query node q1, serves its rows. {stays}"
         ),
     );
-    say(
+    check(
         &|world| world.report(),
         &format!("Held: Query node q1 holds it. {stays}"),
     );
-    say(
+    check(
         &|world| {
             release(world, &[]);
             world.settle();
@@ -119,7 +119,7 @@ fn a_segment_from_its_beginning_to_its_end() {
         "Absent: The segment is flushed. It is not served because its collection is not loaded; run \
          `quorate load` to load it.",
     );
-    say(
+    check(
         &|world| {
             let segments = vec![segment];
             world.apply(&Command::Data(DataCommand::DropSegments { collection, segments }));
@@ -127,32 +127,32 @@ fn a_segment_from_its_beginning_to_its_end() {
         "Absent: The segment was dropped, so it is no longer served.",
     );
     assert_eq!(
-        said_of(&world, SegmentId(0)),
+        segment_explanation(&world, SegmentId(0)),
         "Absent: The segment does not exist, or no longer exists."
     );
 }
 
 #[test]
-fn a_segment_that_was_there_before_its_collection_was_loaded() {
+fn a_segment_flushed_before_its_collection_was_loaded_is_explained() {
     let (mut world, _, _) = world(&["d1"], 0);
     world.settle();
     let segment = world.flush(collection(&world), 5_000);
     world.load("a", 1, &[]);
     assert_eq!(
-        said_of(&world, segment),
+        segment_explanation(&world, segment),
         "Absent: The segment is flushed. Its collection or partition was just loaded, and the segment \
          has not been scheduled yet."
     );
     world.settle();
     assert_eq!(
-        said_of(&world, segment),
+        segment_explanation(&world, segment),
         "Free: No query node has loaded the segment. Meanwhile searches miss its rows. It is waiting for \
          a query node, and none is available."
     );
 }
 
 #[test]
-fn what_a_compaction_replaced_and_what_replaces_it() {
+fn the_input_and_output_of_a_compaction_are_explained() {
     let (mut world, _, _) = world(&["d1", "q1"], 1);
     world.settle();
     let collection = collection(&world);
@@ -178,12 +178,12 @@ fn what_a_compaction_replaced_and_what_replaces_it() {
         },
     )));
     assert_eq!(
-        said_of(&world, output),
+        segment_explanation(&world, output),
         "Free: No query node has loaded the segment. Meanwhile the segments that it was compacted from \
          are served. It is queued for placement; query node q1 would get it now."
     );
     assert_eq!(
-        said_of(&world, input),
+        segment_explanation(&world, input),
         "Held: Query node q1 holds it. The segment was compacted, and is served until all its \
          replacements are loaded. It stays there: no eligible worker has a load low enough to justify a \
          move."
@@ -191,7 +191,7 @@ fn what_a_compaction_replaced_and_what_replaces_it() {
 }
 
 #[test]
-fn an_index_that_was_given_up_says_why() {
+fn an_abandoned_index_build_is_explained_with_its_error() {
     let (mut world, _, _) = world(&["d1", "i1"], 0);
     world.settle();
     world.index();
@@ -202,17 +202,17 @@ fn an_index_that_was_given_up_says_why() {
     let given = image.assignments(world.ids["i1"]).next();
     let task = given.expect("it builds the index").work;
     assert_eq!(
-        said(&world, task),
+        explanation(&world, task),
         "Held: Index node i1 holds it. It stays there until the index is built."
     );
     while world.holder(task).is_some() {
         fail(&mut world, "i1", task);
-        // It never rests for longer.
+        // The retry delay is never longer than this.
         world.now_ms += 60_000;
         world.run();
     }
     assert_eq!(
-        said(&world, task),
+        explanation(&world, task),
         "Absent: The build failed too often and is no longer retried; last error: \"no room\". Run \
          `quorate index alter` to retry it."
     );
@@ -222,7 +222,7 @@ fn an_index_that_was_given_up_says_why() {
         index: IndexId(0),
     };
     assert_eq!(
-        said(&world, unknown),
+        explanation(&world, unknown),
         "Absent: There is no such assignment: the index does not exist, there is nothing to build, or \
          the segment is not flushed."
     );

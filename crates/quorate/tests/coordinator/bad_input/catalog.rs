@@ -2,7 +2,7 @@
 
 use quorate_api::v1;
 
-use super::{NO_TOKEN, Row, TOO_LONG, UNKNOWN, long, made_up, many, n, stranger};
+use super::{NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
 use crate::cluster::schema;
 
 pub(super) fn rows() -> Vec<Row> {
@@ -10,7 +10,7 @@ pub(super) fn rows() -> Vec<Row> {
     groups.into_iter().flatten().collect()
 }
 
-/// A page of a listing that is longer than any.
+/// A page size above the limit.
 fn long_page() -> Option<v1::Page> {
     let (rows, token) = (1_001, n(""));
     Some(v1::Page { rows, token })
@@ -39,9 +39,9 @@ fn databases() -> Vec<Row> {
         "many properties" CreateDatabaseRequest {
             properties: (0..10_000).map(|key| (key.to_string(), n(""))).collect(),
         } => InvalidArgument, "properties", "has 10000 entries; at most 64 are allowed";
-        "half a number" CreateDatabaseRequest { name: n("x"), request: Some(v1::RequestId::default()) }
+        "an incomplete request id" CreateDatabaseRequest { name: n("x"), request: Some(v1::RequestId::default()) }
             => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
-        "a client that never registered" CreateDatabaseRequest { name: n("x"), request: stranger() }
+        "a client that never registered" CreateDatabaseRequest { name: n("x"), request: unregistered_id() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
 
         "a long name" DropDatabaseRequest { name: long() } => InvalidArgument, "name", TOO_LONG;
@@ -66,7 +66,7 @@ fn databases() -> Vec<Row> {
 
         "a long page" ListDatabasesRequest { page: long_page() }
             => InvalidArgument, "INVALID_PARAMETER", "page.rows must be from 0 to 1000";
-        "a token that is made up" ListDatabasesRequest { page: made_up() }
+        "an invalid page token" ListDatabasesRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
         "a long token" ListDatabasesRequest { page: long_token() }
             => InvalidArgument, "page.token", "has 10000 bytes; at most 1024 are allowed";
@@ -86,7 +86,7 @@ fn collections() -> Vec<Row> {
         "an unknown database" CreateCollectionRequest {
             database: n("none"), name: n("x"), schema: Some(schema()),
         } => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
-        "another of the name" CreateCollectionRequest { name: n("books"), schema: Some(schema()), shards: 2 }
+        "another definition under the same name" CreateCollectionRequest { name: n("books"), schema: Some(schema()), shards: 2 }
             => AlreadyExists, "COLLECTION_EXISTS", "with a different definition";
         "the name of an alias" CreateCollectionRequest { name: n("novels"), schema: Some(schema()) }
             => FailedPrecondition, "COLLECTION_ALIAS_CONFLICT", "an alias already has this name";
@@ -114,7 +114,7 @@ fn collections() -> Vec<Row> {
         } => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
         "a name that is taken" RenameCollectionRequest { name: n("papers"), new_name: n("books") }
             => AlreadyExists, "COLLECTION_EXISTS", "collection \"books\" already exists in database";
-        "the name that it has" RenameCollectionRequest { name: n("papers"), new_name: n("papers") }
+        "its current name" RenameCollectionRequest { name: n("papers"), new_name: n("papers") }
             => InvalidArgument, "INVALID_PARAMETER", "new_name is the same as the current name";
 
         "neither name nor id" DescribeCollectionRequest {}
@@ -129,7 +129,7 @@ fn collections() -> Vec<Row> {
         "a long name" ListCollectionsRequest { database: long() } => InvalidArgument, "database", TOO_LONG;
         "an unknown database" ListCollectionsRequest { database: n("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
-        "a token that is made up" ListCollectionsRequest { page: made_up() }
+        "an invalid page token" ListCollectionsRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
     }
 }
@@ -138,7 +138,7 @@ fn partitions() -> Vec<Row> {
     rows! {
         "a long name" CreatePartitionRequest { collection: n("books"), name: long() }
             => InvalidArgument, "name", TOO_LONG;
-        "a name that is none" CreatePartitionRequest { collection: n("books"), name: n("a b") }
+        "an invalid name" CreatePartitionRequest { collection: n("books"), name: n("a b") }
             => InvalidArgument, "INVALID_NAME", "may contain only letters, digits, underscores and hyphens";
         "an unknown collection" CreatePartitionRequest { collection: n("none"), name: n("x") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
@@ -162,7 +162,7 @@ fn partitions() -> Vec<Row> {
         "a long name" ListPartitionsRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" ListPartitionsRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
-        "a token that is made up" ListPartitionsRequest { collection: n("books"), page: made_up() }
+        "an invalid page token" ListPartitionsRequest { collection: n("books"), page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
     }
 }
@@ -197,7 +197,7 @@ fn aliases() -> Vec<Row> {
         "a long name" ListAliasesRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" ListAliasesRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", "there is no collection \"none\"";
-        "a token that is made up" ListAliasesRequest { page: made_up() }
+        "an invalid page token" ListAliasesRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
     }
 }

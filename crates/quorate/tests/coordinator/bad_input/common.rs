@@ -1,14 +1,15 @@
-//! What is about no collection and no worker: `Clients`, `Ids`, `Timestamps`, `Watch`, `Writes`, `Cluster` and `Members`.
+//! Services that involve no collection and no worker: `Clients`, `Ids`, `Timestamps`, `Watch`, `Writes`,
+//! `Cluster`, `Members` and `Roles`.
 
 use quorate_api::v1;
 use quorate_api::v1::write_request::Write;
 use tonic::Code::{AlreadyExists, InvalidArgument};
 
-use super::{Row, TOO_LONG, There, UNKNOWN, Want, long, many, stranger};
+use super::{Fixture, Row, TOO_LONG, UNKNOWN, Want, long, many, unregistered_id};
 use crate::cluster::database;
 
-pub(super) fn rows(there: &There) -> Vec<Row> {
-    let groups = [clients(), writes(), group(there)];
+pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
+    let groups = [clients(), writes(), membership_and_roles(fixture)];
     groups.into_iter().flatten().collect()
 }
 
@@ -22,23 +23,23 @@ fn clients() -> Vec<Row> {
             => InvalidArgument, "INVALID_PARAMETER", "count must be from 1 to 1000000";
         "too many" AllocIdRequest { count: u64::MAX }
             => InvalidArgument, "INVALID_PARAMETER", "count must be from 1 to 1000000";
-        "a client that never registered" AllocIdRequest { count: 1, request: stranger() }
+        "a client that never registered" AllocIdRequest { count: 1, request: unregistered_id() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
 
         "none" AllocTimestampRequest {} => InvalidArgument, "count", "is 0; it must be from 1 to 262144";
         "too many" AllocTimestampRequest { count: u32::MAX }
             => InvalidArgument, "count", "is 4294967295; it must be from 1 to 262144";
 
-        "a state and a past" WatchRequest { with_state: true, from_revision: 1 }
+        "both the state and a start revision" WatchRequest { with_state: true, from_revision: 1 }
             => InvalidArgument, "with_state", "cannot be combined with from_revision; choose one";
-        "a kind of the future" WatchRequest { kinds: vec![1, 99] }
+        "an unknown kind" WatchRequest { kinds: vec![1, 99] }
             => InvalidArgument, "kinds[1]", "has the unknown value 99; the client may be from a newer release";
         "many kinds" WatchRequest { kinds: many(1) }
             => InvalidArgument, "kinds", "has 10000 entries; at most 8 are allowed";
     }
 }
 
-/// A write in a stream is answered as it is by itself; its field is told with the write's name.
+/// A write in a stream fails as it does alone, but its field is prefixed with the write's name.
 fn writes() -> Vec<Row> {
     let write = |case, write, want: Want| {
         let message = v1::WriteRequest { tag: 1, write };
@@ -61,17 +62,17 @@ fn writes() -> Vec<Row> {
     ]
 }
 
-fn group(there: &There) -> Vec<Row> {
-    let node = there.node;
+fn membership_and_roles(fixture: &Fixture) -> Vec<Row> {
+    let node = fixture.node;
     rows! {
         "an unknown node" TransferLeadershipRequest { to: UNKNOWN }
             => InvalidArgument, "to", "node 999999 is not a voter of this cluster";
 
-        "nobody" ChangeMembersRequest {}
+        "no nodes" ChangeMembersRequest {}
             => InvalidArgument, "promote", "and remove are both empty; name a node";
         "many" ChangeMembersRequest { remove: many(1) }
             => InvalidArgument, "remove", "has 10000 node ids; at most 64 are allowed";
-        "in and out" ChangeMembersRequest { promote: vec![node], remove: vec![node] }
+        "promoted and removed" ChangeMembersRequest { promote: vec![node], remove: vec![node] }
             => InvalidArgument, "remove", "which is also in promote";
         "an unknown node" ChangeMembersRequest { promote: vec![UNKNOWN] }
             => NotFound, "MEMBER_NOT_FOUND", "no member has the node id 999999";

@@ -3,33 +3,33 @@
 use quorate_api::v1;
 use quorate_api::v1::SegmentState;
 
-use super::{NO_TOKEN, Row, TOO_LONG, There, UNKNOWN, long, made_up, many, stranger};
+use super::{Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, unregistered_id};
 
 const NO_COLLECTION: &str = "there is no collection with id 999999";
 const NO_SEGMENT: &str = "there is no segment 999999 in collection";
 const TOO_MANY: &str = "has 10000 entries; at most 256 are allowed";
 
-pub(super) fn rows(there: &There) -> Vec<Row> {
+pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
     let groups = [
-        segments(there),
-        flushes(there),
-        saves(there),
-        checkpoints(there),
-        reads(there),
+        segments(fixture),
+        flushes(fixture),
+        saves(fixture),
+        checkpoints(fixture),
+        reads(fixture),
     ];
     groups.into_iter().flatten().collect()
 }
 
-fn segments(there: &There) -> Vec<Row> {
-    let books = there.books;
+fn segments(fixture: &Fixture) -> Vec<Row> {
+    let books = fixture.books;
     let read = |segment_id| v1::CompactionInput {
         segment_id,
         version: 0,
     };
     rows! {
-        "many wishes" AssignSegmentRequest { wanted: many(v1::WantedRows::default()) }
+        "too many allocations" AssignSegmentRequest { wanted: many(v1::WantedRows::default()) }
             => InvalidArgument, "wanted", TOO_MANY;
-        "room for no rows" AssignSegmentRequest { wanted: vec![v1::WantedRows::default()] }
+        "zero rows" AssignSegmentRequest { wanted: vec![v1::WantedRows::default()] }
             => InvalidArgument, "INVALID_PARAMETER", "wanted.rows must be from 1 to 65536";
 
         "no inputs" CompleteCompactionRequest { collection_id: books }
@@ -43,7 +43,7 @@ fn segments(there: &There) -> Vec<Row> {
         "an unknown input" CompleteCompactionRequest { collection_id: books, inputs: vec![read(UNKNOWN)] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
         "an input that still grows" CompleteCompactionRequest {
-            collection_id: books, inputs: vec![read(there.growing)],
+            collection_id: books, inputs: vec![read(fixture.growing)],
         } => Aborted, "SEGMENT_CHANGED", "has changed since the compaction read it";
 
         "an unknown collection" DropSegmentsRequest { collection_id: UNKNOWN }
@@ -55,8 +55,8 @@ fn segments(there: &There) -> Vec<Row> {
     }
 }
 
-fn flushes(there: &There) -> Vec<Row> {
-    let books = there.books;
+fn flushes(fixture: &Fixture) -> Vec<Row> {
+    let books = fixture.books;
     rows! {
         "an unknown collection" FlushRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
@@ -65,14 +65,14 @@ fn flushes(there: &There) -> Vec<Row> {
         "many segments" FlushRequest { collection_id: books, segment_ids: many(1) }
             => InvalidArgument, "segment_ids", TOO_MANY;
 
-        "half a number" FlushAllRequest { request: Some(v1::RequestId::default()) }
+        "an incomplete request id" FlushAllRequest { request: Some(v1::RequestId::default()) }
             => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
-        "a client that never registered" FlushAllRequest { request: stranger() }
+        "a client that never registered" FlushAllRequest { request: unregistered_id() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
 
-        "nothing to look for" GetFlushStateRequest { collection_id: books }
+        "no segment to check" GetFlushStateRequest { collection_id: books }
             => InvalidArgument, "until_segment_id", "is 0; give the value that the flush returned";
-        "segments of nothing" GetFlushStateRequest { segment_ids: vec![1] }
+        "segments without a collection" GetFlushStateRequest { segment_ids: vec![1] }
             => InvalidArgument, "collection_id", "is 0; give the id of the collection that the segments belong to";
         "an unknown collection" GetFlushStateRequest { collection_id: UNKNOWN, until_segment_id: 1 }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
@@ -83,16 +83,16 @@ fn flushes(there: &There) -> Vec<Row> {
     }
 }
 
-fn saves(there: &There) -> Vec<Row> {
-    let (books, consumer, other) = (there.books, &there.data_node, &there.query_node);
-    let become_of = |state: SegmentState| {
+fn saves(fixture: &Fixture) -> Vec<Row> {
+    let (books, consumer, other) = (fixture.books, &fixture.data_node, &fixture.query_node);
+    let with_state = |state: SegmentState| {
         vec![v1::SavedSegment {
-            segment_id: there.growing,
+            segment_id: fixture.growing,
             state: state.into(),
             ..Default::default()
         }]
     };
-    // Their checkpoint is where the segment stands, so that they are nothing new.
+    // The checkpoint is the segment's current one, so the binlogs are not new.
     let written = |binlogs: usize| {
         let binlog = v1::Binlog {
             id: 1,
@@ -101,7 +101,7 @@ fn saves(there: &There) -> Vec<Row> {
             files: vec![],
         };
         vec![v1::SavedSegment {
-            segment_id: there.growing,
+            segment_id: fixture.growing,
             binlogs: vec![binlog; binlogs],
             ..Default::default()
         }]
@@ -124,21 +124,21 @@ fn saves(there: &There) -> Vec<Row> {
         } => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "a segment that is not sealed yet" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
-            segments: become_of(SegmentState::Flushed),
+            segments: with_state(SegmentState::Flushed),
         } => FailedPrecondition, "SEGMENT_STATE", "is growing, so it cannot become flushed";
-        "what is not a data node's to say" SaveBinlogPathsRequest {
+        "a state that a data node may not set" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
-            segments: become_of(SegmentState::Dropped),
+            segments: with_state(SegmentState::Dropped),
         } => FailedPrecondition, "SEGMENT_STATE", "is growing, so it cannot become dropped";
-        "rows that are there" SaveBinlogPathsRequest {
+        "rows that are already saved" SaveBinlogPathsRequest {
             session_id: consumer.session_id, epoch: consumer.epoch, collection_id: books,
             segments: written(1),
         } => FailedPrecondition, "SEGMENT_BEHIND", "already has all rows up to timestamp 0";
     }
 }
 
-fn checkpoints(there: &There) -> Vec<Row> {
-    let consumer = &there.data_node;
+fn checkpoints(fixture: &Fixture) -> Vec<Row> {
+    let consumer = &fixture.data_node;
     let long_id = v1::Checkpoint {
         message_id: long().into_bytes(),
         ..Default::default()
@@ -162,8 +162,8 @@ fn checkpoints(there: &There) -> Vec<Row> {
     }
 }
 
-fn reads(there: &There) -> Vec<Row> {
-    let books = there.books;
+fn reads(fixture: &Fixture) -> Vec<Row> {
+    let books = fixture.books;
     rows! {
         "an unknown segment" GetSegmentInfoRequest { collection_id: books, segment_ids: vec![UNKNOWN] }
             => NotFound, "SEGMENT_NOT_FOUND", NO_SEGMENT;
@@ -172,13 +172,13 @@ fn reads(there: &There) -> Vec<Row> {
 
         "an unknown collection" ListSegmentsRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "a state that is none" ListSegmentsRequest { collection_id: books, states: vec![0] }
+        "an unspecified state" ListSegmentsRequest { collection_id: books, states: vec![0] }
             => InvalidArgument, "states", "contains an unspecified state";
-        "a state of the future" ListSegmentsRequest { collection_id: books, states: vec![99] }
+        "an unknown state" ListSegmentsRequest { collection_id: books, states: vec![99] }
             => InvalidArgument, "states", "has the unknown value 99; the client may be from a newer release";
         "many states" ListSegmentsRequest { collection_id: books, states: many(1) }
             => InvalidArgument, "states", "has 10000 entries; at most 5 are allowed";
-        "a token that is made up" ListSegmentsRequest { collection_id: books, page: made_up() }
+        "an invalid page token" ListSegmentsRequest { collection_id: books, page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
 
         "an unknown collection" GetCollectionStatisticsRequest { collection_id: UNKNOWN }
@@ -188,14 +188,14 @@ fn reads(there: &There) -> Vec<Row> {
 
         "an unknown collection" ListChannelsRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "a token that is made up" ListChannelsRequest { page: made_up() }
+        "an invalid page token" ListChannelsRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
 
         "an unknown collection" GetRecoveryInfoRequest { collection_id: UNKNOWN }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown shard" GetRecoveryInfoRequest { collection_id: books, shard: 99 }
             => NotFound, "CHANNEL_NOT_FOUND", "has no shard 99";
-        "a token that is made up" GetRecoveryInfoRequest { collection_id: books, page: made_up() }
+        "an invalid page token" GetRecoveryInfoRequest { collection_id: books, page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
     }
 }

@@ -1,6 +1,6 @@
 //! `Index`.
 
-use super::{NO_TOKEN, Row, TOO_LONG, UNKNOWN, long, made_up, many, n};
+use super::{NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
 const NO_INDEX: &str = "there is no index \"none\" in collection \"books\"";
@@ -17,7 +17,7 @@ fn writes() -> Vec<Row> {
             => InvalidArgument, "name", TOO_LONG;
         "no type" CreateIndexRequest { collection: n("books"), field: n("vector") }
             => InvalidArgument, "index_type", "is not one of AUTOINDEX, FLAT";
-        "a metric that is none" CreateIndexRequest { collection: n("books"), metric_type: long() }
+        "an invalid metric" CreateIndexRequest { collection: n("books"), metric_type: long() }
             => InvalidArgument, "metric_type", "is not one of L2, IP";
         "an unknown collection" CreateIndexRequest { collection: n("none"), index_type: n("HNSW") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
@@ -38,7 +38,7 @@ fn writes() -> Vec<Row> {
         "many parameters" AlterIndexRequest {
             collection: n("books"), name: n("vector"), remove: many(n("k")),
         } => InvalidArgument, "remove", "has 10000 entries; at most 64 are allowed";
-        "what would need a build" AlterIndexRequest {
+        "a change that needs a rebuild" AlterIndexRequest {
             collection: n("books"), name: n("vector"), set: [(n("M"), n("8"))].into(),
         } => InvalidArgument, "INVALID_INDEX", "only mmap.enabled and indexoffsetcache.enabled can change";
 
@@ -60,7 +60,7 @@ fn reads() -> Vec<Row> {
         "a long name" ListIndexesRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" ListIndexesRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "a token that is made up" ListIndexesRequest { collection: n("books"), page: made_up() }
+        "an invalid page token" ListIndexesRequest { collection: n("books"), page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
 
         "no name" GetIndexBuildProgressRequest { collection: n("books") } => InvalidArgument, "name", NO_NAME;

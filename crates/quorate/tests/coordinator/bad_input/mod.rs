@@ -1,24 +1,27 @@
-//! Bad input of every call: unknown ids and names, states that cannot follow, epochs that are over, names of 10,000 characters, lists of
-//! 10,000 entries, and what is missing. The answer has a code, names the field or the reason, and says in words what is wrong.
+//! Bad input for every call: unknown ids and names, invalid state changes, ended epochs, names of 10,000
+//! characters, lists of 10,000 entries, and missing fields. Each error must have the right code, name the
+//! field or the reason, and explain what is wrong.
 //!
-//! A row is a request and its answer. It is sent to every method that takes such a request, so that `StaleRoot` is asked what `Root` is
-//! asked; a method that no row reaches fails the test. Left out on purpose: bytes that are no message, which `hostile` sends.
+//! A row is a request and its expected error. It is sent to every method that takes that request type, so
+//! `StaleRoot` gets the rows of `Root`. A method that no row reaches fails the test. Bytes that are not a
+//! valid message are tested in `hostile`.
 #![allow(
     clippy::needless_update,
     reason = "a row names what is wrong, and leaves the rest to the default, also where there is none"
 )]
 
-/// Rows of one message each: what is wrong with it, the message, and a [`Want`]. It stands here for the modules below.
+/// Builds rows of one message each from the case's name, the message and a [`Want`]. It is defined before the
+/// modules that use it.
 macro_rules! rows {
     ($(
         $case:literal $request:ident { $($field:ident: $value:expr),* $(,)? }
-            => $code:ident, $at:literal, $words:expr;
+            => $code:ident, $at:literal, $message_part:expr;
     )*) => {
         vec![$($crate::bad_input::Row::new::<_, ()>(
             stringify!($request),
             $case,
             vec![quorate_api::v1::$request { $($field: $value,)* ..Default::default() }],
-            (tonic::Code::$code, $at, $words),
+            (tonic::Code::$code, $at, $message_part),
         )),*]
     };
 }
@@ -46,11 +49,11 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::cluster::{Cluster, soon, trailer};
-use crate::hostile::still_answers;
-use there::There;
+use crate::hostile::assert_still_serving;
+use there::Fixture;
 
-/// Their requests have nothing in them, or a yes or no.
-const NOTHING_TO_GET_WRONG: [&str; 6] = [
+/// Their requests are empty, or hold only a boolean.
+const METHODS_WITHOUT_BAD_INPUT: [&str; 6] = [
     "/quorate.v1.Cluster/Status",
     "/quorate.v1.Cluster/WatchTopology",
     "/quorate.v1.PendingMembers/List",
@@ -59,21 +62,21 @@ const NOTHING_TO_GET_WRONG: [&str; 6] = [
     "/quorate.v1.Snapshots/Save",
 ];
 
-/// The id of nothing.
+/// An id that does not exist.
 const UNKNOWN: u64 = 999_999;
-/// What is said of [`long`] where a name belongs.
+/// The error for [`long`] as a name.
 const TOO_LONG: &str = "has 10000 bytes; at most 255 are allowed";
-/// What is said of a page after [`made_up`].
+/// The error for [`invalid_token`].
 const NO_TOKEN: &str = "page.token is not a page token of this listing";
 
-/// What comes back: the code, the field that is wrong or the reason of the refusal, and a part of the message.
+/// The expected error: its code, the invalid field or the rejection's reason, and a part of its message.
 type Want = (Code, &'static str, &'static str);
 /// Sends a request to the method of a path.
 type Call = Box<dyn Fn(Channel, PathAndQuery) -> LocalBoxFuture<'static, Result<(), Status>>>;
 
-/// A request that cannot be served.
+/// A request that must fail.
 struct Row {
-    /// The name of its type.
+    /// The name of the request's type.
     request: &'static str,
     case: &'static str,
     call: Call,
@@ -81,7 +84,8 @@ struct Row {
 }
 
 impl Row {
-    /// Several messages are for methods that take a stream; `R` is for those whose answers tell of failures.
+    /// Streaming methods may get several messages. `R` is the response type, for methods that report failures
+    /// inside their responses.
     fn new<M, R>(request: &'static str, case: &'static str, messages: Vec<M>, want: Want) -> Self
     where
         M: Message + Clone + 'static,
@@ -97,19 +101,19 @@ impl Row {
         }
     }
 
-    /// What came back, when it is not what is wanted.
-    fn unclear(&self, answer: Result<(), Status>) -> Option<String> {
-        let Err(status) = answer else {
+    /// Describes the result if it differs from the expected error.
+    fn mismatch(&self, response: Result<(), Status>) -> Option<String> {
+        let Err(status) = response else {
             return Some("it was accepted".to_owned());
         };
-        let (code, at, words) = self.want;
-        let told_at = field_or_reason(&status);
+        let (code, at, message_part) = self.want;
+        let actual_at = field_or_reason(&status);
         let is_wanted = status.code() == code
-            && told_at.as_deref() == Some(at)
-            && status.message().contains(words)
+            && actual_at.as_deref() == Some(at)
+            && status.message().contains(message_part)
             && trailer(&status, "quorate-outcome") == Some("not-executed");
-        let told = (status.code(), told_at, status.message());
-        (!is_wanted).then(|| format!("{told:?}, not {:?}", self.want))
+        let actual = (status.code(), actual_at, status.message());
+        (!is_wanted).then(|| format!("{actual:?}, not {:?}", self.want))
     }
 }
 
@@ -121,21 +125,21 @@ fn field_or_reason(status: &Status) -> Option<String> {
     }
 }
 
-/// What a method answers with.
+/// A response message.
 trait Reply: Message + Default + 'static {
-    /// The failure that it tells of.
-    fn failed(self) -> Result<(), Status>;
+    /// Returns the failure that the response reports, if any.
+    fn into_result(self) -> Result<(), Status>;
 }
 
-/// Any message: its fields are passed over.
+/// Decodes any message, and ignores its fields.
 impl Reply for () {
-    fn failed(self) -> Result<(), Status> {
+    fn into_result(self) -> Result<(), Status> {
         Ok(())
     }
 }
 
 impl Reply for v1::WriteResponse {
-    fn failed(self) -> Result<(), Status> {
+    fn into_result(self) -> Result<(), Status> {
         match self.answer {
             Some(v1::write_response::Answer::Error(bytes)) => {
                 Err(quorate_api::decode_status(&bytes).unwrap())
@@ -145,7 +149,7 @@ impl Reply for v1::WriteResponse {
     }
 }
 
-/// Calls a method. On the wire one that takes one message is like one that takes many.
+/// Calls a method. On the wire, a unary call looks like a streaming one.
 async fn call<M, R>(channel: Channel, path: PathAndQuery, messages: Vec<M>) -> Result<(), Status>
 where
     M: Message + 'static,
@@ -154,10 +158,10 @@ where
     let mut client = Grpc::new(channel);
     client.ready().await.unwrap();
     let messages = Request::new(stream::iter(messages));
-    let answers = client.streaming(messages, path, LeanCodec::<M, R>::default());
-    let mut answers = answers.await?.into_inner();
-    while let Some(reply) = answers.message().await? {
-        reply.failed()?;
+    let responses = client.streaming(messages, path, LeanCodec::<M, R>::default());
+    let mut responses = responses.await?.into_inner();
+    while let Some(reply) = responses.message().await? {
+        reply.into_result()?;
     }
     Ok(())
 }
@@ -194,14 +198,14 @@ fn many<T: Clone>(one: T) -> Vec<T> {
     vec![one; 10_000]
 }
 
-/// A page that follows none.
-fn made_up() -> Option<v1::Page> {
+/// A page with a token that no listing returned.
+fn invalid_token() -> Option<v1::Page> {
     let (rows, token) = (0, n("made up"));
     Some(v1::Page { rows, token })
 }
 
-/// The number of a write by a client that never registered.
-fn stranger() -> Option<v1::RequestId> {
+/// A request id of a client that never registered.
+fn unregistered_id() -> Option<v1::RequestId> {
     let (client_id, sequence, floor) = (vec![9; 16], 1, 1);
     Some(v1::RequestId {
         client_id,
@@ -213,33 +217,33 @@ fn stranger() -> Option<v1::RequestId> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_method_says_what_is_wrong_with_a_request() {
     let cluster = Cluster::start(1).await;
-    let there = There::new(&cluster).await;
+    let fixture = Fixture::new(&cluster).await;
     let groups = [
         catalog::rows(),
-        common::rows(&there),
-        data::rows(&there),
+        common::rows(&fixture),
+        data::rows(&fixture),
         index::rows(),
-        query::rows(&there),
-        workers::rows(&there),
+        query::rows(&fixture),
+        workers::rows(&fixture),
     ];
     let (methods, channel) = (methods(), cluster.channel(0));
-    let mut unasked: BTreeSet<&str> = methods.keys().map(String::as_str).collect();
-    let mut unclear = Vec::new();
+    let mut untested: BTreeSet<&str> = methods.keys().map(String::as_str).collect();
+    let mut mismatches = Vec::new();
     for row in groups.into_iter().flatten() {
-        let takers = methods.iter().filter(|(_, request)| *request == row.request);
-        let takers: Vec<&str> = takers.map(|(path, _)| path.as_str()).collect();
-        assert!(!takers.is_empty(), "no method takes a {}", row.request);
-        for path in takers {
-            unasked.remove(path);
-            let answer = soon((row.call)(channel.clone(), path.parse().unwrap())).await;
-            let told = row.unclear(answer);
-            unclear.extend(told.map(|told| format!("{path}, {}: {told}", row.case)));
+        let paths = methods.iter().filter(|(_, request)| *request == row.request);
+        let paths: Vec<&str> = paths.map(|(path, _)| path.as_str()).collect();
+        assert!(!paths.is_empty(), "no method takes a {}", row.request);
+        for path in paths {
+            untested.remove(path);
+            let response = soon((row.call)(channel.clone(), path.parse().unwrap())).await;
+            let actual = row.mismatch(response);
+            mismatches.extend(actual.map(|actual| format!("{path}, {}: {actual}", row.case)));
         }
     }
-    assert!(unclear.is_empty(), "{}", unclear.join("\n"));
-    let unasked: Vec<&str> = unasked.into_iter().collect();
-    assert_eq!(unasked, NOTHING_TO_GET_WRONG, "these methods have no row");
-    still_answers(&cluster, "after_bad_input").await;
-    drop(there);
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
+    let untested: Vec<&str> = untested.into_iter().collect();
+    assert_eq!(untested, METHODS_WITHOUT_BAD_INPUT, "these methods have no row");
+    assert_still_serving(&cluster, "after_bad_input").await;
+    drop(fixture);
     cluster.stop().await;
 }

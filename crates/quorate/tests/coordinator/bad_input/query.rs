@@ -2,15 +2,21 @@
 
 use quorate_api::v1;
 
-use super::{NO_TOKEN, Row, TOO_LONG, There, UNKNOWN, long, made_up, many, n, stranger};
+use super::{Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n, unregistered_id};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
 const NO_PARTITION: &str = "there is no partition \"none\" in collection \"books\"";
 const NO_GROUP: &str = "there is no resource group \"none\"";
 const NOT_LOADED: &str = "the collection \"papers\" is not loaded; load it first";
 
-pub(super) fn rows(there: &There) -> Vec<Row> {
-    let groups = [loads(), partitions(), reads(there), resource_groups(), balance()];
+pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
+    let groups = [
+        loads(),
+        partitions(),
+        reads(fixture),
+        resource_groups(),
+        balance(),
+    ];
     groups.into_iter().flatten().collect()
 }
 
@@ -55,7 +61,7 @@ fn partitions() -> Vec<Row> {
     }
 }
 
-fn reads(there: &There) -> Vec<Row> {
+fn reads(fixture: &Fixture) -> Vec<Row> {
     rows! {
         "a long name" GetLoadStateRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" GetLoadStateRequest { collection: n("none") }
@@ -69,27 +75,27 @@ fn reads(there: &There) -> Vec<Row> {
             => InvalidArgument, "database", TOO_LONG;
         "an unknown database" ShowLoadCollectionsRequest { database: n("none") }
             => NotFound, "DATABASE_NOT_FOUND", "there is no database \"none\"";
-        "a token that is made up" ShowLoadCollectionsRequest { page: made_up() }
+        "an invalid page token" ShowLoadCollectionsRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
 
         "a long name" ShowLoadPartitionsRequest { collection: long() }
             => InvalidArgument, "collection", TOO_LONG;
-        "what is not loaded" ShowLoadPartitionsRequest { collection: n("papers") }
+        "a collection that is not loaded" ShowLoadPartitionsRequest { collection: n("papers") }
             => FailedPrecondition, "COLLECTION_NOT_LOADED", NOT_LOADED;
-        "a token that is made up" ShowLoadPartitionsRequest { collection: n("books"), page: made_up() }
+        "an invalid page token" ShowLoadPartitionsRequest { collection: n("books"), page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
 
         "a long name" GetReplicasRequest { collection: long() } => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" GetReplicasRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "what is not loaded" GetReplicasRequest { collection: n("papers") }
+        "a collection that is not loaded" GetReplicasRequest { collection: n("papers") }
             => FailedPrecondition, "COLLECTION_NOT_LOADED", NOT_LOADED;
 
         "a long name" GetShardLeadersRequest { collection: long() }
             => InvalidArgument, "collection", TOO_LONG;
         "an unknown collection" GetShardLeadersRequest { collection: n("none") }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "what is not loaded" GetShardLeadersRequest { collection: n("papers") }
+        "a collection that is not loaded" GetShardLeadersRequest { collection: n("papers") }
             => FailedPrecondition, "COLLECTION_NOT_LOADED", NOT_LOADED;
 
         "a long name" ListLoadedSegmentsRequest { collection: long(), replica_id: 1 }
@@ -98,8 +104,8 @@ fn reads(there: &There) -> Vec<Row> {
             => InvalidArgument, "replica_id", "is 0; GetReplicas returns the ids";
         "an unknown replica" ListLoadedSegmentsRequest { collection: n("books"), replica_id: UNKNOWN }
             => NotFound, "REPLICA_NOT_FOUND", "the collection \"books\" has no replica 999999";
-        "a token that is made up" ListLoadedSegmentsRequest {
-            collection: n("books"), replica_id: there.replica, page: made_up(),
+        "an invalid page token" ListLoadedSegmentsRequest {
+            collection: n("books"), replica_id: fixture.replica, page: invalid_token(),
         } => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
     }
 }
@@ -134,7 +140,7 @@ fn resource_groups() -> Vec<Row> {
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown group" TransferReplicaRequest { collection: n("books"), target_resource_group: n("none") }
             => NotFound, "RESOURCE_GROUP_NOT_FOUND", NO_GROUP;
-        "what is not loaded" TransferReplicaRequest {
+        "a collection that is not loaded" TransferReplicaRequest {
             collection: n("papers"), target_resource_group: n("rg"),
         } => FailedPrecondition, "COLLECTION_NOT_LOADED", NOT_LOADED;
         "many replicas" TransferReplicaRequest { collection: n("books"), replicas: 10_000 }
@@ -145,16 +151,16 @@ fn resource_groups() -> Vec<Row> {
     }
 }
 
-/// There is nothing to get wrong but the number of the write.
+/// Only the request id of these can be invalid.
 fn balance() -> Vec<Row> {
     rows! {
-        "half a number" SuspendBalanceRequest { request: Some(v1::RequestId::default()) }
+        "an incomplete request id" SuspendBalanceRequest { request: Some(v1::RequestId::default()) }
             => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
-        "a client that never registered" SuspendBalanceRequest { request: stranger() }
+        "a client that never registered" SuspendBalanceRequest { request: unregistered_id() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
-        "half a number" ResumeBalanceRequest { request: Some(v1::RequestId::default()) }
+        "an incomplete request id" ResumeBalanceRequest { request: Some(v1::RequestId::default()) }
             => InvalidArgument, "request.client_id", "has 0 bytes; it must have 16";
-        "a client that never registered" ResumeBalanceRequest { request: stranger() }
+        "a client that never registered" ResumeBalanceRequest { request: unregistered_id() }
             => Aborted, "CLIENT_UNKNOWN", "is not registered, or was evicted";
     }
 }

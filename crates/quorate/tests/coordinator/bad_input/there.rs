@@ -1,4 +1,5 @@
-//! What there is when bad input comes, so that it can be wrong in other ways than being about nothing.
+//! The objects that exist during the tests, so that a request can fail for other reasons than a missing
+//! object.
 
 use quorate_api::v1;
 use quorate_replica::machine::CollectionId;
@@ -7,26 +8,27 @@ use super::n;
 use crate::cluster::{Cluster, collection, database, until};
 use crate::sessions::{Attached, new};
 
-/// In the default database the collection `books`, with the alias `novels`, an index of its `vector`, a growing segment, and a load in the
-/// resource group `rg`; and `papers` with nothing. In the database `db` the collection `inner`.
-pub(super) struct There {
-    /// The only replica of the cluster.
+/// The default database has two collections. `books` has the alias `novels`, an index on `vector` and a
+/// growing segment, and is loaded in the resource group `rg`; `papers` is empty. The database `db` has the
+/// collection `inner`.
+pub(super) struct Fixture {
+    /// The node id of the cluster's only replica.
     pub(super) node: u64,
-    /// The collection's id.
+    /// The id of `books`.
     pub(super) books: u64,
-    /// The segment's.
+    /// The id of the growing segment.
     pub(super) growing: u64,
-    /// That of the copy which is loaded.
+    /// The id of the loaded replica of `books`.
     pub(super) replica: u64,
     /// The session of `d1`, which consumes all channels.
     pub(super) data_node: v1::SessionOpened,
     /// The session of `q1`.
     pub(super) query_node: v1::SessionOpened,
-    /// The sessions end with them.
+    /// Keeps both sessions open.
     _streams: [Attached; 2],
 }
 
-impl There {
+impl Fixture {
     pub(super) async fn new(cluster: &Cluster) -> Self {
         cluster.settled().await;
         let client = cluster.client();
@@ -82,11 +84,11 @@ impl There {
             shard: 0,
             rows: 10,
         };
-        let room = v1::AssignSegmentRequest {
+        let allocation = v1::AssignSegmentRequest {
             wanted: vec![wanted],
             request: None,
         };
-        let assigned = client.data().assign_segment(room).await.unwrap().assigned;
+        let assigned = client.data().assign_segment(allocation).await.unwrap().assigned;
 
         let mut consumer = new("d1");
         consumer.worker.as_mut().unwrap().kind = v1::WorkerKind::DataNode.into();

@@ -1,20 +1,20 @@
 //! `Workers` and `Sessions`.
 
 use quorate_api::v1;
-use quorate_api::v1::attach_request::Kind as Asked;
+use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::session_closed::Why;
 use tonic::Code::InvalidArgument;
 
-use super::{NO_TOKEN, Row, TOO_LONG, There, UNKNOWN, Want, long, made_up, many, n};
+use super::{Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, Want, invalid_token, long, many, n};
 use crate::cluster::Cluster;
 use crate::sessions::{Attached, new, resume};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
-const NOBODY: &str = "no live worker that accepts assignments is named nobody";
+const NO_SUCH_NAME: &str = "no live worker that accepts assignments is named nobody";
 const NO_WORKER: &str = "there is no worker 999999 that accepts assignments";
 
-pub(super) fn rows(there: &There) -> Vec<Row> {
-    let groups = [workers(), works(there), sessions(), streams()];
+pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
+    let groups = [workers(), assignments(fixture), sessions(), streams()];
     groups.into_iter().flatten().collect()
 }
 
@@ -33,7 +33,7 @@ fn by_name(name: String) -> Option<v1::WhichWorker> {
 }
 
 /// The channels of a collection.
-fn of(collection: String) -> Option<v1::WhichWork> {
+fn work_of(collection: String) -> Option<v1::WhichWork> {
     Some(v1::WhichWork {
         collection,
         ..Default::default()
@@ -42,36 +42,36 @@ fn of(collection: String) -> Option<v1::WhichWork> {
 
 fn workers() -> Vec<Row> {
     rows! {
-        "a token that is made up" ListWorkersRequest { page: made_up() }
+        "an invalid page token" ListWorkersRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
 
-        "nobody" DescribeWorkerRequest {} => InvalidArgument, "worker", "is missing";
+        "no worker" DescribeWorkerRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" DescribeWorkerRequest { worker: by_name(long()) }
             => InvalidArgument, "worker.name", TOO_LONG;
         "an unknown name" DescribeWorkerRequest { worker: by_name(n("nobody")) }
-            => NotFound, "WORKER_NOT_FOUND", NOBODY;
+            => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
         "an unknown id" DescribeWorkerRequest { worker: by_id(UNKNOWN) }
             => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
-        "a token that is made up" DescribeWorkerRequest { worker: by_name(n("d1")), page: made_up() }
+        "an invalid page token" DescribeWorkerRequest { worker: by_name(n("d1")), page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
 
-        "nobody" DrainRequest {} => InvalidArgument, "worker", "is missing";
+        "no worker" DrainRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" DrainRequest { worker: by_name(long()) } => InvalidArgument, "worker.name", TOO_LONG;
         "an unknown name" DrainRequest { worker: by_name(n("nobody")) }
-            => NotFound, "WORKER_NOT_FOUND", NOBODY;
+            => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
         "an unknown id" DrainRequest { worker: by_id(UNKNOWN) } => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
 
-        "nobody" ResumeRequest {} => InvalidArgument, "worker", "is missing";
+        "no worker" ResumeRequest {} => InvalidArgument, "worker", "is missing";
         "a long name" ResumeRequest { worker: by_name(long()) } => InvalidArgument, "worker.name", TOO_LONG;
         "an unknown name" ResumeRequest { worker: by_name(n("nobody")) }
-            => NotFound, "WORKER_NOT_FOUND", NOBODY;
+            => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
         "an unknown id" ResumeRequest { worker: by_id(UNKNOWN) } => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
     }
 }
 
-fn works(there: &There) -> Vec<Row> {
+fn assignments(fixture: &Fixture) -> Vec<Row> {
     let part = |change: &dyn Fn(&mut v1::WhichWork)| {
-        let mut which = of(n("books"));
+        let mut which = work_of(n("books"));
         which.iter_mut().for_each(change);
         which
     };
@@ -80,24 +80,24 @@ fn works(there: &There) -> Vec<Row> {
         part(&|which| which.segment_id = UNKNOWN),
         part(&|which| which.replica_id = UNKNOWN),
     );
-    let both = part(&|which| (which.segment_id, which.shard) = (there.growing, Some(0)));
+    let both = part(&|which| (which.segment_id, which.shard) = (fixture.growing, Some(0)));
     rows! {
-        "nothing" MoveWorkRequest { to: by_name(n("d1")) } => InvalidArgument, "work", "is missing";
-        "to nobody" MoveWorkRequest { work: of(n("papers")) } => InvalidArgument, "to", "is missing";
-        "a long name" MoveWorkRequest { work: of(long()), to: by_name(n("d1")) }
+        "no assignment" MoveWorkRequest { to: by_name(n("d1")) } => InvalidArgument, "work", "is missing";
+        "no target" MoveWorkRequest { work: work_of(n("papers")) } => InvalidArgument, "to", "is missing";
+        "a long name" MoveWorkRequest { work: work_of(long()), to: by_name(n("d1")) }
             => InvalidArgument, "work.collection", TOO_LONG;
-        "an unknown collection" MoveWorkRequest { work: of(n("none")), to: by_name(n("d1")) }
+        "an unknown collection" MoveWorkRequest { work: work_of(n("none")), to: by_name(n("d1")) }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
-        "to an unknown name" MoveWorkRequest { work: of(n("papers")), to: by_name(n("nobody")) }
-            => NotFound, "WORKER_NOT_FOUND", NOBODY;
-        "to an unknown id" MoveWorkRequest { work: of(n("papers")), to: by_id(UNKNOWN) }
+        "to an unknown name" MoveWorkRequest { work: work_of(n("papers")), to: by_name(n("nobody")) }
+            => NotFound, "WORKER_NOT_FOUND", NO_SUCH_NAME;
+        "to an unknown id" MoveWorkRequest { work: work_of(n("papers")), to: by_id(UNKNOWN) }
             => NotFound, "WORKER_NOT_FOUND", NO_WORKER;
-        "to a worker of another kind" MoveWorkRequest { work: of(n("papers")), to: by_name(n("q1")) }
+        "to a worker of another kind" MoveWorkRequest { work: work_of(n("papers")), to: by_name(n("q1")) }
             => InvalidArgument, "work", "matches no assignment for a worker of this kind";
 
-        "nothing" ExplainRequest {} => InvalidArgument, "work", "is missing";
-        "a long name" ExplainRequest { work: of(long()) } => InvalidArgument, "work.collection", TOO_LONG;
-        "an unknown collection" ExplainRequest { work: of(n("none")) }
+        "no assignment" ExplainRequest {} => InvalidArgument, "work", "is missing";
+        "a long name" ExplainRequest { work: work_of(long()) } => InvalidArgument, "work.collection", TOO_LONG;
+        "an unknown collection" ExplainRequest { work: work_of(n("none")) }
             => NotFound, "COLLECTION_NOT_FOUND", NO_COLLECTION;
         "an unknown shard" ExplainRequest { work: shard } => NotFound, "CHANNEL_NOT_FOUND", "has no shard 99";
         "an unknown segment" ExplainRequest { work: segment }
@@ -111,46 +111,46 @@ fn works(there: &There) -> Vec<Row> {
 
 fn sessions() -> Vec<Row> {
     rows! {
-        "a kind of the future" ListSessionsRequest { kind: 99 }
+        "an unknown kind" ListSessionsRequest { kind: 99 }
             => InvalidArgument, "kind", "has the unknown value 99; the client may be from a newer release";
-        "a token that is made up" ListSessionsRequest { page: made_up() }
+        "an invalid page token" ListSessionsRequest { page: invalid_token() }
             => InvalidArgument, "INVALID_PARAMETER", NO_TOKEN;
     }
 }
 
 /// The streams of workers.
 fn streams() -> Vec<Row> {
-    let attach = |case, asked: Vec<Asked>, at, words| {
+    let attach = |case, requests: Vec<RequestKind>, at, message_part| {
         let message = |kind| v1::AttachRequest { kind: Some(kind) };
-        let want: Want = (InvalidArgument, at, words);
+        let want: Want = (InvalidArgument, at, message_part);
         Row::new::<_, ()>(
             "AttachRequest",
             case,
-            asked.into_iter().map(message).collect(),
+            requests.into_iter().map(message).collect(),
             want,
         )
     };
-    // It takes no work from the others.
+    // A proxy, so that it takes no assignments from the other workers.
     let open = |change: fn(&mut v1::OpenSession, &mut v1::Worker)| {
         let mut open = new("p1");
         let mut worker = open.worker.take().unwrap();
         worker.kind = v1::WorkerKind::Proxy.into();
         change(&mut open, &mut worker);
         open.worker = Some(worker);
-        Asked::Open(open)
+        RequestKind::Open(open)
     };
-    let well = || open(|_, _| ());
-    let report = |reports| Asked::Report(v1::ReportWork { number: 1, reports });
+    let valid = || open(|_, _| ());
+    let report = |reports| RequestKind::Report(v1::ReportWork { number: 1, reports });
     vec![
         attach(
-            "a keep-alive of nothing",
-            vec![Asked::KeepAlive(v1::KeepAlive {})],
+            "a keepalive before the session is open",
+            vec![RequestKind::KeepAlive(v1::KeepAlive {})],
             "open",
             "must be the first request",
         ),
         attach(
-            "nobody",
-            vec![Asked::Open(v1::OpenSession::default())],
+            "no worker",
+            vec![RequestKind::Open(v1::OpenSession::default())],
             "open.worker",
             "is missing",
         ),
@@ -175,20 +175,20 @@ fn streams() -> Vec<Row> {
             "ttl_ms must be from 1000 to 86400000",
         ),
         attach(
-            "an epoch of nothing",
+            "an epoch without a session id",
             vec![open(|open, _| open.epoch = 1)],
             "open.session_id",
             "give both or neither",
         ),
         attach(
             "a second session",
-            vec![well(), well()],
+            vec![valid(), valid()],
             "open",
             "was already sent",
         ),
         attach(
-            "reports of one that takes no work",
-            vec![well(), report(vec![])],
+            "a report from a worker that takes no assignments",
+            vec![valid(), report(vec![])],
             "report",
             "was opened without `takes_work`",
         ),
@@ -205,15 +205,15 @@ fn streams() -> Vec<Row> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_is_resumed_under_its_own_epoch_alone() {
+async fn a_session_is_resumed_only_with_its_own_epoch() {
     let cluster = Cluster::start(1).await;
     let mut stream = Attached::open(&cluster, 0, new("q1")).await;
     let opened = stream.opened().await;
-    let strangers = [
+    let cases = [
         ("a later epoch", opened.session_id, opened.epoch + 1),
         ("an unknown session", UNKNOWN, opened.epoch),
     ];
-    for (case, session_id, epoch) in strangers {
+    for (case, session_id, epoch) in cases {
         let claimed = v1::SessionOpened {
             session_id,
             epoch,

@@ -1,8 +1,9 @@
-//! The fast election: reports a crashed or silent leader to the other voters, and elects when a majority agrees.
+//! The fast election: reports a crashed or silent leader to the other voters, and elects when a majority
+//! agrees.
 //!
-//! [`super::witness`] makes the decision. The election is openraft's leadership transfer, started on behalf of the failed
-//! leader: `handle_transfer_leader` ends this replica's lease and, on the candidate, starts an ordinary election. It does
-//! nothing once the vote has changed, so a late decision is harmless.
+//! [`super::witness`] makes the decision. The election is openraft's leadership transfer, started on behalf
+//! of the failed leader: `handle_transfer_leader` ends this replica's lease and, on the candidate, starts an
+//! ordinary election. It does nothing once the vote has changed, so a late decision is harmless.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -28,24 +29,24 @@ use crate::consensus::term::LeaderTerm;
 use crate::consensus::transport::client::Peers;
 use crate::consensus::transport::{convert, wire};
 
-/// The chosen witness has this long to take over; then the next one tries, and so on down the ranking.
+/// The chosen candidate has this long to take over. Then the next reporter in the ranking tries, and so on.
 const BACKUP_AFTER: Duration = Duration::from_millis(60);
-/// A notice that does not arrive is sent again after this pause, until it has expired.
-const NOTICE_PAUSE: Duration = Duration::from_millis(5);
+/// The pause before an undelivered report is resent, until it expires.
+const RESEND_PAUSE: Duration = Duration::from_millis(5);
 
-/// A death notice from another replica.
+/// Another replica's report that the leader has failed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DownReport {
     pub(crate) from: NodeId,
     pub(crate) leader_term: LeaderTerm,
-    /// The run that died.
+    /// The leader process that failed.
     pub(crate) boot: BootId,
     pub(crate) last: Option<Position>,
     /// The reporter only suspects the leader, because it is silent.
     pub(crate) is_suspicion: bool,
 }
 
-/// What the task works with.
+/// The task that starts an election when a majority reports that the leader has failed.
 pub(crate) struct CrashElection {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft,
@@ -57,54 +58,55 @@ pub(crate) struct CrashElection {
 }
 
 impl CrashElection {
-    /// Watches for the leader's death until `stop`.
+    /// Watches for the leader's failure until `stop`.
     pub(crate) async fn run(self, mut reports: mpsc::Receiver<DownReport>, stop: CancellationToken) {
         let started = Instant::now();
         let mut witnesses = Witnesses::new(self.me);
         let mut changes = self.observed.subscribe();
-        let mut notices = JoinSet::new();
+        let mut tasks = JoinSet::new();
         loop {
             let waits_until = witnesses.waits_until().map(|until| started + until);
             tokio::select! {
                 () = changes.changed() => {}
                 () = at(waits_until) => {}
-                Some(notice) = reports.recv() => {
+                Some(received) = reports.recv() => {
                     tracing::debug!(
-                        peer = %name_of(&self.raft, notice.from),
-                        leader = %name_of(&self.raft, notice.leader_term.leader),
-                        term = notice.leader_term.term.0,
+                        peer = %name_of(&self.raft, received.from),
+                        leader = %name_of(&self.raft, received.leader_term.leader),
+                        term = received.leader_term.term.0,
                         "a peer reports that the leader has failed"
                     );
-                    let DownReport { from, leader_term, last, boot, is_suspicion } = notice;
-                    // A notice about another run than the one that leads here would speak of a different death.
-                    if self.observed.run_of(leader_term).is_none_or(|run| run == boot) {
+                    let DownReport { from, leader_term, last, boot, is_suspicion } = received;
+                    // Ignore a report about a process other than the one that this replica knows as the
+                    // leader.
+                    if self.observed.boot_of(leader_term).is_none_or(|known| known == boot) {
                         let valid_for = self.valid_for(is_suspicion);
                         witnesses.report(started.elapsed(), Report { from, leader_term, last, valid_for });
                     }
                 }
-                Some(_) = notices.join_next() => continue,
+                Some(_) = tasks.join_next() => continue,
                 () = stop.cancelled() => break,
             }
-            // A stopped Raft has nothing to elect any more; whoever stopped it also stops this task.
+            // Raft has stopped, so this task is about to be stopped too.
             let Ok(vote) = current_vote(&self.raft).await else {
                 break;
             };
             let Some(leader_term) = leader_term_of(&vote).filter(|leader_term| leader_term.leader != self.me)
             else {
-                witnesses.rest();
+                witnesses.stop_waiting();
                 continue;
             };
-            self.witness(leader_term, started.elapsed(), &mut witnesses, &mut notices);
+            self.witness(leader_term, started.elapsed(), &mut witnesses, &mut tasks);
             let (voter_sets, _) = self.voters();
             if let Some(decision) = witnesses.decide(started.elapsed(), leader_term, &voter_sets) {
-                self.act(decision, &mut notices).await;
+                self.act(decision, &mut tasks).await;
             }
         }
-        notices.shutdown().await;
+        tasks.shutdown().await;
     }
 
-    /// How long a report counts. A suspicion is renewed while the silence lasts. It counts for half of the time for which it
-    /// binds its sender, which leaves the other half for the election.
+    /// How long a report counts. A suspicion is renewed while the silence lasts. It counts for half of the
+    /// time for which it binds its sender, which leaves the other half for the election.
     fn valid_for(&self, is_suspicion: bool) -> Duration {
         match is_suspicion {
             true => self.timing.suspicion_min() / 2,
@@ -118,11 +120,11 @@ impl CrashElection {
         leader_term: LeaderTerm,
         now: Duration,
         witnesses: &mut Witnesses,
-        notices: &mut JoinSet<()>,
+        tasks: &mut JoinSet<()>,
     ) {
         let has_crashed = self.observed.leader_is_dead(leader_term);
         let is_bound = self.observed.bound_until(leader_term).is_some();
-        let boot = self.observed.run_of(leader_term);
+        let boot = self.observed.boot_of(leader_term);
         let Some(boot) = boot.filter(|_| has_crashed || self.observed.is_silent(leader_term)) else {
             if !is_bound {
                 witnesses.withdraw_ours();
@@ -144,10 +146,10 @@ impl CrashElection {
         }
         if has_crashed {
             self.timeline.mark(Step::Detected);
-            self.observed.note_death(leader_term);
+            self.observed.record_crash(leader_term);
         } else {
             self.observed
-                .note_silence(leader_term, Instant::now() + self.timing.suspicion_min());
+                .record_silence_report(leader_term, Instant::now() + self.timing.suspicion_min());
         }
         let valid_for = self.valid_for(!has_crashed);
         let last = self.store.log_state().last;
@@ -160,7 +162,7 @@ impl CrashElection {
                 valid_for,
             },
         );
-        let notice = wire::DownReport {
+        let report = wire::DownReport {
             from: self.me.0,
             vote: Some(convert::to_vote(&types::vote(
                 leader_term.term,
@@ -176,12 +178,12 @@ impl CrashElection {
             .into_iter()
             .filter(|member| member.node != self.me && member.node != leader_term.leader)
         {
-            notices.spawn(notify(Arc::clone(&self.peers), member, notice.clone(), valid_for));
+            tasks.spawn(notify(Arc::clone(&self.peers), member, report.clone(), valid_for));
         }
     }
 
-    /// Elects ourselves, or makes room for the one who should be.
-    async fn act(&self, decision: Decision, notices: &mut JoinSet<()>) {
+    /// Starts an election on this replica, or ends its lease so that it can vote for the chosen candidate.
+    async fn act(&self, decision: Decision, tasks: &mut JoinSet<()>) {
         let Decision {
             leader_term,
             best,
@@ -205,7 +207,7 @@ impl CrashElection {
         if rank > 0 {
             let (raft, me, timeline) = (self.raft.clone(), self.me, Arc::clone(&self.timeline));
             let observed = Arc::clone(&self.observed);
-            notices.spawn(async move {
+            tasks.spawn(async move {
                 sleep(BACKUP_AFTER * u32::try_from(rank).unwrap_or(u32::MAX)).await;
                 let vote = current_vote(&raft).await;
                 let still_fails = observed.leader_is_dead(leader_term) || observed.is_silent(leader_term);
@@ -237,7 +239,7 @@ impl CrashElection {
     }
 }
 
-/// Ends at that time; never without one.
+/// Sleeps until `time`, or forever if it is `None`.
 async fn at(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,
@@ -253,7 +255,7 @@ async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
         .await
     {
         Ok(Ok(())) => {}
-        // The vote has changed meanwhile: somebody else was faster.
+        // The vote has changed, because another candidate was faster.
         Ok(Err(why)) => tracing::debug!(
             leader = %name_of(raft, leader_term.leader),
             leader_node = leader_term.leader.0,
@@ -265,17 +267,17 @@ async fn transfer(raft: &Raft, leader_term: LeaderTerm, to: NodeId) {
     }
 }
 
-/// Delivers a notice, or gives up when it has expired.
-async fn notify(peers: Arc<Peers>, member: Member, notice: wire::DownReport, valid_for: Duration) {
+/// Delivers a report, or gives up when it has expired.
+async fn notify(peers: Arc<Peers>, member: Member, report: wire::DownReport, valid_for: Duration) {
     let Ok(peer) = peers.get(&member) else { return };
     let deliver = async {
-        while let Err(status) = peer.urgent().report_down(peer.request(notice.clone())).await {
+        while let Err(status) = peer.urgent().report_down(peer.request(report.clone())).await {
             tracing::debug!(%member, %status, "could not deliver a crash report");
-            sleep(NOTICE_PAUSE).await;
+            sleep(RESEND_PAUSE).await;
         }
     };
     // A replica that is cut off itself would warn at every renewal of its suspicion.
-    if timeout(valid_for, deliver).await.is_err() && !notice.suspicion {
+    if timeout(valid_for, deliver).await.is_err() && !report.suspicion {
         tracing::warn!(%member, "could not notify this voter of the leader's crash");
     }
 }

@@ -1,8 +1,8 @@
 //! The failure detector: decides when a follower suspects a leader that has gone silent.
 //!
-//! The follower probes the leader over the liveness link, and any echo or append counts as a response. The threshold
-//! follows the longest recent gap between responses, within the bounds of the profile. A suspicion alone changes no
-//! leader: see [`super::crash`].
+//! The follower probes the leader over the liveness link, and any echo or append counts as a response. The
+//! threshold follows the longest recent gap between responses, within the bounds of the profile. A suspicion
+//! alone changes no leader: see [`super::crash`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +18,15 @@ use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::raft::types::{Raft, leader_term_of};
 use crate::consensus::term::LeaderTerm;
 
-/// The threshold is this many times the longest recent gap. A false suspicion is such a gap, so it multiplies the
-/// threshold by at least this.
+/// The threshold is this many times the longest recent gap. A false suspicion is such a gap, so it multiplies
+/// the threshold by at least this.
 const GAP_FACTOR: u32 = 3;
 /// The weight of a gap halves in this time.
 const GAP_HALF_LIFE: Duration = Duration::from_secs(60);
 
 /// Measures the leader's silence and adapts the threshold. It has no clock of its own.
 #[derive(Debug)]
-struct Detector {
+pub struct Detector {
     timing: Timing,
     longest_gap: Duration,
     last_tick: Instant,
@@ -36,7 +36,9 @@ struct Detector {
 }
 
 impl Detector {
-    fn new(timing: Timing, now: Instant) -> Self {
+    /// A detector that has seen no gap yet.
+    #[must_use]
+    pub fn new(timing: Timing, now: Instant) -> Self {
         Self {
             timing,
             longest_gap: Duration::ZERO,
@@ -46,25 +48,34 @@ impl Detector {
         }
     }
 
+    /// How often to probe, and to call [`Self::tick`].
+    #[must_use]
+    pub fn probe_interval(&self) -> Duration {
+        self.timing.probe_interval()
+    }
+
     fn threshold(&self) -> Duration {
         (self.longest_gap * GAP_FACTOR).clamp(self.timing.suspicion_min(), self.timing.election_max)
     }
 
-    fn record_gap(&mut self, gap: Duration) {
-        // Raft would have replaced the leader after so long, so this was a failure and says nothing about ordinary delays.
+    /// Records a silence that ended with a response.
+    pub fn record_gap(&mut self, gap: Duration) {
+        // Raft would have replaced the leader after so long, so this was a failure and says nothing about
+        // ordinary delays.
         if gap < self.timing.election_max + self.timing.election_min {
             self.longest_gap = self.longest_gap.max(gap);
         }
     }
 
-    /// Returns whether the leader is suspected. `heard` is its last response, or `None` if this replica follows nobody.
-    fn tick(&mut self, now: Instant, heard: Option<Instant>) -> bool {
+    /// Returns whether the leader is suspected. `heard` is its last response, or `None` if this replica
+    /// follows no leader.
+    pub fn tick(&mut self, now: Instant, heard: Option<Instant>) -> bool {
         let elapsed = now - std::mem::replace(&mut self.last_tick, now);
         let weight = 0.5_f64.powf(elapsed.div_duration_f64(GAP_HALF_LIFE));
         self.longest_gap = self.longest_gap.mul_f64(weight);
 
-        // A late tick means that this replica was paused and could not have seen a response. The pause is not held against
-        // the leader, and it raises the threshold (Lifeguard, arXiv 1707.00788).
+        // A late tick means that this replica was paused and could not have seen a response. The pause is not
+        // held against the leader, and it raises the threshold (Lifeguard, arXiv 1707.00788).
         let running = elapsed.min(self.timing.probe_interval());
         self.record_gap(elapsed - running);
 
@@ -141,7 +152,7 @@ impl FailureDetector {
     fn leader(&self) -> Option<Heard> {
         let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
         let leader_term = leader_term.filter(|leader_term| leader_term.leader != self.me)?;
-        let boot = self.observed.run_of(leader_term)?;
+        let boot = self.observed.boot_of(leader_term)?;
         let echo = self.peer_table.last_echo(leader_term.leader, boot);
         let at = echo.max(self.observed.last_append(leader_term))?;
         Some(Heard {

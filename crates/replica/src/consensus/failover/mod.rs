@@ -1,20 +1,22 @@
 //! Failover: the ways in which a cluster changes its leader.
 //!
-//! - **Crash**: liveness links show that the leader's process is gone, and the followers elect at once ([`crash`]).
+//! - **Crash**: liveness links show that the leader's process is gone, and the followers elect at once
+//!   ([`crash`]).
 //! - **Silence**: the failure [`detector`] suspects the leader, which leads to the same election.
 //! - **Timeout**: openraft's own election with pre-vote, as the fallback.
-//! - **Transfer** ([`transfer`]): on request, at shutdown, or when the leader's disk stalls ([`self_check`]).
+//! - **Transfer** ([`transfer`]): on request, at shutdown, or when the leader's disk stalls ([`disk_check`]).
 //!
-//! All of them only decide when an ordinary Raft election starts, and no read relies on a lease. A wrong report can therefore
-//! cost an election, but never an entry or a stale read (docs/safety.md).
+//! All of them only decide when an ordinary Raft election starts, and no read relies on a lease. A wrong
+//! report can therefore cost an election, but never an entry or a stale read (docs/safety.md).
 //!
-//! Two rules limit needless elections. A replica acts only on reports from a majority, including its own ([`witness`]). And a
-//! voter sets its leader lease aside only on its own evidence ([`vote_gate`]).
+//! Two rules limit needless elections. A replica acts only on reports from a majority, including its own
+//! ([`witness`]). And a voter sets its leader lease aside only on its own evidence ([`vote_gate`]).
 
 pub(crate) mod crash;
 pub(crate) mod detector;
+pub(crate) mod disk_check;
 pub(crate) mod observations;
-pub(crate) mod self_check;
+pub(crate) mod quorum_check;
 pub(crate) mod timeline;
 pub(crate) mod transfer;
 pub(crate) mod vote_gate;

@@ -1,7 +1,7 @@
-//! What this replica itself has observed about the present leadership: the input of the gate and of the crash election.
+//! What this replica has itself observed about the leader. The vote gate and the crash election use it.
 //!
-//! A leader is called dead only when the run of its process under which it leads is dead on the
-//! [`PeerTable`]; a death of an earlier run says nothing about a leader that came back and was elected again.
+//! A leader counts as dead only if the [`PeerTable`] shows that the process in which it leads has ended. The
+//! crash of an earlier process says nothing about a leader that restarted and was elected again.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +12,12 @@ use quorate_types::{BootId, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::vote_gate::Knowledge;
+use super::vote_gate::VoterState;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::term::LeaderTerm;
 
-/// Transfers that are remembered.
-const TRANSFERS: usize = 8;
+/// The number of leadership transfers that are remembered.
+const TRANSFERS_KEPT: usize = 8;
 
 /// What this replica has seen of the leader.
 #[derive(Debug)]
@@ -25,18 +25,19 @@ pub(crate) struct Observations {
     peer_table: Arc<PeerTable>,
     state: Mutex<State>,
     version: watch::Sender<u64>,
-    /// Until then nothing is granted on another's word: see [`super::vote_gate`].
+    /// Until then, this replica votes only on its own evidence. See [`super::vote_gate`].
     silent_until: Instant,
     committed: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The run under which the newest leader term that appended here leads.
-    leader_run: Option<(LeaderTerm, BootId)>,
-    /// When it last appended here.
+    /// The newest leader term that has sent an append, and its leader's process.
+    leader_boot: Option<(LeaderTerm, BootId)>,
+    /// When that leader last sent an append.
     heard: Option<Instant>,
-    /// The last [`TRANSFERS`], oldest first: of which leader term, to whom. One may begin before it is known that the one before has succeeded.
+    /// The latest transfers, oldest first: the old leader's term, and the target. A transfer can begin before
+    /// the previous one is known to have succeeded.
     transfers: VecDeque<(LeaderTerm, NodeId)>,
     died: Option<LeaderTerm>,
     /// The leader that the failure detector suspects now.
@@ -46,7 +47,8 @@ struct State {
 }
 
 impl Observations {
-    /// `silence` is one lease when the replica may have promised one before this boot, zero otherwise.
+    /// `silence` is one lease period if the replica may have granted a lease before it restarted, and
+    /// otherwise zero.
     pub(crate) fn new(peer_table: Arc<PeerTable>, silence: Duration) -> Arc<Self> {
         let silent_until = Instant::now() + silence;
         Arc::new(Self {
@@ -62,8 +64,9 @@ impl Observations {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A leader says that the log is committed up to `index`. Told before [`Self::leader_runs`]: Raft learns of it only a turn later, and
-    /// meanwhile a replica that lacks everything would seem to have heard the leader and to lack nothing.
+    /// Records a leader's commit index. Call it before [`Self::record_append`]: Raft learns the index
+    /// slightly later, and until then an empty replica would seem to be in contact with the leader and caught
+    /// up.
     pub(crate) fn leader_committed(&self, index: u64) {
         self.committed.fetch_max(index, Ordering::AcqRel);
     }
@@ -73,60 +76,62 @@ impl Observations {
         self.committed.load(Ordering::Acquire)
     }
 
-    /// `leader_term` appends here, from run `boot`. Called for every append, so it is cheap when nothing changes.
-    pub(crate) fn leader_runs(&self, leader_term: LeaderTerm, boot: BootId) {
+    /// Records an append of `leader_term` from process `boot`. Called for every append, so it is cheap when
+    /// nothing changes.
+    pub(crate) fn record_append(&self, leader_term: LeaderTerm, boot: BootId) {
         let mut state = self.state();
-        let newer = match state.leader_run {
+        let newer = match state.leader_boot {
             None => true,
-            Some((known, run)) => leader_term > known || (leader_term == known && run != boot),
+            Some((known, known_boot)) => leader_term > known || (leader_term == known && known_boot != boot),
         };
-        if newer || state.leader_run.is_some_and(|(known, _)| known == leader_term) {
+        if newer || state.leader_boot.is_some_and(|(known, _)| known == leader_term) {
             state.heard = Some(Instant::now());
         }
         if newer {
-            state.leader_run = Some((leader_term, boot));
+            state.leader_boot = Some((leader_term, boot));
             drop(state);
             self.version.send_modify(|version| *version += 1);
         }
     }
 
-    /// `leader_term` hands over to `to`: received from its leader, or started by ourselves.
+    /// Records a leadership transfer to `to`, which this replica either received from the leader or started.
     pub(crate) fn transfer_seen(&self, leader_term: LeaderTerm, to: NodeId) {
         {
             let mut state = self.state();
             state.transfers.push_back((leader_term, to));
-            if state.transfers.len() > TRANSFERS {
+            if state.transfers.len() > TRANSFERS_KEPT {
                 state.transfers.pop_front();
             }
         }
         self.version.send_modify(|version| *version += 1);
     }
 
-    /// To whom `leader_term` handed over, the last time that it was seen to.
+    /// The target of the latest transfer seen in `leader_term`.
     pub(crate) fn transfer_of(&self, leader_term: LeaderTerm) -> Option<NodeId> {
         let state = self.state();
         let mut newest = state.transfers.iter().rev();
         newest.find(|(from, _)| *from == leader_term).map(|(_, to)| *to)
     }
 
-    /// The last transfer of a leader term of this leader's.
+    /// The latest transfer that `leader` started, in any term.
     pub(crate) fn transfer_by(&self, leader: NodeId) -> Option<(LeaderTerm, NodeId)> {
         let state = self.state();
         let mut newest = state.transfers.iter().rev();
         newest.find(|(from, _)| from.leader == leader).copied()
     }
 
-    /// Our own evidence of the death of `leader_term`'s leader was complete.
-    pub(crate) fn note_death(&self, leader_term: LeaderTerm) {
+    /// Records that this replica has its own evidence of the leader's crash.
+    pub(crate) fn record_crash(&self, leader_term: LeaderTerm) {
         self.state().died = Some(leader_term);
     }
 
-    /// The last leader term whose leader's death we had evidence of.
+    /// The last leader term whose leader this replica saw crash.
     pub(crate) fn died(&self) -> Option<LeaderTerm> {
         self.state().died
     }
 
-    /// Sets the leader that the failure detector suspects. Subscribers wake at every call with a suspect, to renew reports.
+    /// Sets the leader that the failure detector suspects. Subscribers wake at every call with a suspect, to
+    /// renew reports.
     pub(crate) fn set_silent(&self, suspect: Option<LeaderTerm>) {
         self.state().silent = suspect;
         if suspect.is_some() {
@@ -139,10 +144,11 @@ impl Observations {
         self.state().silent == Some(leader_term)
     }
 
-    /// Records that this replica reported the leader as silent. Others may start an election on that report, so until `until`
-    /// this replica votes without regard to the lease and delays the leader's appends, even if the leader responds again.
-    /// Otherwise it could reject the candidate, whose higher term would depose the leader with no successor.
-    pub(crate) fn note_silence(&self, leader_term: LeaderTerm, until: Instant) {
+    /// Records that this replica reported the leader as silent. Others may start an election on that report,
+    /// so until `until` this replica votes without regard to the lease and delays the leader's appends, even
+    /// if the leader responds again. Otherwise it could reject the candidate, whose higher term would depose
+    /// the leader with no successor.
+    pub(crate) fn record_silence_report(&self, leader_term: LeaderTerm, until: Instant) {
         self.state().reported_silent = Some((leader_term, until));
         self.version.send_modify(|version| *version += 1);
     }
@@ -160,42 +166,47 @@ impl Observations {
         state.died.max(silent.map(|(leader_term, _)| leader_term))
     }
 
-    /// The process under which `leader_term` leads is gone for certain.
+    /// Whether the process that leads in `leader_term` has certainly ended.
     pub(crate) fn leader_is_dead(&self, leader_term: LeaderTerm) -> bool {
-        let leader_run = self.state().leader_run;
-        leader_run.is_some_and(|(known, boot)| {
+        let leader_boot = self.state().leader_boot;
+        leader_boot.is_some_and(|(known, boot)| {
             known == leader_term && self.peer_table.is_dead(leader_term.leader, boot)
         })
     }
 
-    /// The run under which `leader_term` leads, when it has appended here.
-    pub(crate) fn run_of(&self, leader_term: LeaderTerm) -> Option<BootId> {
+    /// Whether this replica's liveness link to `node` is up.
+    pub(crate) fn is_linked(&self, node: NodeId) -> bool {
+        self.peer_table.peer(node).linked.is_some()
+    }
+
+    /// The process that leads in `leader_term`, if it has sent an append and no newer leader has.
+    pub(crate) fn boot_of(&self, leader_term: LeaderTerm) -> Option<BootId> {
         self.state()
-            .leader_run
+            .leader_boot
             .filter(|(known, _)| *known == leader_term)
             .map(|(_, boot)| boot)
     }
 
-    /// How long ago the newest leader that we know appended here.
+    /// The time since the last append from the newest known leader.
     pub(crate) fn leader_contact(&self) -> Option<Duration> {
         self.state().heard.map(|heard| heard.elapsed())
     }
 
-    /// How long ago `leader_term` appended here; `None` when it has not, or when a newer one has.
+    /// The time since the last append of `leader_term`. `None` if it sent none, or if a newer leader has.
     pub(crate) fn silence_of(&self, leader_term: LeaderTerm) -> Option<Duration> {
         self.last_append(leader_term).map(|heard| heard.elapsed())
     }
 
-    /// When `leader_term` last appended here; `None` when it has not, or when a newer one has.
+    /// The time of the last append of `leader_term`. `None` if it sent none, or if a newer leader has.
     pub(crate) fn last_append(&self, leader_term: LeaderTerm) -> Option<Instant> {
         let state = self.state();
-        let is_newest = state.leader_run.is_some_and(|(known, _)| known == leader_term);
+        let is_newest = state.leader_boot.is_some_and(|(known, _)| known == leader_term);
         state.heard.filter(|_| is_newest)
     }
 
-    /// What the gate must know, for a voter whose vote is for `follows`.
-    pub(crate) fn knowledge(&self, follows: Option<LeaderTerm>) -> Knowledge {
-        Knowledge {
+    /// The input of the vote gate, for a voter whose vote is for `follows`.
+    pub(crate) fn voter_state(&self, follows: Option<LeaderTerm>) -> VoterState {
+        VoterState {
             follows,
             leader_has_failed: follows.is_some_and(|leader_term| {
                 self.leader_is_dead(leader_term) || self.bound_until(leader_term).is_some()
@@ -205,7 +216,7 @@ impl Observations {
         }
     }
 
-    /// Tells of every change from now on.
+    /// Subscribes to all later changes.
     pub(crate) fn subscribe(&self) -> Changes {
         let mut changes = Changes {
             peer_table: self.peer_table.subscribe(),
@@ -217,7 +228,7 @@ impl Observations {
     }
 }
 
-/// See [`Observations::subscribe`].
+/// A subscription to changes of the [`Observations`] and the peer table.
 #[derive(Debug)]
 pub(crate) struct Changes {
     peer_table: watch::Receiver<u64>,
@@ -244,7 +255,7 @@ mod tests {
     use quorate_types::Term;
 
     use super::*;
-    use crate::consensus::liveness::evidence::Sign;
+    use crate::consensus::liveness::evidence::LinkEvent;
 
     const LEADER: NodeId = NodeId(1);
     const OLD: LeaderTerm = LeaderTerm {
@@ -258,33 +269,37 @@ mod tests {
 
     fn kill(peer_table: &PeerTable, boot: BootId) {
         let here = SocketAddr::from(([127, 0, 0, 1], 1));
-        for sign in [Sign::Hello(boot, here), Sign::Broke, Sign::Refused(here)] {
-            peer_table.observe(LEADER, sign);
+        for event in [
+            LinkEvent::Hello(boot, here),
+            LinkEvent::Broke,
+            LinkEvent::Refused(here),
+        ] {
+            peer_table.observe(LEADER, event);
         }
     }
 
     #[tokio::test]
-    async fn a_leader_that_came_back_is_not_its_dead_run() {
+    async fn a_restarted_leader_is_not_taken_for_its_dead_process() {
         let peer_table = PeerTable::new();
         let observed = Observations::new(Arc::clone(&peer_table), Duration::ZERO);
-        observed.leader_runs(OLD, BootId(1));
+        observed.record_append(OLD, BootId(1));
         kill(&peer_table, BootId(1));
         assert!(observed.leader_is_dead(OLD));
-        observed.leader_runs(NEW, BootId(2));
+        observed.record_append(NEW, BootId(2));
         assert!(!observed.leader_is_dead(NEW));
         assert!(
             !observed.leader_is_dead(OLD),
-            "nobody follows the old leader any more"
+            "the old leader term is no longer followed"
         );
     }
 
     #[tokio::test]
-    async fn a_late_append_of_an_old_reign_hides_nothing() {
+    async fn a_late_append_from_an_old_term_is_ignored() {
         let peer_table = PeerTable::new();
         let observed = Observations::new(Arc::clone(&peer_table), Duration::ZERO);
-        observed.leader_runs(NEW, BootId(2));
-        observed.leader_runs(OLD, BootId(1));
-        assert_eq!(observed.run_of(NEW), Some(BootId(2)));
+        observed.record_append(NEW, BootId(2));
+        observed.record_append(OLD, BootId(1));
+        assert_eq!(observed.boot_of(NEW), Some(BootId(2)));
     }
 
     #[tokio::test]
@@ -296,10 +311,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_is_that_of_the_newest_reign() {
+    async fn silence_is_measured_for_the_newest_leader_term() {
         let observed = Observations::new(PeerTable::new(), Duration::ZERO);
         assert_eq!(observed.silence_of(OLD), None);
-        observed.leader_runs(OLD, BootId(1));
+        observed.record_append(OLD, BootId(1));
         tokio::time::advance(Duration::from_secs(9)).await;
         assert_eq!(observed.silence_of(OLD), Some(Duration::from_secs(9)));
         assert_eq!(observed.silence_of(NEW), None, "elected, and not heard of yet");
@@ -310,9 +325,9 @@ mod tests {
         let observed = Observations::new(PeerTable::new(), Duration::ZERO);
         observed.transfer_seen(OLD, NodeId(3));
         observed.transfer_seen(OLD, NodeId(2));
-        assert_eq!(observed.knowledge(Some(OLD)).transfer, Some(NodeId(2)));
+        assert_eq!(observed.voter_state(Some(OLD)).transfer, Some(NodeId(2)));
         assert_eq!(
-            observed.knowledge(Some(NEW)).transfer,
+            observed.voter_state(Some(NEW)).transfer,
             None,
             "that was from an earlier term"
         );
@@ -324,15 +339,18 @@ mod tests {
             None,
             "those were another leader's"
         );
-        (0..TRANSFERS).for_each(|_| observed.transfer_seen(NEW, NodeId(3)));
-        assert_eq!(observed.transfer_of(OLD), None, "it is forgotten at last");
+        (0..TRANSFERS_KEPT).for_each(|_| observed.transfer_seen(NEW, NodeId(3)));
+        assert_eq!(observed.transfer_of(OLD), None, "old transfers are dropped");
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_silence_after_boot_ends() {
         let observed = Observations::new(PeerTable::new(), Duration::from_millis(600));
-        assert_eq!(observed.knowledge(None).silence_left, Duration::from_millis(600));
+        assert_eq!(
+            observed.voter_state(None).silence_left,
+            Duration::from_millis(600)
+        );
         tokio::time::advance(Duration::from_millis(600)).await;
-        assert_eq!(observed.knowledge(None).silence_left, Duration::ZERO);
+        assert_eq!(observed.voter_state(None).silence_left, Duration::ZERO);
     }
 }

@@ -1,6 +1,7 @@
 //! Records when each step of a failover first happened.
 //!
-//! Times are on the host's monotonic clock, so that `quorate bench failover` can combine those of several processes.
+//! Times are on the host's monotonic clock, so that `quorate bench failover` can combine those of several
+//! processes.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,7 +9,7 @@ use quorate_host::Clock;
 
 use crate::base::leadership::Step;
 
-/// The steps of the failover that is under way, or of the last one.
+/// The steps of the current or most recent failover.
 pub(crate) struct Timeline {
     clock: Arc<dyn Clock>,
     steps: Mutex<Vec<(Step, u64)>>,
@@ -22,7 +23,7 @@ impl Timeline {
         })
     }
 
-    /// Notes that `step` happened now, unless it happened already.
+    /// Records that `step` happened now, unless it is already recorded.
     pub(crate) fn mark(&self, step: Step) {
         let now = self.clock.monotonic_ns();
         let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
@@ -36,7 +37,7 @@ impl Timeline {
         self.steps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Forgets the steps: the next failover starts anew.
+    /// Clears the steps for the next failover.
     pub(crate) fn clear(&self) {
         self.steps.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }

@@ -1,8 +1,9 @@
 //! Transfers leadership, and keeps trying until the transfer completes.
 //!
-//! openraft cannot abort a transfer: the leader rejects writes and sends no heartbeats until another replica leads. So only
-//! a follower that is nearly caught up is chosen, and the transfer is repeated every [`RETRIGGER`], eventually with the
-//! other followers in turn. Only one transfer runs at a time; further requests wait for its result.
+//! openraft cannot abort a transfer: the leader rejects writes and sends no heartbeats until another replica
+//! leads. So only a follower that is nearly caught up is chosen, and the transfer is repeated every
+//! [`RETRY_INTERVAL`], eventually with the other followers in turn. Only one transfer runs at a time; further
+//! requests wait for its result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,37 +20,37 @@ use crate::consensus::raft::membership::name_of;
 use crate::consensus::raft::types::{Raft, current_vote, leader_term_of};
 use crate::consensus::term::LeaderTerm;
 
-/// A target has this long to take over before it, or the next one, is asked.
-const RETRIGGER: Duration = Duration::from_millis(60);
-/// So often a target that was named is asked before others are: one that has just started may be a moment late.
+/// A target has this long to take over before the transfer is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_millis(60);
+/// A requested target gets this many attempts before others are tried, because it may have just started.
 const NAMED_ATTEMPTS: usize = 3;
-/// A follower further behind than this is asked only when nobody is closer.
+/// A follower that lags by more than this is chosen only if no other is closer.
 const LAG_ENTRIES_MAX: u64 = 1_000;
-/// Requests that wait at once; more are told to come again.
+/// The limit on waiting requests. Further ones are rejected as busy.
 const REQUESTS_MAX: usize = 16;
 
-/// Why a transfer did not happen (yet).
+/// Why a leadership transfer failed or did not finish in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Ask the leader.
+    /// This replica is not the leader.
     #[error("this replica is not the leader; send the transfer request to the leader")]
     NotLeader,
-    /// The named node cannot lead.
+    /// The requested node is not a voter.
     #[error("node {0} is not a voter of this cluster; `quorate status` lists the voters")]
     NotVoter(NodeId),
-    /// There is nobody to hand over to.
+    /// No other voter can be reached.
     #[error("no other voter can be reached; start the other replicas first")]
     NobodyElse,
-    /// It goes on in the background.
+    /// The deadline passed. The transfer continues in the background.
     #[error(
         "no replica took over before the deadline; the transfer continues, check it with `quorate leader \
          show`"
     )]
     TimedOut,
-    /// Too many ask at once.
+    /// Too many transfers are pending.
     #[error("too many leadership transfers are pending; try again when they are done")]
     Busy,
-    /// The replica stops.
+    /// The replica is stopping.
     #[error("this replica is stopping")]
     Stopped,
 }
@@ -59,12 +60,12 @@ struct Request {
     done: oneshot::Sender<Result<Leadership, TransferError>>,
 }
 
-/// Asks for transfers; cheap to clone.
+/// The handle for requesting leadership transfers. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Transfers(mpsc::Sender<Request>);
 
 impl Transfers {
-    /// Hands over to `to`, or to the most advanced voter, and waits until it leads.
+    /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica leads.
     pub(crate) async fn hand_over(
         &self,
         to: Option<NodeId>,
@@ -130,7 +131,7 @@ impl TransferTask {
                 outcome = self.hand_over(request.to) => outcome,
                 () = stop.cancelled() => Err(TransferError::Stopped),
             };
-            // The caller may have stopped waiting; the transfer itself was carried through.
+            // The caller may have stopped waiting. That does not undo the transfer.
             let _ = request.done.send(outcome);
         }
     }
@@ -143,7 +144,7 @@ impl TransferTask {
             .filter(|leader_term| leader_term.leader == self.me)
             .ok_or(TransferError::NotLeader)?;
         let first = match to {
-            // It leads already: most likely a caller who lost the answer asks again, and what it wants is so.
+            // The target already leads. Most likely the caller lost the response and is retrying.
             Some(to) if to == self.me => {
                 let known = self.leadership.wait_for(|leadership| leadership.leader.is_some());
                 return known
@@ -161,22 +162,23 @@ impl TransferTask {
             "transferring leadership"
         );
         let mut target = first;
-        let mut turn = 0;
+        let mut attempts = 0;
         loop {
             if let Some(new) = self.attempt(leader_term, target).await? {
                 return Ok(new);
             }
-            turn += 1;
+            attempts += 1;
             let candidates = self.candidates();
-            if let Some(named) = to.filter(|to| turn < NAMED_ATTEMPTS && candidates.contains(to)) {
+            if let Some(named) = to.filter(|to| attempts < NAMED_ATTEMPTS && candidates.contains(to)) {
                 target = named;
             } else if !candidates.is_empty() {
-                target = candidates[turn % candidates.len()];
+                target = candidates[attempts % candidates.len()];
             } else if *self.stopping.borrow() {
-                // The whole group is being stopped. Elsewhere giving up is no choice: openraft cannot take a transfer back.
+                // The whole cluster is stopping. In any other case keep trying, because openraft cannot
+                // cancel a transfer.
                 return Err(TransferError::NobodyElse);
             }
-            if turn == 1 {
+            if attempts == 1 {
                 tracing::warn!(
                     to = %name_of(&self.raft, target),
                     to_node = target.0,
@@ -186,7 +188,7 @@ impl TransferTask {
         }
     }
 
-    /// One round; `Some` when another replica leads now.
+    /// Makes one attempt. Returns the new leadership if another replica has taken over.
     async fn attempt(
         &mut self,
         leader_term: LeaderTerm,
@@ -205,7 +207,7 @@ impl TransferTask {
                     .as_ref()
                     .is_some_and(|leader| leader.node != self.me)
         };
-        match timeout(RETRIGGER, self.leadership.wait_for(done)).await {
+        match timeout(RETRY_INTERVAL, self.leadership.wait_for(done)).await {
             Ok(Ok(leadership)) => Ok(Some(leadership.clone())),
             Ok(Err(_)) => Err(TransferError::Stopped),
             Err(_) => Ok(None),
@@ -219,7 +221,7 @@ impl TransferTask {
             .collect()
     }
 
-    /// Voters that could take over, best first: linked ones, the nearly caught up before the rest, then by position.
+    /// The linked voters, best first: those that are nearly caught up, then by matched index.
     fn candidates(&self) -> Vec<NodeId> {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);

@@ -1,10 +1,15 @@
-//! The vote gate: when a voter may set the lease aside, and when it grants nothing at all. Pure.
+//! The vote gate: decides when a voter may ignore the leader's lease, and when it grants no vote at all. No
+//! I/O.
 //!
-//! openraft lets a vote request bypass the voter's lease by a flag on the wire. A voter must not take a candidate's
-//! word for it. The flag survives only on this voter's own knowledge: its own evidence that the leader it
-//! follows is dead, that leader's transfer to this very candidate as received by this voter, or being that leader and
-//! having started that transfer. And for one lease after boot nothing is granted without such knowledge, because a
-//! restart forgets the promise not to vote (openraft restores a vote with an expired lease).
+//! openraft lets a vote request bypass the voter's lease with a flag in the request. A voter must not trust
+//! the candidate on that. It honours the flag only if:
+//!
+//! - it has its own evidence that its leader has failed,
+//! - it has received that leader's transfer to this candidate, or
+//! - it is that leader and started the transfer.
+//!
+//! For one lease period after a restart, it grants no vote unless one of these holds. A restart forgets the
+//! promise not to vote, because openraft restores a vote with an expired lease.
 
 use std::time::Duration;
 
@@ -12,49 +17,49 @@ use quorate_types::NodeId;
 
 use crate::consensus::term::LeaderTerm;
 
-/// What a voter knows at the moment of a request.
+/// What a voter knows when a vote request arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Knowledge {
+pub(crate) struct VoterState {
     /// The leader term that this voter's vote is for, when it is a committed one.
     pub(crate) follows: Option<LeaderTerm>,
     /// It has seen that leader crash, or has reported it as silent.
     pub(crate) leader_has_failed: bool,
-    /// To whom that leader term hands over, as this voter received it or, leading, started it.
+    /// The target of that leader's transfer, if this voter received or started one.
     pub(crate) transfer: Option<NodeId>,
-    /// How much of the silence after boot is left; zero when there is none.
+    /// The rest of the period after a restart in which no vote is granted, or zero.
     pub(crate) silence_left: Duration,
 }
 
 /// How to treat a vote request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Judgement {
-    /// Hand it to Raft, with the flag as given here.
+pub(crate) enum VoteDecision {
+    /// Pass it to Raft, with this value of the flag.
     Pass {
-        /// The lease of the present leader does not count.
+        /// Whether Raft ignores the current leader's lease.
         bypass_lease: bool,
     },
-    /// Answer no without touching Raft.
-    Refuse,
+    /// Reject it without passing it to Raft.
+    Reject,
 }
 
-/// Judges a request of `candidate` that does or does not ask to bypass the lease.
-pub(crate) fn judge(knowledge: &Knowledge, candidate: NodeId, asks_bypass: bool) -> Judgement {
+/// Decides how to treat a request from `candidate`. `asks_bypass` is the flag in the request.
+pub(crate) fn decide(voter: &VoterState, candidate: NodeId, asks_bypass: bool) -> VoteDecision {
     quorate_types::sabotage!(BypassFromWire => {
         let bypass_lease = asks_bypass;
-        return Judgement::Pass { bypass_lease };
+        return VoteDecision::Pass { bypass_lease };
     });
-    let knows_better = knows_better(knowledge, candidate);
-    if knowledge.silence_left > Duration::ZERO && !knows_better {
-        return Judgement::Refuse;
+    let may_bypass = may_bypass_lease(voter, candidate);
+    if voter.silence_left > Duration::ZERO && !may_bypass {
+        return VoteDecision::Reject;
     }
-    Judgement::Pass {
-        bypass_lease: asks_bypass && knows_better,
+    VoteDecision::Pass {
+        bypass_lease: asks_bypass && may_bypass,
     }
 }
 
-/// This voter itself knows why the lease no longer matters for `candidate`.
-pub(crate) fn knows_better(knowledge: &Knowledge, candidate: NodeId) -> bool {
-    knowledge.follows.is_some() && (knowledge.leader_has_failed || knowledge.transfer == Some(candidate))
+/// Whether this voter has its own reason to ignore the lease for `candidate`.
+pub(crate) fn may_bypass_lease(voter: &VoterState, candidate: NodeId) -> bool {
+    voter.follows.is_some() && (voter.leader_has_failed || voter.transfer == Some(candidate))
 }
 
 #[cfg(test)]
@@ -71,37 +76,37 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn a_candidates_word_would_be_noticed() {
+        fn trusting_the_candidate_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let judged = std::panic::catch_unwind(|| with(Bug::BypassFromWire, whose_word_counts));
-            assert!(judged.is_err());
+            let result = std::panic::catch_unwind(|| with(Bug::BypassFromWire, whose_word_counts));
+            assert!(result.is_err());
         }
     }
 
     #[test]
     fn whose_word_counts() {
-        let idle = Knowledge {
+        let idle = VoterState {
             follows: Some(LEADER_TERM),
             leader_has_failed: false,
             transfer: None,
             silence_left: Duration::ZERO,
         };
-        let booted = Knowledge {
+        let booted = VoterState {
             silence_left: Duration::from_millis(1),
             ..idle
         };
-        let dead = |base: Knowledge| Knowledge {
+        let dead = |base: VoterState| VoterState {
             leader_has_failed: true,
             ..base
         };
-        let transfer = |base: Knowledge, to| Knowledge {
+        let transfer = |base: VoterState, to| VoterState {
             transfer: Some(NodeId(to)),
             ..base
         };
-        let pass = |bypass_lease| Judgement::Pass { bypass_lease };
-        let cases: &[(&str, Knowledge, bool, Judgement)] = &[
+        let pass = |bypass_lease| VoteDecision::Pass { bypass_lease };
+        let cases: &[(&str, VoterState, bool, VoteDecision)] = &[
             ("an ordinary request", idle, false, pass(false)),
-            ("a candidate's word alone", idle, true, pass(false)),
+            ("the candidate's claim alone", idle, true, pass(false)),
             ("our own evidence", dead(idle), true, pass(true)),
             (
                 "our own evidence does not force the flag",
@@ -117,16 +122,21 @@ mod tests {
                 pass(false),
             ),
             (
-                "we follow nobody",
-                Knowledge {
+                "we follow no leader",
+                VoterState {
                     follows: None,
                     ..idle
                 },
                 true,
                 pass(false),
             ),
-            ("after boot", booted, false, Judgement::Refuse),
-            ("after boot, a candidate's word", booted, true, Judgement::Refuse),
+            ("after boot", booted, false, VoteDecision::Reject),
+            (
+                "after boot, the candidate's claim",
+                booted,
+                true,
+                VoteDecision::Reject,
+            ),
             ("after boot, our own evidence", dead(booted), true, pass(true)),
             (
                 "after boot, our leader's transfer",
@@ -138,11 +148,11 @@ mod tests {
                 "after boot, a transfer to another",
                 transfer(booted, 3),
                 true,
-                Judgement::Refuse,
+                VoteDecision::Reject,
             ),
         ];
-        for (name, knowledge, asks, want) in cases {
-            assert_eq!(judge(knowledge, CANDIDATE, *asks), *want, "{name}");
+        for (name, voter, asks, want) in cases {
+            assert_eq!(decide(voter, CANDIDATE, *asks), *want, "{name}");
         }
     }
 }

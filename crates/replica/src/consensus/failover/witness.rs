@@ -1,10 +1,11 @@
 //! Collects reports that the leader has failed, and decides when to elect whom.
 //!
-//! A decision needs unexpired reports about the same leader term from a majority of every voter set, including this
-//! replica's own. It waits briefly for the remaining voters, and is made once until that own report expires.
+//! A decision needs unexpired reports about the same leader term from a majority of every voter set,
+//! including this replica's own. It waits briefly for the remaining voters, and is made once until that own
+//! report expires.
 //!
-//! The reporter with the highest `(last position, node)` becomes the candidate. That is openraft's order of candidates, so
-//! it can win. The others stagger their own attempts by their rank.
+//! The reporter with the highest `(last position, node)` becomes the candidate. That is openraft's order of
+//! candidates, so it can win. The others stagger their own attempts by their rank.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,12 +15,13 @@ use quorate_types::{NodeId, Position};
 use crate::consensus::raft::membership::is_majority;
 use crate::consensus::term::LeaderTerm;
 
-/// A majority waits so long for the other voters' reports. Those who decide on different ones find different witnesses the best; both
-/// stand in the same term, and the vote of the one who loses ends the other's leadership. With five replicas 3 of 30 deaths took 267 to 389 ms
-/// for that. Waiting takes half a millisecond, as long as all of them are there (medians of 30 deaths).
-const STRAGGLERS_WITHIN: Duration = Duration::from_millis(10);
+/// How long a majority waits for the other voters' reports. Voters that decide on different reports can
+/// choose different candidates. Both then campaign in the same term, and the loser's vote deposes the winner.
+/// With five replicas, that made 3 of 30 failovers take 267 to 389 ms. Waiting costs half a millisecond when
+/// all voters are up (medians of 30 crashes).
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// "I have seen with my own link that this leader term's leader is gone."
+/// One replica's report that it has itself seen the leader of `leader_term` fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Report {
     pub(crate) from: NodeId,
@@ -30,13 +32,13 @@ pub(crate) struct Report {
     pub(crate) valid_for: Duration,
 }
 
-/// What to do.
+/// The decision to hold an election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Decision {
     pub(crate) leader_term: LeaderTerm,
-    /// Who should elect itself at once.
+    /// The candidate, which starts an election at once.
     pub(crate) best: NodeId,
-    /// Our place among the witnesses, best first: 0 is `best`.
+    /// This replica's rank among the witnesses; 0 if it is `best`.
     pub(crate) rank: usize,
 }
 
@@ -45,8 +47,8 @@ pub(crate) struct Decision {
 pub(crate) struct Witnesses {
     me: NodeId,
     reports: BTreeMap<NodeId, (Report, Duration)>,
-    /// Since when a majority has reported the end of this leader term, and waits for the others.
-    waits: Option<(LeaderTerm, Duration)>,
+    /// The leader term that a majority has reported, and since when it has waited for the other voters.
+    waiting_since: Option<(LeaderTerm, Duration)>,
     /// The last leader that was decided on, and until when that decision stands.
     decided: Option<(LeaderTerm, Duration)>,
 }
@@ -56,46 +58,46 @@ impl Witnesses {
         Self {
             me,
             reports: BTreeMap::new(),
-            waits: None,
+            waiting_since: None,
             decided: None,
         }
     }
 
-    /// Takes in a report, ours or another's, at `now` (time since any fixed moment).
+    /// Records a report from any replica. `now` is the time since an arbitrary start.
     pub(crate) fn report(&mut self, now: Duration, report: Report) {
         self.reports.insert(report.from, (report, now));
     }
 
-    /// Our own evidence was withdrawn.
+    /// Withdraws this replica's own report.
     pub(crate) fn withdraw_ours(&mut self) {
         self.reports.remove(&self.me);
     }
 
-    /// We have reported the death of `leader_term`'s leader, and the report still counts.
+    /// Whether this replica has an unexpired report about `leader_term`.
     pub(crate) fn have_reported(&self, now: Duration, leader_term: LeaderTerm) -> bool {
         self.reports
             .get(&self.me)
             .is_some_and(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
     }
 
-    /// When to decide, though nothing new may have come by then.
+    /// When to call [`Self::decide`] again, even without a new report.
     pub(crate) fn waits_until(&self) -> Option<Duration> {
-        self.waits.map(|(_, since)| since + STRAGGLERS_WITHIN)
+        self.waiting_since.map(|(_, since)| since + STRAGGLER_TIMEOUT)
     }
 
-    /// There is nothing to decide any more.
-    pub(crate) fn rest(&mut self) {
-        self.waits = None;
+    /// Stops waiting for reports, because there is no leader to replace.
+    pub(crate) fn stop_waiting(&mut self) {
+        self.waiting_since = None;
     }
 
-    /// Decides about `leader_term`, the one that this node's own vote is for now.
+    /// Decides whether to replace the leader of `leader_term`, which this replica's vote must be for.
     pub(crate) fn decide(
         &mut self,
         now: Duration,
         leader_term: LeaderTerm,
         voter_sets: &[BTreeSet<NodeId>],
     ) -> Option<Decision> {
-        let waited = self.waits.take();
+        let waited = self.waiting_since.take();
         if self
             .decided
             .is_some_and(|(decided, until)| decided == leader_term && now <= until)
@@ -108,21 +110,21 @@ impl Witnesses {
             .filter(|(report, at)| report.leader_term == leader_term && now <= *at + report.valid_for)
             .map(|(report, _)| (report.from, report.last))
             .collect();
-        let is_seen = || {
+        let has_majority = || {
             quorate_types::sabotage!(NoWitnesses => return true;);
             is_majority(voter_sets, |voter| witnesses.contains_key(voter))
         };
         let is_voter = voter_sets.iter().any(|set| set.contains(&self.me));
-        if !is_voter || !witnesses.contains_key(&self.me) || !is_seen() {
+        if !is_voter || !witnesses.contains_key(&self.me) || !has_majority() {
             return None;
         }
         let since = waited
             .filter(|(of, _)| *of == leader_term)
             .map_or(now, |(_, since)| since);
         let mut voters = voter_sets.iter().flatten();
-        let are_all = voters.all(|voter| *voter == leader_term.leader || witnesses.contains_key(voter));
-        if !are_all && now < since + STRAGGLERS_WITHIN {
-            self.waits = Some((leader_term, since));
+        let all_reported = voters.all(|voter| *voter == leader_term.leader || witnesses.contains_key(voter));
+        if !all_reported && now < since + STRAGGLER_TIMEOUT {
+            self.waiting_since = Some((leader_term, since));
             return None;
         }
         let mut ranking: Vec<(Option<Position>, NodeId)> = witnesses
@@ -184,8 +186,8 @@ mod tests {
         #[test]
         fn an_election_without_witnesses_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let judged = std::panic::catch_unwind(|| with(Bug::NoWitnesses, who_may_act_and_who_runs));
-            assert!(judged.is_err());
+            let result = std::panic::catch_unwind(|| with(Bug::NoWitnesses, who_may_act_and_who_runs));
+            assert!(result.is_err());
         }
     }
 
@@ -205,7 +207,7 @@ mod tests {
         let five = [set(&[1, 2, 3, 4, 9])];
         let joint = [set(&[1, 2, 9]), set(&[1, 3, 4])];
         let cases: &[(&str, &[BTreeSet<NodeId>], &[Seen], Option<Decision>)] = &[
-            ("nobody saw anything", &three, &[], None),
+            ("no reports", &three, &[], None),
             ("we alone", &three, &[(1, LEADER_TERM, 5, 0)], None),
             ("another alone", &three, &[(2, LEADER_TERM, 5, 0)], None),
             (
@@ -227,7 +229,7 @@ mod tests {
                 decision(2, 1),
             ),
             (
-                "they mean another reign",
+                "their report is about another term",
                 &three,
                 &[(1, LEADER_TERM, 5, 0), (2, OTHER, 5, 0)],
                 None,
@@ -265,7 +267,7 @@ mod tests {
                 None,
             ),
             (
-                "a learner's word does not count",
+                "a learner's report does not count",
                 &three,
                 &[(1, LEADER_TERM, 5, 0), (7, LEADER_TERM, 9, 0)],
                 None,
@@ -311,13 +313,13 @@ mod tests {
             }
             let now = Duration::from_millis(seen.iter().map(|seen| seen.3).max().unwrap_or(0));
             let decided = witnesses.decide(now, LEADER_TERM, voters);
-            let decided = decided.or_else(|| witnesses.decide(now + STRAGGLERS_WITHIN, LEADER_TERM, voters));
+            let decided = decided.or_else(|| witnesses.decide(now + STRAGGLER_TIMEOUT, LEADER_TERM, voters));
             assert_eq!(&decided, want, "{name}");
         }
     }
 
     #[test]
-    fn a_majority_waits_a_moment_for_the_others() {
+    fn a_majority_waits_briefly_for_the_other_voters() {
         let voters = [set(&[1, 2, 3, 4, 9])];
         let ms = Duration::from_millis;
         let three = || {
@@ -338,7 +340,7 @@ mod tests {
         let mut witnesses = three();
         assert_eq!(witnesses.decide(ms(25), LEADER_TERM, &voters), None);
         let until = witnesses.waits_until().expect("it waits");
-        assert_eq!(until, ms(20) + STRAGGLERS_WITHIN, "since the majority was there");
+        assert_eq!(until, ms(20) + STRAGGLER_TIMEOUT, "since the majority was there");
         let decision = witnesses
             .decide(until, LEADER_TERM, &voters)
             .expect("one is dead, too");
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reign_is_decided_once_until_its_reports_expire() {
+    fn a_leader_term_is_decided_once_until_its_reports_expire() {
         let voters = [set(&[1, 2, 9])];
         let mut witnesses = Witnesses::new(ME);
         let mut both = |now: u64| {

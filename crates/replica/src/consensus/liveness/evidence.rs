@@ -1,69 +1,70 @@
 //! Decides from the events of one liveness link whether a peer's process has ended. It does no I/O.
 //!
-//! A process counts as dead only if its established link broke, and then the same address and port either refused a
-//! connection or answered as a new process of that node. A refusal without an earlier link, a refusal at another address
-//! and a timeout prove nothing. A live process must never close its listener; the parent module has the rules for that.
+//! A process counts as dead only if its established link broke, and then the same address and port either
+//! refused a connection or answered as a new process of that node. A refusal without an earlier link, a
+//! refusal at another address and a timeout prove nothing. A live process must never close its listener; the
+//! parent module has the rules for that.
 
 use std::net::SocketAddr;
 
 use quorate_types::BootId;
 
-/// The state of the link to one peer, and the last of its runs that is known to be dead.
+/// The state of the link to one peer, and the last of its processes that is known to be dead.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Evidence {
     link: Link,
     dead: Option<BootId>,
-    /// The last dial was neither refused nor greeted.
+    /// The last dial timed out or found the host unreachable.
     is_unanswered: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Link {
-    /// No run of the peer was met, or the one that was met is dead.
+    /// No process of the peer has been reached, or the last one is dead.
     #[default]
     None,
-    /// Greeted by this run at this address.
+    /// This process sent its hello from this address.
     Up(BootId, SocketAddr),
-    /// The link to this run broke; what that means is not known yet.
+    /// The link to this process broke, and the cause is not known yet.
     Broken(BootId, SocketAddr),
 }
 
 /// Something that happened on a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sign {
-    /// A run greeted us at this address.
+pub(crate) enum LinkEvent {
+    /// This process sent its hello from this address.
     Hello(BootId, SocketAddr),
     /// The established link ended: end of file, reset, or no echo.
     Broke,
     /// This address refused a connection.
     Refused(SocketAddr),
-    /// A dial or its greeting timed out, or the host is unreachable.
+    /// A dial or its handshake timed out, or the host is unreachable.
     Unanswered,
 }
 
-/// What changed by a sign.
+/// What an event changed about a peer's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// This run is gone for certain.
+    /// This process has certainly ended.
     Died(BootId),
-    /// This run was called dead and answered: the evidence is withdrawn.
+    /// This process counted as dead but has responded, so the evidence is withdrawn.
     Returned(BootId),
 }
 
 impl Evidence {
-    /// Takes in a sign.
-    pub(crate) fn observe(&mut self, sign: Sign) -> Option<Change> {
-        self.is_unanswered = sign == Sign::Unanswered;
-        match sign {
-            Sign::Unanswered => None,
-            Sign::Hello(boot, address) => self.greeted(boot, address),
-            Sign::Broke => {
+    /// Updates the state with an event.
+    pub(crate) fn observe(&mut self, event: LinkEvent) -> Option<Change> {
+        self.is_unanswered = event == LinkEvent::Unanswered;
+        match event {
+            LinkEvent::Unanswered => None,
+            LinkEvent::Hello(boot, address) => self.on_hello(boot, address),
+            LinkEvent::Broke => {
                 if let Link::Up(boot, address) = self.link {
                     self.link = Link::Broken(boot, address);
                 }
                 None
             }
-            Sign::Refused(at) => match self.link {
+            LinkEvent::Refused(at) => match self.link {
                 Link::Broken(boot, address) if address == at => {
                     self.link = Link::None;
                     self.dead = Some(boot);
@@ -74,14 +75,15 @@ impl Evidence {
         }
     }
 
-    fn greeted(&mut self, boot: BootId, address: SocketAddr) -> Option<Change> {
+    fn on_hello(&mut self, boot: BootId, address: SocketAddr) -> Option<Change> {
         let before = std::mem::replace(&mut self.link, Link::Up(boot, address));
         if self.dead == Some(boot) {
             self.dead = None;
             return Some(Change::Returned(boot));
         }
         match before {
-            // Only the same place counts: a greeting from elsewhere may be a second pod while the first lives on.
+            // Only the same address counts. A hello from elsewhere may come from a second pod while the first
+            // still runs.
             Link::Broken(old, at) | Link::Up(old, at) if old != boot && at == address => {
                 self.dead = Some(old);
                 Some(Change::Died(old))
@@ -90,12 +92,13 @@ impl Evidence {
         }
     }
 
-    /// This run is dead for certain.
+    /// Whether this process has certainly ended.
     pub(crate) fn is_dead(&self, boot: BootId) -> bool {
         self.dead == Some(boot)
     }
 
-    /// Whether the peer does not respond, without evidence of a crash. It need not have responded since this replica started.
+    /// Whether the peer does not respond, without evidence of a crash. It need not have responded since this
+    /// replica started.
     pub(crate) fn is_silent(&self) -> bool {
         match self.link {
             Link::Broken(..) => true,
@@ -104,7 +107,7 @@ impl Evidence {
         }
     }
 
-    /// The run that the link is up to.
+    /// The process that the link is connected to, if it is up.
     pub(crate) fn linked(&self) -> Option<BootId> {
         match self.link {
             Link::Up(boot, _) => Some(boot),
@@ -112,7 +115,7 @@ impl Evidence {
         }
     }
 
-    /// Where to dial first: the place of the run whose link broke, because only that place can prove something.
+    /// The address of the broken link. It is dialled first, because only that address can prove a crash.
     pub(crate) fn dial_first(&self) -> Option<SocketAddr> {
         match self.link {
             Link::Broken(_, address) => Some(address),
@@ -124,7 +127,7 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::Change::{Died, Returned};
-    use super::Sign::{Broke, Hello, Refused};
+    use super::LinkEvent::{Broke, Hello, Refused};
     use super::*;
 
     const A: BootId = BootId(0xa);
@@ -140,8 +143,8 @@ mod tests {
 
     #[test]
     fn a_peer_is_silent_while_it_neither_responds_nor_refuses() {
-        let (up, refused, unanswered) = (Hello(A, here()), Refused(here()), Sign::Unanswered);
-        let cases: &[(&[Sign], bool)] = &[
+        let (up, refused, unanswered) = (Hello(A, here()), Refused(here()), LinkEvent::Unanswered);
+        let cases: &[(&[LinkEvent], bool)] = &[
             (&[], false),
             (&[unanswered], true),
             (&[unanswered, refused], false),
@@ -149,19 +152,19 @@ mod tests {
             (&[up, Broke], true),
             (&[up, Broke, refused, unanswered], false),
         ];
-        for (signs, want) in cases {
+        for (events, want) in cases {
             let mut evidence = Evidence::default();
-            for sign in *signs {
-                evidence.observe(*sign);
+            for event in *events {
+                evidence.observe(*event);
             }
-            assert_eq!(evidence.is_silent(), *want, "{signs:?}");
+            assert_eq!(evidence.is_silent(), *want, "{events:?}");
         }
     }
 
     #[test]
     fn what_each_history_proves() {
         let (here, elsewhere) = (here(), elsewhere());
-        let cases: &[(&str, &[Sign], &[Option<Change>], Option<BootId>)] = &[
+        let cases: &[(&str, &[LinkEvent], &[Option<Change>], Option<BootId>)] = &[
             (
                 "a refusal before any meeting proves nothing",
                 &[Refused(here)],
@@ -175,49 +178,49 @@ mod tests {
                 None,
             ),
             (
-                "broken, then refused at the same place: dead",
+                "broken, then refused at the same address: dead",
                 &[Hello(A, here), Broke, Refused(here)],
                 &[None, None, Some(Died(A))],
                 Some(A),
             ),
             (
-                "refused at another address: the name moved, the run may live",
+                "refused at another address: the name moved, the process may be alive",
                 &[Hello(A, here), Broke, Refused(elsewhere)],
                 &[None, None, None],
                 None,
             ),
             (
-                "a refusal while the link stands proves nothing",
+                "a refusal while the link is up proves nothing",
                 &[Hello(A, here), Refused(here)],
                 &[None, None],
                 None,
             ),
             (
-                "the same run greets again: a hiccup",
+                "the same process reconnects: a network glitch",
                 &[Hello(A, here), Broke, Hello(A, here)],
                 &[None, None, None],
                 None,
             ),
             (
-                "another run greets at the same place: the old one is dead",
+                "another process at the same address: the old one is dead",
                 &[Hello(A, here), Broke, Hello(B, here)],
                 &[None, None, Some(Died(A))],
                 Some(A),
             ),
             (
-                "another run greets elsewhere: the old one may live on",
+                "another process elsewhere: the old one may be alive",
                 &[Hello(A, here), Broke, Hello(B, elsewhere)],
                 &[None, None, None],
                 None,
             ),
             (
-                "a run that was called dead answers: withdrawn",
+                "a process that counted as dead responds: withdrawn",
                 &[Hello(A, here), Broke, Refused(here), Hello(A, here)],
                 &[None, None, Some(Died(A)), Some(Returned(A))],
                 None,
             ),
             (
-                "a death is told once",
+                "a crash is reported once",
                 &[
                     Hello(A, here),
                     Broke,
@@ -242,9 +245,9 @@ mod tests {
                 Some(B),
             ),
         ];
-        for (name, signs, want, dead) in cases {
+        for (name, events, want, dead) in cases {
             let mut evidence = Evidence::default();
-            let got: Vec<_> = signs.iter().map(|sign| evidence.observe(*sign)).collect();
+            let got: Vec<_> = events.iter().map(|event| evidence.observe(*event)).collect();
             assert_eq!(&got, want, "{name}");
             assert_eq!(evidence.dead, *dead, "{name}");
         }

@@ -1,6 +1,7 @@
 //! The wire format of a liveness link: a hello of 64 bytes in each direction, then echoes of 9 bytes.
 //!
-//! At most 64 bytes are read from an unidentified connection. An invalid hello gives an error that names the problem.
+//! At most 64 bytes are read from an unidentified connection. An invalid hello gives an error that names the
+//! problem.
 
 use std::io;
 
@@ -19,16 +20,16 @@ pub(crate) const HELLO_BYTES: usize = 64;
 /// Length of an echo frame: a kind and a number.
 pub(crate) const FRAME_BYTES: usize = 9;
 
-/// Bytes that are no hello of ours.
+/// Why bytes are not a valid hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HelloError {
-    /// Something else speaks on the port.
+    /// The connection uses another protocol.
     #[error("the connection does not start with a liveness handshake")]
     Magic,
-    /// Another release.
+    /// The peer uses another protocol version.
     #[error("the peer uses version {0} of the liveness protocol, but this replica uses version {VERSION}")]
     Version(u32),
-    /// Damaged on the way, or not by us.
+    /// The hello is damaged, or not from Quorate.
     #[error("the checksum is wrong")]
     Checksum,
 }
@@ -36,13 +37,14 @@ pub(crate) enum HelloError {
 /// A frame after the hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// "Are you there?" The number comes back.
-    Ask(u64),
-    /// "Yes."
-    Answer(u64),
+    /// A liveness probe with a number.
+    Probe(u64),
+    /// The response to a probe, with the same number.
+    Echo(u64),
 }
 
-/// Writes a hello: magic 8, version 4, feature level 4, cluster 16, node 8, boot 16, zero 4, CRC of all that 4.
+/// Writes a hello: magic 8, version 4, feature level 4, cluster 16, node 8, boot 16, zero 4, CRC of all that
+/// 4.
 pub(crate) fn encode_hello(identity: &Identity) -> [u8; HELLO_BYTES] {
     let mut bytes = [0; HELLO_BYTES];
     bytes[..8].copy_from_slice(&MAGIC);
@@ -80,8 +82,8 @@ pub(crate) fn decode_hello(bytes: &[u8; HELLO_BYTES]) -> Result<Identity, HelloE
 /// Writes a frame.
 pub(crate) fn encode_frame(frame: Frame) -> [u8; FRAME_BYTES] {
     let (kind, number) = match frame {
-        Frame::Ask(number) => (1, number),
-        Frame::Answer(number) => (2, number),
+        Frame::Probe(number) => (1, number),
+        Frame::Echo(number) => (2, number),
     };
     let mut bytes = [0; FRAME_BYTES];
     bytes[0] = kind;
@@ -93,14 +95,14 @@ pub(crate) fn encode_frame(frame: Frame) -> [u8; FRAME_BYTES] {
 pub(crate) fn decode_frame(bytes: &[u8; FRAME_BYTES]) -> Option<Frame> {
     let number = u64::from_be_bytes(std::array::from_fn(|i| bytes[1 + i]));
     match bytes[0] {
-        1 => Some(Frame::Ask(number)),
-        2 => Some(Frame::Answer(number)),
+        1 => Some(Frame::Probe(number)),
+        2 => Some(Frame::Echo(number)),
         _ => None,
     }
 }
 
-/// Says these bytes at once.
-pub(crate) async fn say(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
+/// Writes `bytes` and flushes them.
+pub(crate) async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
 }
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_reads_back() {
+    fn a_hello_round_trips() {
         assert_eq!(decode_hello(&encode_hello(&identity())), Ok(identity()));
     }
 
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_named() {
+    fn other_protocols_and_versions_are_named() {
         let mut http = [0; HELLO_BYTES];
         http[..16].copy_from_slice(b"GET / HTTP/1.1\r\n");
         assert_eq!(decode_hello(&http), Err(HelloError::Magic));
@@ -155,8 +157,8 @@ mod tests {
     }
 
     #[test]
-    fn frames_read_back_and_unknown_kinds_do_not() {
-        for frame in [Frame::Ask(0), Frame::Answer(u64::MAX)] {
+    fn frames_round_trip_and_unknown_kinds_are_rejected() {
+        for frame in [Frame::Probe(0), Frame::Echo(u64::MAX)] {
             assert_eq!(decode_frame(&encode_frame(frame)), Some(frame));
         }
         assert_eq!(decode_frame(&[9; FRAME_BYTES]), None);

@@ -1,7 +1,8 @@
 //! Measures the round trip to the other replicas at startup, before there is a link to any of them.
 //!
-//! A host answers a dial within one round trip even if nothing listens, so replicas that start together can measure, too.
-//! A host that does not answer within [`DIAL_TIMEOUT`] is not counted; the status warns if it later proves too far away.
+//! A host responds to a dial within one round trip even if nothing listens, so replicas that start together
+//! can measure too. A host that does not respond within [`DIAL_TIMEOUT`] is not counted; the status warns if
+//! it later proves too far away.
 
 use std::io;
 use std::time::Duration;
@@ -10,12 +11,12 @@ use futures_util::future::join_all;
 use quorate_host::Network;
 use tokio::time::{Instant, timeout};
 
-/// The quickest of so many dials counts: a busy moment is no distance.
+/// The fastest of this many dials counts, so that a brief overload is not taken for distance.
 const DIALS: usize = 3;
-/// Whoever has not answered after this is not measured.
+/// A host that has not responded within this time is not measured.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The longest round trip to any of these `host:port`; zero when nobody answers.
+/// The longest round trip to any of these `host:port` addresses, or zero if none responds.
 pub(crate) async fn farthest(network: &dyn Network, addresses: impl Iterator<Item = &str>) -> Duration {
     let round_trips = join_all(addresses.map(|address| round_trip(network, address))).await;
     round_trips.into_iter().flatten().max().unwrap_or_default()
@@ -23,12 +24,12 @@ pub(crate) async fn farthest(network: &dyn Network, addresses: impl Iterator<Ite
 
 async fn round_trip(network: &dyn Network, address: &str) -> Option<Duration> {
     let mut shortest = None;
-    // What was measured before it ran out of time, or failed, counts.
+    // Measurements from before a timeout or an error still count.
     let _ = timeout(DIAL_TIMEOUT, async {
-        let places = network.resolve(address).await?;
-        for place in places.first().into_iter().cycle().take(DIALS) {
+        let addresses = network.resolve(address).await?;
+        for resolved in addresses.first().into_iter().cycle().take(DIALS) {
             let began = Instant::now();
-            match network.knock(*place).await {
+            match network.knock(*resolved).await {
                 Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => return Err(error),
                 _ => {}
             }
@@ -52,28 +53,28 @@ mod tests {
 
     use super::*;
 
-    /// For each port how long its answers take, in milliseconds, one after the other, and what they are.
+    /// For each port, the delay of each dial in milliseconds, and the error that it returns, if any.
     struct Machines(Mutex<BTreeMap<u16, (Vec<u64>, Option<io::ErrorKind>)>>);
 
     impl Network for Machines {
         fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-            let places = address.parse().map(|place| vec![place]);
-            Box::pin(async move { places.map_err(|_| io::ErrorKind::NotFound.into()) })
+            let addresses = address.parse().map(|socket| vec![socket]);
+            Box::pin(async move { addresses.map_err(|_| io::ErrorKind::NotFound.into()) })
         }
 
         fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-            let place: SocketAddr = address.parse().expect("a place");
-            let (took_ms, answer) = {
+            let socket: SocketAddr = address.parse().expect("a socket address");
+            let (took_ms, error_kind) = {
                 let mut machines = self.0.lock().expect("not poisoned");
-                let (took_ms, answer) = machines.get_mut(&place.port()).expect("a machine");
-                (took_ms.pop(), *answer)
+                let (took_ms, error_kind) = machines.get_mut(&socket.port()).expect("a machine");
+                (took_ms.pop(), *error_kind)
             };
             Box::pin(async move {
                 match took_ms {
                     Some(ms) => sleep(Duration::from_millis(ms)).await,
                     None => std::future::pending().await,
                 }
-                match answer {
+                match error_kind {
                     Some(kind) => Err(kind.into()),
                     None => Ok(Stream::new(tokio::io::empty())),
                 }
@@ -81,20 +82,20 @@ mod tests {
         }
 
         fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-            unreachable!("nobody listens here")
+            unreachable!("this test does not listen")
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_farthest_machine_counts_by_its_quickest_answer() {
+    async fn the_farthest_host_counts_with_its_fastest_dial() {
         type Machine = (&'static str, &'static [u64], Option<io::ErrorKind>);
         let (refused, unreachable) = (
             Some(io::ErrorKind::ConnectionRefused),
             Some(io::ErrorKind::HostUnreachable),
         );
-        // Answers are taken from the end.
+        // Delays are taken from the end.
         let cases: &[(&str, &[Machine], u64, u64)] = &[
-            ("nobody else", &[], 0, 0),
+            ("no peers", &[], 0, 0),
             ("one", &[("127.0.0.1:1", &[4, 4, 4], None)], 4, 12),
             (
                 "nothing listens there yet",
@@ -102,7 +103,7 @@ mod tests {
                 4,
                 12,
             ),
-            ("a busy moment", &[("127.0.0.1:1", &[2, 2, 90], None)], 2, 94),
+            ("one slow dial", &[("127.0.0.1:1", &[2, 2, 90], None)], 2, 94),
             (
                 "the farther one",
                 &[
@@ -119,20 +120,20 @@ mod tests {
                 250,
             ),
             (
-                "so far that it answers once in time",
+                "so far that only one dial completes in time",
                 &[("127.0.0.1:1", &[150, 150], None)],
                 150,
                 250,
             ),
-            ("no way there", &[("127.0.0.1:1", &[7, 7, 7], unreachable)], 0, 7),
-            ("a name that nobody knows", &[("nobody", &[], None)], 0, 0),
+            ("unreachable", &[("127.0.0.1:1", &[7, 7, 7], unreachable)], 0, 7),
+            ("an unknown name", &[("nobody", &[], None)], 0, 0),
         ];
         for (name, machines, want_ms, within_ms) in cases {
-            let answers = machines.iter().filter_map(|(address, took_ms, answer)| {
-                let place: SocketAddr = address.parse().ok()?;
-                Some((place.port(), (took_ms.to_vec(), *answer)))
+            let dials = machines.iter().filter_map(|(address, took_ms, error_kind)| {
+                let socket: SocketAddr = address.parse().ok()?;
+                Some((socket.port(), (took_ms.to_vec(), *error_kind)))
             });
-            let network = Machines(Mutex::new(answers.collect()));
+            let network = Machines(Mutex::new(dials.collect()));
             let began = Instant::now();
             let farthest = farthest(&network, machines.iter().map(|(address, ..)| *address)).await;
             assert_eq!(farthest, Duration::from_millis(*want_ms), "{name}");

@@ -1,8 +1,8 @@
-//! Our link to one peer: dial, greet, echo, and dial again.
+//! The liveness link to one peer: dials, exchanges hellos, probes, and redials.
 //!
-//! Every sign goes to the [`PeerTable`] in the order in which it happened, and after a break the place of the
-//! broken run is dialled at once, because only that place can prove a death, and again within milliseconds when it does
-//! not answer. Not handled here: judgement, which is [`super::evidence`].
+//! Every event goes to the [`PeerTable`] in order. After a break, the same address is redialled at once,
+//! because only that address can prove a crash, and again within milliseconds if it does not respond.
+//! [`super::evidence`] interprets the events.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,26 +17,27 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeou
 use tokio_util::sync::CancellationToken;
 
 use super::Identity;
-use super::evidence::{Change, Sign};
-use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, say};
+use super::evidence::{Change, LinkEvent};
+use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
 use super::peer_table::PeerTable;
 
 /// The interval between probes of a peer other than the leader, which only measure the round trip.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
-/// A link without an echo for this long is given up and dialled anew. It proves nothing about the peer.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// A link without an echo for this long is closed and redialled. That proves nothing about the peer.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// A dial and a greeting that take longer are given up.
+/// The timeout of a dial, and of its handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
-/// After a break the first dial is given up after this and some round trips; each further one has twice as long. Linux drops
-/// a connection request without an answer when it arrives while the listener of a dying process is being closed, and
-/// sends it again only after a second: measured, one death in fifty was noticed [`DIAL_TIMEOUT`] late for it.
+/// The timeout of the first dial after a break, plus a few round trips. It doubles with each further dial.
+/// Linux silently drops a SYN that arrives while a dying process's listener is being closed, and resends it
+/// only after a second. With [`DIAL_TIMEOUT`], one crash in fifty was detected that much later.
 const DIAL_TIMEOUT_AFTER_BREAK: Duration = Duration::from_millis(10);
-/// Round trips that the first dial after a break has on top: one for the connection, one for the greeting, and reserve.
+/// The round trips added to that timeout: one for the connection, one for the handshake, and a margin.
 const ROUND_TRIPS_AFTER_BREAK: u32 = 4;
 /// Shortest and longest wait between two rounds of dialling.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
 
-/// Keeps the link to `peer` until `stop`. When `members` have it elsewhere, a link that stands stays, and the next is dialled there.
+/// Maintains the link to `peer` until `stop`. If its address in `members` changes, an established link stays,
+/// and the next one uses the new address.
 pub(crate) async fn keep_link(
     peer: Member,
     members: watch::Receiver<Vec<Member>>,
@@ -51,7 +52,7 @@ pub(crate) async fn keep_link(
         me,
         network,
         peer_table,
-        stranger: None,
+        other_replica: None,
     };
     tokio::select! {
         () = link.run() => {}
@@ -65,27 +66,27 @@ struct Link {
     me: Identity,
     network: Arc<dyn Network>,
     peer_table: Arc<PeerTable>,
-    /// Who answered in the peer's place at last, so that it is told once and not at every dial.
-    stranger: Option<(ClusterId, NodeId)>,
+    /// The other replica that last responded at the peer's address, so that it is logged only once.
+    other_replica: Option<(ClusterId, NodeId)>,
 }
 
 impl Link {
     async fn run(&mut self) {
-        let (mut pause, mut patience) = (PAUSE.0, DIAL_TIMEOUT);
+        let (mut pause, mut dial_timeout) = (PAUSE.0, DIAL_TIMEOUT);
         loop {
-            if self.round(patience).await {
-                // The link stood and broke: ask its place at once what that meant.
-                (pause, patience) = (PAUSE.0, self.first_patience());
+            if self.round(dial_timeout).await {
+                // An established link broke. Redial at once to find out why.
+                (pause, dial_timeout) = (PAUSE.0, self.first_dial_timeout());
                 continue;
             }
             sleep(pause.mul_f64(0.5 + entropy::random_fraction())).await;
             pause = (pause * 2).min(PAUSE.1);
-            patience = (patience * 2).min(DIAL_TIMEOUT);
+            dial_timeout = (dial_timeout * 2).min(DIAL_TIMEOUT);
         }
     }
 
     /// How long the first dial after a break may take.
-    fn first_patience(&self) -> Duration {
+    fn first_dial_timeout(&self) -> Duration {
         let round_trip = self
             .peer_table
             .peer(self.peer.node)
@@ -94,25 +95,25 @@ impl Link {
         (DIAL_TIMEOUT_AFTER_BREAK + round_trip * ROUND_TRIPS_AFTER_BREAK).min(DIAL_TIMEOUT)
     }
 
-    /// Tries each address once, for at most `patience`; true when a link stood. Hints come last, so that a host name that
-    /// works is never bypassed.
-    async fn round(&mut self, patience: Duration) -> bool {
+    /// Tries each address once, for at most `dial_timeout`. Returns true if a link was established and has
+    /// ended. Hints come last, so that a host name that works is never bypassed.
+    async fn round(&mut self, dial_timeout: Duration) -> bool {
         let broken = self.peer_table.dial_first(self.peer.node);
         if let Some(address) = broken
-            && self.try_address(address, patience).await
+            && self.try_address(address, dial_timeout).await
         {
             return true;
         }
-        self.follow();
+        self.refresh_addresses();
         let resolved = timeout(DIAL_TIMEOUT, self.network.resolve(&self.peer.liveness_address)).await;
         let resolved = resolved.ok().and_then(Result::ok).unwrap_or_default();
         for address in &resolved {
-            if self.try_address(*address, patience).await {
+            if self.try_address(*address, dial_timeout).await {
                 return true;
             }
         }
         for hint in self.peer_table.locations.hints(&self.peer) {
-            if broken != Some(hint) && !resolved.contains(&hint) && self.try_hint(hint, patience).await {
+            if broken != Some(hint) && !resolved.contains(&hint) && self.try_hint(hint, dial_timeout).await {
                 return true;
             }
         }
@@ -120,12 +121,12 @@ impl Link {
     }
 
     /// Like [`Self::try_address`], but a failure is no evidence: the address may never have been the peer's.
-    async fn try_hint(&self, address: SocketAddr, patience: Duration) -> bool {
+    async fn try_hint(&self, address: SocketAddr, dial_timeout: Duration) -> bool {
         let dialing = self.network.dial_place(address, &self.peer.liveness_address);
-        let Ok(Ok(mut stream)) = timeout(patience, dialing).await else {
+        let Ok(Ok(mut stream)) = timeout(dial_timeout, dialing).await else {
             return false;
         };
-        let Ok(Ok(theirs)) = timeout(patience, self.greet(&mut stream)).await else {
+        let Ok(Ok(theirs)) = timeout(dial_timeout, self.handshake(&mut stream)).await else {
             return false;
         };
         if !self.is_peer(&theirs) {
@@ -140,40 +141,40 @@ impl Link {
         theirs.cluster == self.me.cluster && theirs.node == self.peer.node
     }
 
-    /// Takes the peer's addresses as they are now.
-    fn follow(&mut self) {
+    /// Updates the peer's addresses from the membership.
+    fn refresh_addresses(&mut self) {
         let members = self.members.borrow();
         if let Some(now) = members.iter().find(|member| member.node == self.peer.node) {
             self.peer.clone_from(now);
         }
     }
 
-    /// Dials one address and serves the link if it stands; true when it stood.
-    async fn try_address(&mut self, address: SocketAddr, patience: Duration) -> bool {
+    /// Dials one address, and serves the link until it ends. Returns whether it was established.
+    async fn try_address(&mut self, address: SocketAddr, dial_timeout: Duration) -> bool {
         let dialing = self.network.dial_place(address, &self.peer.liveness_address);
-        let dialed = timeout(patience, dialing).await;
+        let dialed = timeout(dial_timeout, dialing).await;
         let mut stream = match dialed {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                self.tell(Sign::Refused(address));
+                self.record(LinkEvent::Refused(address));
                 return false;
             }
             Ok(Err(_)) | Err(_) => {
-                self.tell(Sign::Unanswered);
+                self.record(LinkEvent::Unanswered);
                 return false;
             }
         };
-        let theirs = match timeout(patience, self.greet(&mut stream)).await {
+        let theirs = match timeout(dial_timeout, self.handshake(&mut stream)).await {
             Ok(Ok(theirs)) => theirs,
             Ok(Err(_)) => return false,
             Err(_) => {
-                self.tell(Sign::Unanswered);
+                self.record(LinkEvent::Unanswered);
                 return false;
             }
         };
         if !self.is_peer(&theirs) {
-            let stranger = Some((theirs.cluster, theirs.node));
-            if std::mem::replace(&mut self.stranger, stranger) != stranger {
+            let other_replica = Some((theirs.cluster, theirs.node));
+            if std::mem::replace(&mut self.other_replica, other_replica) != other_replica {
                 tracing::warn!(
                     peer = %self.peer, %address, node = theirs.node.0, cluster = %theirs.cluster,
                     "a different replica responded at this peer's liveness address; this is expected while the peer rejoins \
@@ -182,25 +183,25 @@ impl Link {
             }
             return false;
         }
-        self.stranger = None;
+        self.other_replica = None;
         self.serve(stream, theirs, address).await;
         true
     }
 
     /// Keeps an established link until it ends.
     async fn serve(&self, stream: Stream, theirs: Identity, address: SocketAddr) {
-        // Before the greeting is reported, because that opens the other connections.
+        // Before the hello is recorded, because that opens the other connections.
         let _verified = self.peer_table.locations.verify(&self.peer, address);
         self.peer_table
             .feature_level(self.peer.node, theirs.feature_level_max);
-        self.tell(Sign::Hello(theirs.boot, address));
+        self.record(LinkEvent::Hello(theirs.boot, address));
         let ended = self.echo(stream).await;
         tracing::debug!(peer = %self.peer, %address, %ended, "liveness link ended");
-        self.tell(Sign::Broke);
+        self.record(LinkEvent::Broke);
     }
 
-    fn tell(&self, sign: Sign) {
-        match self.peer_table.observe(self.peer.node, sign) {
+    fn record(&self, event: LinkEvent) {
+        match self.peer_table.observe(self.peer.node, event) {
             Some(Change::Died(boot)) => {
                 tracing::info!(peer = %self.peer, %boot, "the peer's process is gone")
             }
@@ -211,8 +212,8 @@ impl Link {
         }
     }
 
-    async fn greet(&self, stream: &mut Stream) -> io::Result<Identity> {
-        say(stream, &hello::encode_hello(&self.me)).await?;
+    async fn handshake(&self, stream: &mut Stream) -> io::Result<Identity> {
+        send(stream, &hello::encode_hello(&self.me)).await?;
         let mut theirs = [0; HELLO_BYTES];
         stream.read_exact(&mut theirs).await?;
         hello::decode_hello(&theirs).map_err(io::Error::other)
@@ -220,17 +221,17 @@ impl Link {
 
     fn probe_timer(&self, probed: Option<(NodeId, Duration)>) -> Interval {
         let probed = probed.filter(|(node, _)| *node == self.peer.node);
-        let mut timer = interval(probed.map_or(ASK_INTERVAL, |(_, period)| period.min(ASK_INTERVAL)));
+        let mut timer = interval(probed.map_or(PROBE_INTERVAL, |(_, period)| period.min(PROBE_INTERVAL)));
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         timer
     }
 
-    /// Asks and listens until the link ends.
+    /// Sends probes and reads echoes until the link ends.
     async fn echo(&self, mut stream: Stream) -> io::Error {
         let started = Instant::now();
         let mut heard = started;
         let mut probed = self.peer_table.probed();
-        let mut asks = self.probe_timer(*probed.borrow_and_update());
+        let mut probes = self.probe_timer(*probed.borrow_and_update());
         let mut frame = [0; FRAME_BYTES];
         let mut filled = 0;
         loop {
@@ -241,13 +242,13 @@ impl Link {
                     Ok(bytes) => filled += bytes,
                     Err(error) => return error,
                 },
-                Ok(()) = probed.changed() => asks = self.probe_timer(*probed.borrow_and_update()),
-                _ = asks.tick() => {
+                Ok(()) = probed.changed() => probes = self.probe_timer(*probed.borrow_and_update()),
+                _ = probes.tick() => {
                     if heard.elapsed() > SILENCE_MAX {
                         return io::ErrorKind::TimedOut.into();
                     }
-                    let ask = Frame::Ask(nanoseconds(started.elapsed()));
-                    if let Err(error) = say(&mut stream, &hello::encode_frame(ask)).await {
+                    let probe = Frame::Probe(nanoseconds(started.elapsed()));
+                    if let Err(error) = send(&mut stream, &hello::encode_frame(probe)).await {
                         return error;
                     }
                 }
@@ -255,8 +256,8 @@ impl Link {
             if filled == FRAME_BYTES {
                 filled = 0;
                 heard = Instant::now();
-                if let Some(Frame::Answer(asked)) = hello::decode_frame(&frame) {
-                    let took = started.elapsed().saturating_sub(Duration::from_nanos(asked));
+                if let Some(Frame::Echo(sent_ns)) = hello::decode_frame(&frame) {
+                    let took = started.elapsed().saturating_sub(Duration::from_nanos(sent_ns));
                     self.peer_table.round_trip(self.peer.node, took);
                 }
             }

@@ -1,7 +1,8 @@
 //! Keeps one liveness link to each other member.
 //!
-//! When a link comes up, openraft's back-off for that peer is reset, and the gRPC connections to it are opened. Two
-//! followers otherwise first connect when their leader dies, and the handshake would delay the election.
+//! When a link comes up, openraft's back-off for that peer is reset, and the gRPC connections to it are
+//! opened. Two followers otherwise first connect when their leader dies, and the handshake would delay the
+//! election.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::peer_table::PeerTable;
 use crate::consensus::raft::types::Raft;
 use crate::consensus::transport::client::Peers;
 
-/// What the task works with.
+/// The task that starts and stops the liveness links as members change.
 pub(crate) struct Links {
     pub(crate) me: Identity,
     pub(crate) raft: Raft,
@@ -29,19 +30,19 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Tends the links until `stop`.
+    /// Maintains the links until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut tasks = JoinSet::new();
         let mut links: BTreeMap<NodeId, CancellationToken> = BTreeMap::new();
         let mut up: BTreeSet<BootId> = BTreeSet::new();
-        let mut signs = self.peer_table.subscribe();
+        let mut changes = self.peer_table.subscribe();
         loop {
             let members = self.members.borrow_and_update().clone();
             self.reconcile(&members, &mut links, &mut tasks, &stop);
-            self.greet_returned(&members, &mut up, &mut tasks).await;
+            self.connect_new_peers(&members, &mut up, &mut tasks).await;
             tokio::select! {
                 changed = self.members.changed() => if changed.is_err() { break },
-                changed = signs.changed() => if changed.is_err() { break },
+                changed = changes.changed() => if changed.is_err() { break },
                 Some(_) = tasks.join_next() => {}
                 () = stop.cancelled() => break,
             }
@@ -81,8 +82,13 @@ impl Links {
         }
     }
 
-    /// Tells openraft of peers whose link has come up since the last look, and connects to them.
-    async fn greet_returned(&self, members: &[Member], up: &mut BTreeSet<BootId>, tasks: &mut JoinSet<()>) {
+    /// Resets openraft's back-off for each peer whose link has just come up, and connects to it.
+    async fn connect_new_peers(
+        &self,
+        members: &[Member],
+        up: &mut BTreeSet<BootId>,
+        tasks: &mut JoinSet<()>,
+    ) {
         let mut now = BTreeSet::new();
         for member in members {
             let Some(boot) = self.peer_table.peer(member.node).linked else {
@@ -93,7 +99,7 @@ impl Links {
                 continue;
             }
             if self.raft.trigger().reset_backoff([member.node]).await.is_err() {
-                // Raft has stopped; so will we.
+                // Raft has stopped, so this task is about to be stopped too.
                 return;
             }
             tasks.spawn(Arc::clone(&self.peers).connect(member.clone()));

@@ -1,8 +1,8 @@
-//! Accepts liveness links, and answers their hellos and echoes.
+//! Accepts liveness links, and responds to their hellos and probes.
 //!
-//! An unidentified connection costs at most 64 bytes and two seconds. Peers of another cluster, and connections beyond
-//! [`CONNECTIONS_MAX`], are rejected. Peers take a closed port for a crash, so the replica opens this listener first and
-//! closes it last.
+//! An unidentified connection costs at most 64 bytes and two seconds. Peers of another cluster, and
+//! connections beyond [`CONNECTIONS_MAX`], are rejected. Peers take a closed port for a crash, so the replica
+//! opens this listener first and closes it last.
 
 use std::io;
 use std::net::IpAddr;
@@ -18,20 +18,21 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Identity;
-use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, say};
+use super::hello::{self, FRAME_BYTES, Frame, HELLO_BYTES, send};
 use super::peer_table::PeerTable;
 
-/// Connections at once. A group of five needs four; the rest is for reconnects that overlap.
+/// The limit on open connections. A cluster of five needs four, and the rest is for overlapping reconnects.
 const CONNECTIONS_MAX: usize = 64;
-/// A greeting that takes longer is given up.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection that asks nothing for this long is closed: its other end is gone without a word.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection without a probe for this long is closed, because its other end has gone without closing it.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// Is called with each member that connects while this replica has no cluster, and the source of its connection.
+/// Is called with each member that connects while this replica has no cluster, and the source of its
+/// connection.
 pub(crate) type OnEarlyDial = Arc<dyn Fn(Identity, Option<IpAddr>) + Send + Sync>;
 
-/// Accepts until `stop`. While `me` is `None` (not part of a group yet) greetings are read, but not returned.
+/// Accepts links until `stop`. While `me` is `None`, because the replica has no cluster yet, hellos get no
+/// response.
 pub(crate) async fn serve(
     mut listener: Listener,
     me: watch::Receiver<Option<Identity>>,
@@ -40,7 +41,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
-    // The stranger that was warned of last: it dials several times a second, and one line is enough.
+    // The last foreign replica that was logged. It dials several times a second, and one warning is enough.
     let warned_of = Arc::new(Mutex::new(None));
     loop {
         let accepted = tokio::select! {
@@ -58,7 +59,7 @@ pub(crate) async fn serve(
             }
         };
         if connections.len() < CONNECTIONS_MAX {
-            connections.spawn(hold(
+            connections.spawn(serve_link(
                 stream,
                 me.clone(),
                 Arc::clone(&on_early_dial),
@@ -70,14 +71,14 @@ pub(crate) async fn serve(
     connections.shutdown().await;
 }
 
-async fn hold(
+async fn serve_link(
     mut stream: Stream,
     me: watch::Receiver<Option<Identity>>,
     on_early_dial: OnEarlyDial,
     peer_table: Arc<PeerTable>,
     warned_of: Arc<Mutex<Option<(ClusterId, NodeId)>>>,
 ) {
-    let theirs = match timeout(GREETING_TIMEOUT, read_hello(&mut stream)).await {
+    let theirs = match timeout(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await {
         Ok(Ok(theirs)) => theirs,
         Ok(Err(error)) => {
             tracing::debug!(%error, "a connection to the liveness port failed the handshake");
@@ -90,14 +91,14 @@ async fn hold(
         on_early_dial(theirs, source);
         return;
     };
-    let greeted = timeout(GREETING_TIMEOUT, say(&mut stream, &hello::encode_hello(&me))).await;
-    if !matches!(greeted, Ok(Ok(()))) {
+    let sent = timeout(HANDSHAKE_TIMEOUT, send(&mut stream, &hello::encode_hello(&me))).await;
+    if !matches!(sent, Ok(Ok(()))) {
         return;
     }
     if theirs.cluster != me.cluster {
-        let stranger = Some((theirs.cluster, theirs.node));
+        let foreign = Some((theirs.cluster, theirs.node));
         let mut warned_of = warned_of.lock().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *warned_of, stranger) != stranger {
+        if std::mem::replace(&mut *warned_of, foreign) != foreign {
             tracing::warn!(
                 cluster = %theirs.cluster, node = theirs.node.0,
                 "a replica of another cluster connected to the liveness port; check its replica list"
@@ -108,12 +109,12 @@ async fn hold(
     let _open = peer_table.open(theirs.boot);
     let mut frame = [0; FRAME_BYTES];
     while let Ok(Ok(_)) = timeout(SILENCE_MAX, stream.read_exact(&mut frame)).await {
-        // The first probe follows the greeting at once, and later ones keep the hint from expiring.
+        // The first probe follows the hello at once, and later ones keep the hint from expiring.
         if let Some(source) = source {
             peer_table.locations.hint(theirs.node, source);
         }
-        if let Some(Frame::Ask(number)) = hello::decode_frame(&frame)
-            && say(&mut stream, &hello::encode_frame(Frame::Answer(number)))
+        if let Some(Frame::Probe(number)) = hello::decode_frame(&frame)
+            && send(&mut stream, &hello::encode_frame(Frame::Echo(number)))
                 .await
                 .is_err()
         {

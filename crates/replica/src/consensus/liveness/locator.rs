@@ -1,7 +1,8 @@
 //! Collects hints for peers that have no liveness link and whose host names may be stale.
 //!
-//! Two pods that were replaced one after the other cannot dial each other, so neither learns from a connection where the
-//! other is. They ask the peers that they do reach. A pod that reaches none tries all addresses of the headless Service.
+//! Two pods that were replaced one after the other cannot dial each other, so neither learns from a
+//! connection where the other is. They ask the peers that they do reach. A pod that reaches none tries all
+//! addresses of the headless Service.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,15 +1,15 @@
-//! Liveness links: who is there, and whose process is certainly gone.
+//! Liveness links, which show which peers are reachable and whose process has certainly ended.
 //!
-//! Every replica keeps one raw TCP connection to every other replica's liveness listener. It carries nothing but a
-//! hello and an echo, so that its end means one thing: the kernel closed the other side's sockets.
+//! Every replica keeps one raw TCP connection to each other replica's liveness listener. It carries only
+//! hellos, probes and echoes, so when it closes, the kernel has closed the other side's sockets.
 //!
-//! - A run of a peer is called dead only on evidence (see [`evidence`]): the link broke, and then the same address and
-//!   port refused a connection or greeted with another run of the same node; and nothing that this run opened towards
-//!   us is open any more. A timeout is never evidence, nor is a name that now resolves elsewhere.
-//! - Evidence is withdrawn when the run answers again.
+//! - A peer's process counts as dead only on [`evidence`]: the link broke, the same address and port then
+//!   refused a connection or responded as a new process of that node, and the old process has no connection
+//!   open to this replica. A timeout is never evidence, nor is a name that now resolves elsewhere.
+//! - The evidence is withdrawn if the process responds again.
 //!
-//! [`super::failover`] decides what follows from a death. The listener opens first and closes
-//! last, and must never stand behind a proxy or a virtual address: both would make a refusal meaningless.
+//! [`super::failover`] decides what follows from a crash. The listener opens first and closes last, and must
+//! never be behind a proxy or a virtual address. Otherwise a refused connection would mean nothing.
 
 pub(crate) mod evidence;
 pub(crate) mod hello;
@@ -23,12 +23,12 @@ mod shared_port;
 
 use quorate_types::{BootId, ClusterId, NodeId};
 
-/// Who we are on a link.
+/// The identity that a replica sends in its hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) boot: BootId,
-    /// The highest feature level that this binary knows: the leader raises the cluster's level by it.
+    /// The highest feature level that this binary supports. The leader uses it to raise the cluster's level.
     pub(crate) feature_level_max: u32,
 }

@@ -1,7 +1,9 @@
-//! What the liveness links know about each peer, and which peer processes have connections open to this replica.
+//! What the liveness links know about each peer, and which peer processes have connections open to this
+//! replica.
 //!
-//! [`PeerTable::is_dead`] needs both: evidence from our own link, and no open connection from that process. Without the
-//! second rule, a firewall that rejects new connections to a live leader would look like its crash.
+//! [`PeerTable::is_dead`] needs both: evidence from our own link, and no open connection from that process.
+//! Without the second rule, a firewall that rejects new connections to a live leader would look like its
+//! crash.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,16 +13,21 @@ use quorate_types::{BootId, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::evidence::{Change, Evidence, Sign};
+use super::evidence::{Change, Evidence, LinkEvent};
 use crate::consensus::transport::locations::Locations;
+use crate::consensus::transport::stored_indexes::StoredIndexes;
 
 /// Round trips that are kept for one peer: enough for a median that follows the network within a minute.
 const ROUND_TRIPS: usize = 64;
+/// A process counts as live for this long after a probe that it responded to was sent: two probe intervals.
+pub(crate) const LIVE_FOR: Duration = Duration::from_secs(1);
 
-/// See the module. Shared by the links, the listener, the peer service and the failover.
+/// What this replica knows about its peers. Shared by the links, the listener, the peer service and the
+/// failover.
 #[derive(Debug)]
 pub(crate) struct PeerTable {
     pub(crate) locations: Arc<Locations>,
+    pub(crate) stored_indexes: Arc<StoredIndexes>,
     state: Mutex<State>,
     version: watch::Sender<u64>,
     /// The peer that is probed more often than the others, and its interval.
@@ -30,7 +37,7 @@ pub(crate) struct PeerTable {
 #[derive(Debug, Default)]
 struct State {
     peers: BTreeMap<NodeId, Peer>,
-    /// Connections that a run has open towards us.
+    /// The number of connections that each peer process has open to this replica.
     open: BTreeMap<BootId, usize>,
 }
 
@@ -45,7 +52,7 @@ struct Peer {
 /// What is known of one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PeerView {
-    /// The run that our link is up to.
+    /// The process that the link is connected to, if it is up.
     pub(crate) linked: Option<BootId>,
     /// Median of the recent round trips.
     pub(crate) round_trip: Option<Duration>,
@@ -57,6 +64,7 @@ impl PeerTable {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             locations: Arc::default(),
+            stored_indexes: Arc::default(),
             state: Mutex::default(),
             version: watch::Sender::new(0),
             probed: watch::Sender::new(None),
@@ -77,9 +85,15 @@ impl PeerTable {
         self.version.subscribe()
     }
 
-    /// Takes in a sign of our link to `peer`.
-    pub(crate) fn observe(&self, peer: NodeId, sign: Sign) -> Option<Change> {
-        let change = self.state().peers.entry(peer).or_default().evidence.observe(sign);
+    /// Records an event of the link to `peer`.
+    pub(crate) fn observe(&self, peer: NodeId, event: LinkEvent) -> Option<Change> {
+        let change = self
+            .state()
+            .peers
+            .entry(peer)
+            .or_default()
+            .evidence
+            .observe(event);
         self.changed();
         change
     }
@@ -89,7 +103,7 @@ impl PeerTable {
         self.state().peers.get(&peer)?.evidence.dial_first()
     }
 
-    /// Notes a round trip on our link to `peer`.
+    /// Records a round trip on the link to `peer`.
     pub(crate) fn round_trip(&self, peer: NodeId, took: Duration) {
         let mut state = self.state();
         let peer = state.peers.entry(peer).or_default();
@@ -107,6 +121,16 @@ impl PeerTable {
         (of == boot).then_some(at)
     }
 
+    /// The process of `peer` that is linked and responds to probes. It was running at some time within the
+    /// last [`LIVE_FOR`].
+    pub(crate) fn live_boot(&self, peer: NodeId) -> Option<BootId> {
+        let state = self.state();
+        let peer = state.peers.get(&peer)?;
+        let (boot, received) = peer.last_echo?;
+        let probe_age = received.elapsed() + *peer.round_trips.last()?;
+        (peer.evidence.linked() == Some(boot) && probe_age < LIVE_FOR).then_some(boot)
+    }
+
     /// Makes the link to this peer, and no other, send its probes at this interval.
     pub(crate) fn probe_often(&self, peer: Option<(NodeId, Duration)>) {
         self.probed.send_replace(peer);
@@ -117,12 +141,12 @@ impl PeerTable {
         self.probed.subscribe()
     }
 
-    /// Notes what feature level the binary of `peer` knows.
+    /// Records the highest feature level that `peer` supports.
     pub(crate) fn feature_level(&self, peer: NodeId, level_max: u32) {
         self.state().peers.entry(peer).or_default().feature_level_max = Some(level_max);
     }
 
-    /// A connection of run `boot` towards us is open until the guard is dropped.
+    /// Records that process `boot` has a connection open to this replica, until the guard is dropped.
     pub(crate) fn open(self: &Arc<Self>, boot: BootId) -> OpenConnection {
         *self.state().open.entry(boot).or_default() += 1;
         OpenConnection {
@@ -131,7 +155,7 @@ impl PeerTable {
         }
     }
 
-    /// Run `boot` of `peer` is gone for certain.
+    /// Whether process `boot` of `peer` has certainly ended.
     pub(crate) fn is_dead(&self, peer: NodeId, boot: BootId) -> bool {
         let state = self.state();
         let dead = state
@@ -141,7 +165,8 @@ impl PeerTable {
         dead && !state.open.contains_key(&boot)
     }
 
-    /// Whether `peer` does not respond, without evidence of a crash: it is frozen or unreachable, or its host is down.
+    /// Whether `peer` does not respond, without evidence of a crash: it is frozen or unreachable, or its host
+    /// is down.
     pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
         let state = self.state();
         state
@@ -170,7 +195,7 @@ impl PeerTable {
     }
 }
 
-/// See [`PeerTable::open`].
+/// Counts one incoming connection until it is dropped. See [`PeerTable::open`].
 #[derive(Debug)]
 pub(crate) struct OpenConnection {
     peer_table: Arc<PeerTable>,
@@ -203,8 +228,12 @@ mod tests {
         let (peer, boot) = (NodeId(1), BootId(7));
         let here = SocketAddr::from(([127, 0, 0, 1], 1));
         let (first, second) = (peer_table.open(boot), peer_table.open(boot));
-        for sign in [Sign::Hello(boot, here), Sign::Broke, Sign::Refused(here)] {
-            peer_table.observe(peer, sign);
+        for event in [
+            LinkEvent::Hello(boot, here),
+            LinkEvent::Broke,
+            LinkEvent::Refused(here),
+        ] {
+            peer_table.observe(peer, event);
         }
         assert!(!peer_table.is_dead(peer, boot), "two connections are open");
         drop(first);
@@ -213,12 +242,15 @@ mod tests {
         changes.mark_unchanged();
         drop(second);
         assert!(
-            changes.has_changed().expect("the board lives"),
-            "the last end is told"
+            changes.has_changed().expect("the table exists"),
+            "closing the last connection notifies subscribers"
         );
         assert!(peer_table.is_dead(peer, boot));
-        assert!(!peer_table.is_dead(peer, BootId(8)), "another run is not meant");
-        assert!(!peer_table.is_dead(NodeId(2), boot), "another peer is not meant");
+        assert!(
+            !peer_table.is_dead(peer, BootId(8)),
+            "another process is unaffected"
+        );
+        assert!(!peer_table.is_dead(NodeId(2), boot), "another peer is unaffected");
     }
 
     #[test]

@@ -17,7 +17,8 @@ use tokio::time::timeout;
 use super::hello::MAGIC;
 use crate::base::config::Listeners;
 
-/// Connections that have not sent their first bytes, or that the peer service has not accepted. More are closed.
+/// Connections that have not sent their first bytes, or that the peer service has not accepted. More are
+/// closed.
 const PENDING_MAX: usize = 256;
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 

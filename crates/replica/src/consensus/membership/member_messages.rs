@@ -11,7 +11,7 @@ use super::{FUTURE, MemberChange, MemberError, PRESENT, Relocation};
 use crate::consensus::transport::convert::{from_member, required, to_member};
 use crate::consensus::transport::wire;
 
-/// Node ids in one list at most: more than any group has members.
+/// The limit on node ids in one list. No cluster has this many members.
 const NODES_MAX: usize = 64;
 
 pub(crate) fn to_change(change: &MemberChange) -> wire::ChangeMembersRequest {
@@ -20,9 +20,9 @@ pub(crate) fn to_change(change: &MemberChange) -> wire::ChangeMembersRequest {
         promote: ids(&change.promote),
         remove: ids(&change.remove),
         force: change.force,
-        relocate: change.relocate.as_ref().map(|wish| wire::Relocation {
-            node: wish.node.0,
-            peer_address: wish.peer_address.clone(),
+        relocate: change.relocate.as_ref().map(|relocation| wire::Relocation {
+            node: relocation.node.0,
+            peer_address: relocation.peer_address.clone(),
         }),
     }
 }
@@ -42,24 +42,24 @@ pub(crate) fn from_change(request: wire::ChangeMembersRequest) -> Result<MemberC
     })
 }
 
-fn from_relocation(wish: wire::Relocation) -> Result<Relocation, Status> {
-    check_address(&wish.peer_address).map_err(|error| Status::invalid_argument(error.to_string()))?;
+fn from_relocation(relocation: wire::Relocation) -> Result<Relocation, Status> {
+    check_address(&relocation.peer_address).map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(Relocation {
-        node: NodeId(wish.node),
-        peer_address: wish.peer_address,
+        node: NodeId(relocation.node),
+        peer_address: relocation.peer_address,
     })
 }
 
-pub(crate) fn to_changed(said: Result<Vec<(Member, bool)>, MemberError>) -> wire::ChangeMembersResponse {
+pub(crate) fn to_changed(outcome: Result<Vec<(Member, bool)>, MemberError>) -> wire::ChangeMembersResponse {
     use wire::change_members_response::Result as Wire;
-    let result = match said {
+    let result = match outcome {
         Ok(members) => Wire::Changed(wire::Members {
             members: members
                 .iter()
-                .map(|(member, votes)| to_member(member, *votes))
+                .map(|(member, is_voter)| to_member(member, *is_voter))
                 .collect(),
         }),
-        Err(error) => Wire::Refused(to_refused(error)),
+        Err(error) => Wire::Refused(to_rejection(error)),
     };
     wire::ChangeMembersResponse { result: Some(result) }
 }
@@ -71,21 +71,21 @@ pub(crate) fn from_changed(
     Ok(match required(response.result, "result")? {
         Wire::Changed(changed) => {
             let member = |member: wire::Member| {
-                let votes = member.voter;
-                Ok((from_member(member)?, votes))
+                let is_voter = member.voter;
+                Ok((from_member(member)?, is_voter))
             };
             let members: Result<_, Status> = changed.members.into_iter().map(member).collect();
             Ok(members?)
         }
-        Wire::Refused(refused) => Err(from_refused(refused)?),
+        Wire::Refused(refused) => Err(from_rejection(refused)?),
     })
 }
 
-fn to_refused(error: MemberError) -> wire::MembersRefused {
+fn to_rejection(error: MemberError) -> wire::MembersRefused {
     use wire::members_refused::Why;
     let blank = wire::Blank {};
     let why = match error {
-        // It is the answering replica that stops, not the asking one: to ask another is all that follows.
+        // The responder is stopping, not the caller, which only needs to try another replica.
         MemberError::NotLeader | MemberError::Stopped => Why::NotLeader(blank),
         MemberError::NotMember(node) => Why::NotMember(node.0),
         MemberError::RunsAlready { name, node } => Why::RunsAlready(wire::RunsAlready {
@@ -117,7 +117,7 @@ fn to_refused(error: MemberError) -> wire::MembersRefused {
     wire::MembersRefused { why: Some(why) }
 }
 
-fn from_refused(refused: wire::MembersRefused) -> Result<MemberError, Status> {
+fn from_rejection(refused: wire::MembersRefused) -> Result<MemberError, Status> {
     use wire::members_refused::Why;
     let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
     Ok(match required(refused.why, "refused.why")? {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_to_a_change_reads_back() {
+    fn change_results_round_trip() {
         let risk = |whose| MemberError::QuorumAtRisk {
             whose,
             voters: 5,
@@ -198,20 +198,20 @@ mod tests {
             Err(MemberError::Busy),
             Err(MemberError::OutcomeUnknown),
         ];
-        for said in cases {
-            let read = from_changed(to_changed(said.clone())).expect("complete");
-            assert_eq!(read, said);
+        for outcome in cases {
+            let read = from_changed(to_changed(outcome.clone())).expect("complete");
+            assert_eq!(read, outcome);
         }
         let stopping = from_changed(to_changed(Err(MemberError::Stopped))).expect("complete");
         assert_eq!(
             stopping,
             Err(MemberError::NotLeader),
-            "it is not the asker that stops"
+            "the caller is not the one that stops"
         );
     }
 
     #[test]
-    fn a_change_reads_back_and_is_bounded() {
+    fn a_change_round_trips_and_is_bounded() {
         let nodes = |nodes: std::ops::Range<u64>| nodes.map(NodeId).collect();
         let change = |promote, remove| MemberChange {
             promote: nodes(promote),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lacks_its_parts_is_refused() {
+    fn incomplete_responses_are_rejected() {
         use wire::change_members_response::Result as Wire;
         let refused = |why| wire::ChangeMembersResponse {
             result: Some(Wire::Refused(wire::MembersRefused { why })),

@@ -1,15 +1,21 @@
 //! The rules for adding, promoting, removing, replacing and moving members.
 //!
-//! - A replica joins as a learner under a node id that was never used, and votes only after it has caught up. A wiped data
-//!   directory is a new replica.
-//! - While authentication is on, a replica joins only with the name and peer address of a member, or after root has added it.
-//! - Voters change through a joint configuration, one change at a time. If no reachable voter stays, one learner is
-//!   promoted first, so that it can take over from the leader.
+//! - A replica joins as a learner under a node id that was never used, and votes only after it has caught up.
+//!   A wiped data directory is a new replica.
+//! - While authentication is on, a replica joins only with the name and peer address of a member, or after
+//!   root has added it.
+//! - A replica with etcd's rules joins only after it was added, or in place of the member with its name and
+//!   peer address.
+//! - Voters change through a joint configuration, one change at a time. If no reachable voter stays, one
+//!   learner is promoted first, so that it can take over from the leader.
 //! - A change that could leave the cluster without a majority is rejected before anything is written.
 //!
-//! [`plan`], [`pending`] and [`relocation`] decide, and the leader's `services::members` carries the decisions out.
-//! [`removed`] notices that this replica was removed.
+//! [`plan`], [`pending`], [`relocation`] and [`attributes`] decide, and the leader's `services::members`
+//! carries the decisions out. [`removed`] notices that this replica was removed, and [`copy_check`] that its
+//! data directory is a copy.
 
+pub(crate) mod attributes;
+pub(crate) mod copy_check;
 pub(crate) mod member_messages;
 pub(crate) mod pending;
 pub(crate) mod plan;
@@ -20,35 +26,41 @@ use std::collections::BTreeSet;
 
 use quorate_types::{Incarnation, Member, MemberName, NodeId};
 
-/// Whose majority is at risk, in [`MemberError::QuorumAtRisk`].
+/// Names the current voter set in [`MemberError::QuorumAtRisk`].
 pub(crate) const PRESENT: &str = "present";
-/// See [`PRESENT`].
+/// Names the voter set after the change in [`MemberError::QuorumAtRisk`].
 pub(crate) const FUTURE: &str = "future";
 
-/// A replica with an empty directory that asks to become a member: itself as a member, but for the node id, which it is
-/// given.
+/// A replica with an empty data directory that asks to join. The leader assigns its node id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Applicant(Member);
+pub(crate) struct Applicant {
+    member: Member,
+    /// It may join only if an operator has added it.
+    pub(crate) must_be_added: bool,
+}
 
 impl Applicant {
-    /// Whatever node id `member` has counts for nothing.
+    /// The node id of `member` is ignored.
     pub(crate) fn new(member: Member) -> Self {
-        Self(member)
+        Self {
+            member,
+            must_be_added: false,
+        }
     }
 
     pub(crate) fn name(&self) -> &MemberName {
-        &self.0.name
+        &self.member.name
     }
 
     pub(crate) fn incarnation(&self) -> Incarnation {
-        self.0.incarnation
+        self.member.incarnation
     }
 
     /// The member that it becomes.
     pub(crate) fn member(&self, node: NodeId) -> Member {
         Member {
             node,
-            ..self.0.clone()
+            ..self.member.clone()
         }
     }
 }
@@ -61,6 +73,8 @@ pub(crate) enum JoinError {
          {peer_address} --user root`"
     )]
     NotAdded { name: MemberName, peer_address: String },
+    #[error("this replica has not been added to the cluster")]
+    Unexpected,
     #[error(transparent)]
     Member(#[from] MemberError),
 }

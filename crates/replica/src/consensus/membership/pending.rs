@@ -1,4 +1,5 @@
-//! Decisions about members that were added before they started: who may join, and what the leader does once they have.
+//! Decisions about members that were added before they started: who may join, and what the leader does once
+//! they have.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +11,8 @@ use super::{Applicant, JoinError, MemberChange};
 
 /// Checks that an applicant may join, and returns the node id that is reserved for it, if any.
 ///
-/// With authentication on, a replica that lost its data directory needs no approval as long as its name and addresses are the
-/// same: the leader then sends data only to where it was sending it anyway.
+/// With authentication on, a replica that lost its data directory needs no approval as long as its name and
+/// addresses are the same: the leader then sends data only to where it was sending it anyway.
 pub(crate) fn authorize(
     view: &View,
     pending: &[PendingMember],
@@ -28,6 +29,11 @@ pub(crate) fn authorize(
             && member.client_address == joiner.client_address
             && member.liveness_address == joiner.liveness_address
     };
+    let is_replaced =
+        |member: &Member| member.name == joiner.name && member.peer_address == joiner.peer_address;
+    if applicant.must_be_added && reserved.is_none() && !view.members.values().any(is_replaced) {
+        return Err(JoinError::Unexpected);
+    }
     if auth_is_on && reserved.is_none() && !view.members.values().any(is_same) {
         return Err(JoinError::NotAdded {
             name: joiner.name,
@@ -63,7 +69,8 @@ pub(crate) fn progress(view: &View, pending: &[PendingMember]) -> Option<Progres
     })
 }
 
-/// The pending members to remove before `leaving` are removed. Otherwise another replica could join under the same node id.
+/// The pending members to remove before `leaving` are removed. Otherwise another replica could join under the
+/// same node id.
 pub(crate) fn withdrawn(view: &View, pending: &[PendingMember], leaving: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let leaves = |pending: &&PendingMember| {
         leaving.contains(&pending.node) || started(view, pending).is_some_and(|node| leaving.contains(&node))
@@ -155,6 +162,13 @@ mod tests {
                 got(false),
                 Some(want.flatten()),
                 "{name} at {address}, without authentication"
+            );
+            let mut strict = applicant.clone();
+            strict.must_be_added = true;
+            assert_eq!(
+                authorize(&view(), &added, &strict, false),
+                want.map(|node| node.map(NodeId)).ok_or(JoinError::Unexpected),
+                "{name} at {address}, with etcd's rules"
             );
         }
     }

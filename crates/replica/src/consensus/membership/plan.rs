@@ -1,4 +1,5 @@
-//! Checks a requested membership change against the leader's view, and returns the next step or a rejection. No I/O.
+//! Checks a requested membership change against the leader's view, and returns the next step or a rejection.
+//! No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,16 +8,16 @@ use quorate_types::{Incarnation, Member, MemberName, NodeId};
 
 use super::{Applicant, FUTURE, MemberChange, MemberError, PRESENT};
 
-/// A learner this many entries behind or fewer has caught up: less than a second of work, and few enough that a change of
-/// voters does not wait for it.
+/// A learner that lags by at most this many entries has caught up. That is less than a second of work, so a
+/// change of voters does not wait for it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// What the leader knows of its group.
+/// The leader's view of the membership and of replication.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct View {
     /// The leader.
     pub(crate) me: NodeId,
-    /// The voters; while a joint change is under way, those that it leads to.
+    /// The voters. During a joint change, the new voters.
     pub(crate) voters: BTreeSet<NodeId>,
     /// All members, voters and learners.
     pub(crate) members: BTreeMap<NodeId, Member>,
@@ -34,7 +35,7 @@ impl View {
     }
 
     /// Why `node` cannot vote yet.
-    fn behind(&self, node: NodeId) -> Option<String> {
+    fn why_behind(&self, node: NodeId) -> Option<String> {
         if !self.is_reachable(node) {
             return Some("it is not connected".to_owned());
         }
@@ -45,8 +46,8 @@ impl View {
         (lag > LAG_ENTRIES_MAX).then(|| format!("it is {lag} entries behind"))
     }
 
-    /// Refuses voters of whom no majority can be reached.
-    fn majority_of(&self, whose: &'static str, voters: &BTreeSet<NodeId>) -> Result<(), MemberError> {
+    /// Fails if no majority of `voters` can be reached.
+    fn check_majority(&self, whose: &'static str, voters: &BTreeSet<NodeId>) -> Result<(), MemberError> {
         let reachable = voters.iter().filter(|node| self.is_reachable(**node)).count();
         let needed = voters.len() / 2 + 1;
         if reachable >= needed {
@@ -66,11 +67,12 @@ impl View {
 pub(crate) enum Admission {
     /// It is a member already.
     Member(NodeId),
-    /// Make it a learner under a new id, after these have been removed: learners of its name whose directory is gone.
+    /// Add it as a learner under a new id. First remove `after`: learners of the same name whose directory is
+    /// gone.
     Admit { after: BTreeSet<NodeId> },
 }
 
-/// Decides about an applicant.
+/// Decides whether and how to admit an applicant.
 pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, MemberError> {
     let mut after = BTreeSet::new();
     for member in view
@@ -95,11 +97,11 @@ pub(crate) fn admit(view: &View, applicant: &Applicant) -> Result<Admission, Mem
     Ok(Admission::Admit { after })
 }
 
-/// Takes a node id out of consecutive ids of the cluster's counter, of which `last` is the last; or tells how many more
-/// must be allocated first.
+/// Takes `last`, the last id just allocated from the cluster's counter, as a node id. If it is too small,
+/// returns how many more ids must be allocated.
 ///
-/// The counter gives no number twice, so no id is used again, not even that of a member that has left. The group's first
-/// members did not get theirs from it: what they can have is passed over.
+/// The counter never repeats, so no id is reused, not even that of a removed member. Founders did not get
+/// their ids from the counter, so all ids that they could have are skipped.
 pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
     let first_members = GROUP_SIZES.iter().max().copied().unwrap_or_default() as u64;
     let known = view.members.keys().max().map_or(0, |node| node.0);
@@ -113,40 +115,43 @@ pub(crate) fn fresh_id(view: &View, last: u64) -> Result<NodeId, u64> {
 /// A step of a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Everything is as wished.
+    /// The change has already taken effect.
     Nothing,
-    /// This replica is to leave: `to`, which stays, must lead first. If it is a learner, it is promoted before.
+    /// The leader is being removed, so `to` must take over first. If it is a learner, it is promoted before.
     HandOver { to: NodeId },
-    /// One joint change to these voters, and then these learners are forgotten.
+    /// Make one joint change to `voters`, and then remove the learners.
     Change {
         voters: BTreeSet<NodeId>,
-        forget: BTreeSet<NodeId>,
+        remove_learners: BTreeSet<NodeId>,
     },
 }
 
-/// Decides about a change.
-pub(crate) fn change(view: &View, wish: &MemberChange) -> Result<Step, MemberError> {
-    for node in &wish.promote {
-        if !view.members.contains_key(node) || wish.remove.contains(node) {
+/// Checks a requested change, and returns its next step.
+pub(crate) fn change(view: &View, request: &MemberChange) -> Result<Step, MemberError> {
+    for node in &request.promote {
+        if !view.members.contains_key(node) || request.remove.contains(node) {
             return Err(MemberError::NotMember(*node));
         }
     }
     let voters: BTreeSet<NodeId> = view
         .voters
-        .union(&wish.promote)
-        .filter(|node| !wish.remove.contains(node))
+        .union(&request.promote)
+        .filter(|node| !request.remove.contains(node))
         .copied()
         .collect();
-    let forget: BTreeSet<NodeId> = wish
+    let remove_learners: BTreeSet<NodeId> = request
         .remove
         .iter()
         .filter(|node| view.members.contains_key(node) && !view.voters.contains(node))
         .copied()
         .collect();
     if voters == view.voters {
-        return Ok(match forget.is_empty() {
+        return Ok(match remove_learners.is_empty() {
             true => Step::Nothing,
-            false => Step::Change { voters, forget },
+            false => Step::Change {
+                voters,
+                remove_learners,
+            },
         });
     }
     if voters.is_empty() {
@@ -158,27 +163,30 @@ pub(crate) fn change(view: &View, wish: &MemberChange) -> Result<Step, MemberErr
             max: VOTERS_MAX,
         });
     }
-    if voters.len().is_multiple_of(2) && !wish.force {
+    if voters.len().is_multiple_of(2) && !request.force {
         return Err(MemberError::Even { voters: voters.len() });
     }
     for node in voters.difference(&view.voters) {
-        if let Some(why) = view.behind(*node) {
+        if let Some(why) = view.why_behind(*node) {
             return Err(MemberError::Behind { node: *node, why });
         }
     }
-    view.majority_of(PRESENT, &view.voters)?;
-    view.majority_of(FUTURE, &voters)?;
-    if wish.remove.contains(&view.me) {
+    view.check_majority(PRESENT, &view.voters)?;
+    view.check_majority(FUTURE, &voters)?;
+    if request.remove.contains(&view.me) {
         // A voter that leaves as well would only hand over again.
         let staying = voters.iter().copied().filter(|node| view.is_reachable(*node));
         let best = staying.max_by_key(|node| (view.voters.contains(node), view.matched.get(node).copied()));
         return best.map(|to| Step::HandOver { to }).ok_or(MemberError::LastVoter);
     }
-    Ok(Step::Change { voters, forget })
+    Ok(Step::Change {
+        voters,
+        remove_learners,
+    })
 }
 
-/// A learner that has caught up and takes the place of the voter of its name, whose directory is gone: the change that
-/// does it. One at a time.
+/// The change that replaces a voter whose directory is gone with the caught-up learner of the same name, if
+/// there is one. It replaces one voter at a time.
 pub(crate) fn successor(view: &View) -> Option<MemberChange> {
     let learners = view
         .members
@@ -188,27 +196,27 @@ pub(crate) fn successor(view: &View) -> Option<MemberChange> {
         let Some(old) = voter_named(view, &learner.name, learner.incarnation) else {
             continue;
         };
-        if view.is_reachable(old) || view.behind(learner.node).is_some() {
+        if view.is_reachable(old) || view.why_behind(learner.node).is_some() {
             continue;
         }
-        let wish = MemberChange {
+        let request = MemberChange {
             promote: BTreeSet::from([learner.node]),
             remove: BTreeSet::from([old]),
             // As many voters as before, whether odd or not.
             force: true,
             relocate: None,
         };
-        if matches!(change(view, &wish), Ok(Step::Change { .. })) {
-            return Some(wish);
+        if matches!(change(view, &request), Ok(Step::Change { .. })) {
+            return Some(request);
         }
     }
     None
 }
 
-fn voter_named(view: &View, name: &MemberName, but: Incarnation) -> Option<NodeId> {
+fn voter_named(view: &View, name: &MemberName, except: Incarnation) -> Option<NodeId> {
     let mut voters = view.voters.iter().filter_map(|node| view.members.get(node));
     voters
-        .find(|voter| voter.name == *name && voter.incarnation != but)
+        .find(|voter| voter.name == *name && voter.incarnation != except)
         .map(|voter| voter.node)
 }
 

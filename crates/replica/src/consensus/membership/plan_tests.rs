@@ -1,4 +1,4 @@
-//! Tables for the decisions.
+//! Tests of the decisions about membership changes.
 
 use super::*;
 
@@ -8,14 +8,14 @@ fn name(name: &str) -> MemberName {
     MemberName::new(name).expect("a good name")
 }
 
-fn applicant(who: &str, incarnation: u128) -> Applicant {
+fn applicant(replica: &str, incarnation: u128) -> Applicant {
     Applicant::new(Member {
         node: NodeId(0),
-        name: name(who),
+        name: name(replica),
         incarnation: Incarnation(incarnation),
-        peer_address: format!("{who}:2380"),
-        liveness_address: format!("{who}:2382"),
-        client_address: format!("{who}:2379"),
+        peer_address: format!("{replica}:2380"),
+        liveness_address: format!("{replica}:2382"),
+        client_address: format!("{replica}:2379"),
     })
 }
 
@@ -23,14 +23,14 @@ fn nodes(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// Members `a` to ..., with directories 1 to ...; all others than the leader are connected and have everything.
+/// Members named from `a`, with incarnations from 1. All followers are connected and caught up.
 fn view(voters: &[u64], learners: &[u64]) -> View {
     let all: Vec<u64> = voters.iter().chain(learners).copied().collect();
     let member = |node: &u64| {
-        let who = char::from(b'a' + u8::try_from(*node).expect("a small id") - 1).to_string();
+        let replica = char::from(b'a' + u8::try_from(*node).expect("a small id") - 1).to_string();
         (
             NodeId(*node),
-            applicant(&who, u128::from(*node)).member(NodeId(*node)),
+            applicant(&replica, u128::from(*node)).member(NodeId(*node)),
         )
     };
     let others = || all.iter().copied().filter(|node| *node != ME).map(NodeId);
@@ -44,7 +44,7 @@ fn view(voters: &[u64], learners: &[u64]) -> View {
     }
 }
 
-fn cut(mut view: View, gone: &[u64]) -> View {
+fn disconnected(mut view: View, gone: &[u64]) -> View {
     view.linked.retain(|node| !gone.contains(&node.0));
     view
 }
@@ -59,8 +59,8 @@ fn unknown(mut view: View, node: u64) -> View {
     view
 }
 
-/// A learner `node` of the name of member `of`, with another directory.
-fn reborn(mut view: View, node: u64, of: u64) -> View {
+/// Adds the learner `node`, with the name of member `of` and another directory.
+fn rejoined(mut view: View, node: u64, of: u64) -> View {
     let name = view.members[&NodeId(of)].name.clone();
     let learner = applicant(name.as_str(), u128::from(node)).member(NodeId(node));
     view.members.insert(NodeId(node), learner);
@@ -69,7 +69,7 @@ fn reborn(mut view: View, node: u64, of: u64) -> View {
     view
 }
 
-fn wish(promote: &[u64], remove: &[u64], force: bool) -> MemberChange {
+fn request(promote: &[u64], remove: &[u64], force: bool) -> MemberChange {
     MemberChange {
         promote: nodes(promote),
         remove: nodes(remove),
@@ -86,152 +86,170 @@ fn outcome(result: Result<Step, MemberError>) -> String {
     match result {
         Ok(Step::Nothing) => "nothing".to_owned(),
         Ok(Step::HandOver { to }) => format!("hand over to {to}"),
-        Ok(Step::Change { voters, forget }) => format!("{} | {}", list(&voters), list(&forget)),
+        Ok(Step::Change {
+            voters,
+            remove_learners,
+        }) => format!("{} | {}", list(&voters), list(&remove_learners)),
         Err(error) => format!("no: {error}"),
     }
 }
 
 #[test]
-fn changes_and_refusals() {
+fn changes_are_planned_or_rejected() {
     let three = || view(&[1, 2, 3], &[4, 5]);
     let five = || view(&[1, 2, 3, 4, 5], &[]);
     let cases: Vec<(&str, View, MemberChange, &str)> = vec![
-        ("nothing wished", three(), wish(&[], &[], false), "nothing"),
-        ("what is so already", three(), wish(&[2], &[9], false), "nothing"),
-        ("two at once", three(), wish(&[4, 5], &[], false), "1 2 3 4 5 | "),
+        ("an empty change", three(), request(&[], &[], false), "nothing"),
+        (
+            "already in effect",
+            three(),
+            request(&[2], &[9], false),
+            "nothing",
+        ),
+        (
+            "two at once",
+            three(),
+            request(&[4, 5], &[], false),
+            "1 2 3 4 5 | ",
+        ),
         (
             "one makes it even",
             three(),
-            wish(&[4], &[], false),
+            request(&[4], &[], false),
             "no: the change would leave 4 voters",
         ),
-        ("one, forced", three(), wish(&[4], &[], true), "1 2 3 4 | "),
-        ("a replacement", three(), wish(&[4], &[3], false), "1 2 4 | "),
+        ("one, forced", three(), request(&[4], &[], true), "1 2 3 4 | "),
+        ("a replacement", three(), request(&[4], &[3], false), "1 2 4 | "),
         (
-            "nobody of that id",
+            "an unknown id",
             three(),
-            wish(&[9], &[], false),
+            request(&[9], &[], false),
             "no: no member has the node id 9",
         ),
         (
-            "both wanted and not wanted",
+            "both promoted and removed",
             three(),
-            wish(&[4], &[4], false),
+            request(&[4], &[4], false),
             "no: no member has the node id 4",
         ),
         (
             "it lags",
             lagging(three(), 4, 3_999),
-            wish(&[4, 5], &[], false),
+            request(&[4, 5], &[], false),
             "no: node 4 cannot vote yet: it is 1001 entries behind",
         ),
         (
             "it hardly lags",
             lagging(three(), 4, 4_000),
-            wish(&[4, 5], &[], false),
+            request(&[4, 5], &[], false),
             "1 2 3 4 5 | ",
         ),
         (
             "nothing received",
             unknown(three(), 5),
-            wish(&[4, 5], &[], false),
+            request(&[4, 5], &[], false),
             "no: node 5 cannot vote yet: it has not received anything",
         ),
         (
             "not connected",
-            cut(three(), &[5]),
-            wish(&[4, 5], &[], false),
+            disconnected(three(), &[5]),
+            request(&[4, 5], &[], false),
             "no: node 5 cannot vote yet: it is not connected",
         ),
-        ("back to three", five(), wish(&[], &[4, 5], false), "1 2 3 | "),
+        ("back to three", five(), request(&[], &[4, 5], false), "1 2 3 | "),
         (
             "one of five",
             five(),
-            wish(&[], &[5], false),
+            request(&[], &[5], false),
             "no: the change would leave 4 voters",
         ),
-        ("a learner leaves", three(), wish(&[], &[5], false), "1 2 3 | 5"),
+        (
+            "a learner leaves",
+            three(),
+            request(&[], &[5], false),
+            "1 2 3 | 5",
+        ),
         (
             "a voter and a learner leave",
             five(),
-            wish(&[], &[4, 5, 9], false),
+            request(&[], &[4, 5, 9], false),
             "1 2 3 | ",
         ),
         (
             "the leader leaves",
             five(),
-            wish(&[], &[1, 5], false),
+            request(&[], &[1, 5], false),
             "hand over to 4",
         ),
         (
             "the most advanced voter takes over",
             lagging(five(), 4, 4_999),
-            wish(&[], &[1, 5], false),
+            request(&[], &[1, 5], false),
             "hand over to 3",
         ),
         (
             "a reachable voter takes over",
-            cut(five(), &[4]),
-            wish(&[], &[1, 5], false),
+            disconnected(five(), &[4]),
+            request(&[], &[1, 5], false),
             "hand over to 3",
         ),
         (
             "a voter takes over rather than a learner",
             three(),
-            wish(&[4], &[1], false),
+            request(&[4], &[1], false),
             "hand over to 3",
         ),
         (
             "the only voter is replaced",
             view(&[1], &[4]),
-            wish(&[4], &[1], false),
+            request(&[4], &[1], false),
             "hand over to 4",
         ),
         (
             "all voters are replaced",
             view(&[1, 2, 3], &[4]),
-            wish(&[4], &[1, 2, 3], false),
+            request(&[4], &[1, 2, 3], false),
             "hand over to 4",
         ),
         (
             "the last voter",
             view(&[1], &[]),
-            wish(&[], &[1], true),
+            request(&[], &[1], true),
             "no: the last voter",
         ),
         (
             "the dead leave",
-            cut(five(), &[4, 5]),
-            wish(&[], &[4, 5], false),
+            disconnected(five(), &[4, 5]),
+            request(&[], &[4, 5], false),
             "1 2 3 | ",
         ),
         (
             "the living leave",
-            cut(five(), &[4, 5]),
-            wish(&[], &[2, 3], false),
+            disconnected(five(), &[4, 5]),
+            request(&[], &[2, 3], false),
             "no: only 1 of the 3 future voters can be reached, and a quorum needs 2",
         ),
         (
             "no majority now",
-            cut(five(), &[3, 4, 5]),
-            wish(&[], &[4, 5], false),
+            disconnected(five(), &[3, 4, 5]),
+            request(&[], &[4, 5], false),
             "no: only 2 of the 5 present voters can be reached, and a quorum needs 3",
         ),
         (
             "force does not endanger the quorum",
-            cut(view(&[1, 2, 3], &[]), &[3]),
-            wish(&[], &[2], true),
+            disconnected(view(&[1, 2, 3], &[]), &[3]),
+            request(&[], &[2], true),
             "no: only 1 of the 2 future voters",
         ),
         (
             "too many",
             view(&[1, 2, 3, 4, 5, 6, 7], &[8, 9]),
-            wish(&[8, 9], &[], false),
+            request(&[8, 9], &[], false),
             "no: the change would leave 9 voters; the limit is 7",
         ),
     ];
-    for (case, view, wish, want) in cases {
-        let got = outcome(change(&view, &wish));
+    for (case, view, request, want) in cases {
+        let got = outcome(change(&view, &request));
         assert!(
             got.starts_with(want) && (want.starts_with("no:") || got == want),
             "{case}: {got}"
@@ -240,9 +258,9 @@ fn changes_and_refusals() {
 }
 
 #[test]
-fn who_is_admitted() {
+fn applicants_are_admitted_unless_their_name_is_running() {
     let three = || view(&[1, 2, 3], &[]);
-    let wiped_twice = || cut(reborn(cut(three(), &[3]), 6, 3), &[3, 6]);
+    let wiped_twice = || disconnected(rejoined(disconnected(three(), &[3]), 6, 3), &[3, 6]);
     let admit_after = |after: &[u64]| Ok(Admission::Admit { after: nodes(after) });
     let cases = [
         ("a new name", three(), applicant("d", 9), admit_after(&[])),
@@ -252,7 +270,12 @@ fn who_is_admitted() {
             applicant("c", 3),
             Ok(Admission::Member(NodeId(3))),
         ),
-        ("wiped", cut(three(), &[3]), applicant("c", 9), admit_after(&[])),
+        (
+            "wiped",
+            disconnected(three(), &[3]),
+            applicant("c", 9),
+            admit_after(&[]),
+        ),
         ("wiped twice", wiped_twice(), applicant("c", 9), admit_after(&[6])),
         (
             "a second one of a name that runs",
@@ -302,23 +325,27 @@ fn no_id_is_used_again() {
 }
 
 #[test]
-fn who_takes_the_place_of_a_voter_whose_directory_is_gone() {
+fn a_caught_up_learner_replaces_the_voter_whose_directory_is_gone() {
     let three = || view(&[1, 2, 3], &[]);
-    let reborn_3 = || reborn(cut(three(), &[3]), 6, 3);
-    let replaced = |new, old| Some(wish(&[new], &[old], true));
+    let rejoined_3 = || rejoined(disconnected(three(), &[3]), 6, 3);
+    let replaced = |new, old| Some(request(&[new], &[old], true));
     let cases = [
-        ("nobody", three(), None),
+        ("no learner", three(), None),
         ("a learner of another name", view(&[1, 2, 3], &[4]), None),
-        ("caught up", reborn_3(), replaced(6, 3)),
-        ("not yet", lagging(reborn_3(), 6, 10), None),
-        ("the old one lives", reborn(three(), 6, 3), None),
-        ("no majority", cut(reborn_3(), &[2, 3]), None),
+        ("caught up", rejoined_3(), replaced(6, 3)),
+        ("not yet", lagging(rejoined_3(), 6, 10), None),
+        ("the old one lives", rejoined(three(), 6, 3), None),
+        ("no majority", disconnected(rejoined_3(), &[2, 3]), None),
         (
             "of an even number",
-            reborn(cut(view(&[1, 2, 3, 4], &[]), &[3]), 6, 3),
+            rejoined(disconnected(view(&[1, 2, 3, 4], &[]), &[3]), 6, 3),
             replaced(6, 3),
         ),
-        ("of two", reborn(cut(view(&[1, 3], &[]), &[3]), 6, 3), None),
+        (
+            "of two",
+            rejoined(disconnected(view(&[1, 3], &[]), &[3]), 6, 3),
+            None,
+        ),
     ];
     for (case, view, want) in cases {
         assert_eq!(successor(&view), want, "{case}");

@@ -1,10 +1,11 @@
 //! Changes the addresses of a member that keeps its data directory and node id.
 //!
-//! The change is written only if a majority of the voters responds at the new membership's addresses, so a mistyped address
-//! costs one replica and never the quorum. The member may start at its new address before or after the change. Another
-//! process at that address does no harm, because every request and liveness link names the cluster and the node that it is
-//! for. That excludes the split brain of openraft's "Updating Node Metadata". The client and liveness ports cannot be
-//! changed, because etcd's `MemberUpdate` does not carry them.
+//! The change is written only if a majority of the voters responds at the new membership's addresses, so a
+//! mistyped address costs one replica and never the quorum. The member may start at its new address before or
+//! after the change. Another process at that address does no harm, because every request and liveness link
+//! names the cluster and the node that it is for. That excludes the split brain of openraft's "Updating Node
+//! Metadata". The client and liveness ports cannot be changed, because etcd's `MemberUpdate` does not carry
+//! them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,38 +19,40 @@ use super::plan::View;
 use super::{FUTURE, MemberError, Relocation};
 use crate::consensus::transport::identify::ask;
 
-/// What is done for a member that may move.
+/// The next step in changing a member's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Write its new addresses.
     Write,
-    /// It leads, and nobody would reach it any more: another must lead first.
+    /// The member is the leader and would be unreachable at its new address, so it must transfer leadership
+    /// first.
     HandOver,
 }
 
-/// The member as it will be; `None` when it is there already.
-pub(crate) fn moved(view: &View, wish: &Relocation) -> Result<Option<Member>, MemberError> {
-    let old = view.members.get(&wish.node);
-    let old = old.ok_or(MemberError::NotMember(wish.node))?;
-    if old.peer_address == wish.peer_address {
+/// The member with its new addresses, or `None` if it already has them.
+pub(crate) fn moved(view: &View, request: &Relocation) -> Result<Option<Member>, MemberError> {
+    let old = view.members.get(&request.node);
+    let old = old.ok_or(MemberError::NotMember(request.node))?;
+    if old.peer_address == request.peer_address {
         return Ok(None);
     }
-    let (old_host, new_host) = (split(&old.peer_address).0, split(&wish.peer_address).0);
-    let along = |address: &str| match split(address) {
+    let (old_host, new_host) = (split(&old.peer_address).0, split(&request.peer_address).0);
+    let on_new_host = |address: &str| match split(address) {
         (host, port) if host == old_host => format!("{new_host}:{port}"),
         _ => address.to_owned(),
     };
     let new = Member {
-        peer_address: wish.peer_address.clone(),
+        peer_address: request.peer_address.clone(),
         liveness_address: match old.liveness_address == old.peer_address {
-            true => wish.peer_address.clone(),
-            false => along(&old.liveness_address),
+            true => request.peer_address.clone(),
+            false => on_new_host(&old.liveness_address),
         },
-        client_address: along(&old.client_address),
+        client_address: on_new_host(&old.client_address),
         ..old.clone()
     };
     let others = view.members.values().filter(|other| other.node != new.node);
-    // An address that stays is not looked at: a learner that is about to take this member's place has it too.
+    // Unchanged addresses are not checked, because a learner that is about to replace this member has them
+    // too.
     let pairs = addresses(&new).into_iter().zip(addresses(old));
     let (staying, mut fresh): (Vec<_>, Vec<_>) = pairs.partition(|(address, before)| address == before);
     // A port that peers and liveness links share counts once.
@@ -67,20 +70,21 @@ pub(crate) fn moved(view: &View, wish: &Relocation) -> Result<Option<Member>, Me
     Ok(Some(new))
 }
 
-/// The voters that answer where they will be once `moved` is written. A liveness link does not tell: it outlasts a move.
-pub(crate) async fn answering(view: &View, moved: &Member, network: &Arc<dyn Network>) -> BTreeSet<NodeId> {
+/// The voters that respond at the addresses they will have once `moved` is written. A liveness link does not
+/// show that, because it survives an address change.
+pub(crate) async fn responding(view: &View, moved: &Member, network: &Arc<dyn Network>) -> BTreeSet<NodeId> {
     let voters = view.voters.iter().filter_map(|node| view.members.get(node));
-    let asked = voters.map(|voter| async move {
+    let calls = voters.map(|voter| async move {
         let member = if voter.node == moved.node { moved } else { voter };
-        let answer = ask(&member.name, &member.peer_address, network).await.ok()?;
-        (answer.incarnation == member.incarnation).then_some(member.node)
+        let response = ask(&member.name, &member.peer_address, network).await.ok()?;
+        (response.incarnation == member.incarnation).then_some(member.node)
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(calls).await.into_iter().flatten().collect()
 }
 
-/// Decides about the move of `node`, with the voters that are [`answering`].
-pub(crate) fn step(view: &View, node: NodeId, answering: &BTreeSet<NodeId>) -> Result<Step, MemberError> {
-    let (voters, reachable) = (view.voters.len(), view.voters.intersection(answering).count());
+/// Decides the next step for `node`, given the voters that are [`responding`].
+pub(crate) fn step(view: &View, node: NodeId, responding: &BTreeSet<NodeId>) -> Result<Step, MemberError> {
+    let (voters, reachable) = (view.voters.len(), view.voters.intersection(responding).count());
     let needed = voters / 2 + 1;
     if reachable < needed {
         return Err(MemberError::QuorumAtRisk {
@@ -90,7 +94,7 @@ pub(crate) fn step(view: &View, node: NodeId, answering: &BTreeSet<NodeId>) -> R
             needed,
         });
     }
-    Ok(match node == view.me && !answering.contains(&node) {
+    Ok(match node == view.me && !responding.contains(&node) {
         true => Step::HandOver,
         false => Step::Write,
     })
@@ -109,7 +113,7 @@ fn split(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
 }
 
-/// Why nobody could ever dial `address`.
+/// Checks that `address` can be dialled at all.
 fn check(address: &str) -> Result<(), String> {
     check_address(address).map_err(|error| error.to_string())?;
     match channel_endpoint(address, Duration::ZERO) {

@@ -1,4 +1,4 @@
-//! Tables for a move.
+//! Tests of address changes.
 
 use quorate_types::{Incarnation, MemberName};
 
@@ -8,7 +8,7 @@ fn nodes(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
 }
 
-/// Node 1 leads; node 4 does not vote, and has its clients on a network of their own.
+/// Node 1 leads. Node 4 is a learner whose client address is on another host.
 fn view(voters: &[u64]) -> View {
     let member = |node: u64| Member {
         node: NodeId(node),
@@ -39,8 +39,8 @@ fn a_shared_port_stays_shared() {
 }
 
 #[test]
-fn where_a_member_will_be() {
-    // Good as it stands, too long with a port of four digits.
+fn new_addresses_are_derived_and_checked() {
+    // Valid as it is, but too long with a four-digit port.
     let long = format!("{}:1", "a".repeat(258));
     let cases = [
         ("as it is", 2, "r2:2380", "stays"),
@@ -48,7 +48,7 @@ fn where_a_member_will_be() {
         ("another port", 2, "r2:1", "r2:1 r2:2382 r2:2379"),
         ("IPv6", 2, "[::1]:7", "[::1]:7 [::1]:2382 [::1]:2379"),
         ("clients elsewhere", 4, "new:1", "new:1 new:2382 front:2379"),
-        ("nobody", 9, "new:2380", "no member has the node id 9"),
+        ("not a member", 9, "new:2380", "no member has the node id 9"),
         ("another's", 2, "r3:2380", "another listener already uses r3:2380"),
         (
             "beside another",
@@ -73,11 +73,11 @@ fn where_a_member_will_be() {
         ("too long", 2, &long, "longer than 260 bytes"),
     ];
     for (case, node, peer_address, want) in cases {
-        let wish = Relocation {
+        let request = Relocation {
             node: NodeId(node),
             peer_address: peer_address.to_owned(),
         };
-        let got = match moved(&view(&[1, 2, 3]), &wish) {
+        let got = match moved(&view(&[1, 2, 3]), &request) {
             Ok(None) => "stays".to_owned(),
             Ok(Some(member)) => addresses(&member).map(String::as_str).join(" "),
             Err(error) => error.to_string(),
@@ -87,7 +87,7 @@ fn where_a_member_will_be() {
 }
 
 #[test]
-fn a_majority_must_answer_afterwards() {
+fn a_majority_must_respond_at_the_new_addresses() {
     let (write, hand_over) = (Some(Step::Write), Some(Step::HandOver));
     let cases: [(&str, &[u64], u64, &[u64], Option<Step>); 9] = [
         ("it is there", &[1, 2, 3], 2, &[1, 2, 3], write),
@@ -100,8 +100,8 @@ fn a_majority_must_answer_afterwards() {
         ("the only one, which is there", &[1], 1, &[1], write),
         ("the only one, which is not", &[1], 1, &[], None),
     ];
-    for (case, voters, node, answering, want) in cases {
-        let got = step(&view(voters), NodeId(node), &nodes(answering));
+    for (case, voters, node, responding, want) in cases {
+        let got = step(&view(voters), NodeId(node), &nodes(responding));
         assert_eq!(got.ok(), want, "{case}");
     }
 }

@@ -1,8 +1,8 @@
 //! Detects that this replica has been removed from the cluster.
 //!
-//! The leader stops replicating to a member as it removes it, so the member rarely sees that entry. A replica that has
-//! not heard a leader for a while therefore asks the members it knows. A later committed membership without it is final,
-//! because node ids are never reused.
+//! The leader stops replicating to a member as it removes it, so the member rarely sees that entry. A replica
+//! that has not heard a leader for a while therefore asks the members it knows. A later committed membership
+//! without it is final, because node ids are never reused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::consensus::failover::observations::Observations;
 use crate::consensus::raft::types::{Raft, StoredMembership};
 use crate::consensus::transport::identify::{PeerIdentity, ask};
 
-/// A replica that hears no leader for this long asks around; and again after as long.
-const ASK_AFTER: Duration = Duration::from_secs(2);
+/// A replica that hears no leader for this long asks its peers, and repeats that at this interval.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What the task works with.
+/// The task that detects this replica's removal.
 pub(crate) struct Removed {
     pub(crate) me: NodeId,
     pub(crate) cluster: ClusterId,
@@ -35,7 +35,8 @@ pub(crate) struct Removed {
 }
 
 impl Removed {
-    /// Asks around whenever no leader is heard, until `stop` or until this replica knows that it was removed.
+    /// Asks the peers whenever no leader is heard, until `stop` or until this replica knows that it was
+    /// removed.
     pub(crate) async fn run(self, stop: CancellationToken) {
         tokio::select! {
             () = self.watch() => self.faults.raise(Fault::Removed { node: self.me }),
@@ -43,80 +44,85 @@ impl Removed {
         }
     }
 
-    /// Returns once it is certain.
+    /// Returns once the removal is proven.
     async fn watch(&self) {
         loop {
-            sleep(ASK_AFTER).await;
-            // Who leads, as Raft has it, says nothing here: a replica that may not elect believes in its last leader for ever.
-            let heard = self.observed.leader_contact().is_some_and(|ago| ago < ASK_AFTER);
+            sleep(CHECK_INTERVAL).await;
+            // Raft's leader is no guide here: a replica that cannot win an election keeps its last leader
+            // forever.
+            let heard = self
+                .observed
+                .leader_contact()
+                .is_some_and(|ago| ago < CHECK_INTERVAL);
             if heard || self.leadership.borrow().is_me {
                 continue;
             }
-            let (since, members) = self.known();
+            let (known, members) = self.known();
             let others: Vec<_> = members.iter().filter(|member| member.node != self.me).collect();
             let mut witnesses = 0;
             for member in &others {
-                if let Ok(answer) = ask(&member.name, &member.peer_address, &self.network).await {
-                    witnesses += usize::from(is_final(&answer, self.cluster, self.me, since.index));
+                if let Ok(response) = ask(&member.name, &member.peer_address, &self.network).await {
+                    witnesses += usize::from(proves_removal(&response, self.cluster, self.me, known.index));
                 }
-                if since.is_proven(witnesses, others.len()) {
+                if known.is_proven(witnesses, others.len()) {
                     return;
                 }
             }
         }
     }
 
-    /// The members as this replica's log has them, and since where it certainly was one of them.
-    fn known(&self) -> (Since, Vec<Member>) {
+    /// The membership to compare the peers' with, and the latest members in this replica's log.
+    fn known(&self) -> (KnownMembership, Vec<Member>) {
         let server = self.raft.server_metrics();
         let server = server.borrow_watched();
-        let since = member_since(
+        let known = member_since(
             self.me,
             &server.committed_membership_config,
             &server.membership_config,
         );
         let members = server.membership_config.membership().nodes();
-        (since, members.map(|(_, member)| member.clone()).collect())
+        (known, members.map(|(_, member)| member.clone()).collect())
     }
 }
 
-/// After which membership one without this replica proves that it was removed.
+/// A committed membership after `index` that lacks this replica is evidence of its removal.
 #[derive(Debug, PartialEq, Eq)]
-struct Since {
+struct KnownMembership {
     index: u64,
-    /// That membership had this replica. Otherwise it knows of none with it: it was removed and has read so itself, or it has just joined
-    /// and was sent a state from before that.
+    /// Whether this replica knows a membership that includes it. If not, it has either read of its own
+    /// removal, or has just joined and received a state from before that.
     had_me: bool,
 }
 
-impl Since {
-    /// One who knows of the removal is enough. A replica that may just have joined needs all: its joining is committed, so one of them
-    /// has it.
+impl KnownMembership {
+    /// One witness of the removal is enough. A replica that may have just joined needs all peers as
+    /// witnesses: its admission is committed, so at least one of them has it.
     fn is_proven(&self, witnesses: usize, others: usize) -> bool {
         witnesses > 0 && (self.had_me || witnesses == others)
     }
 }
 
-/// The newest membership that `me` certainly was part of. One that is not committed counts only for a replica that knows
-/// of no other: whoever led when it was cut off may have entries of its own, which the group has replaced, far behind the one that removed it.
-fn member_since(me: NodeId, committed: &StoredMembership, newest: &StoredMembership) -> Since {
+/// The newest membership that certainly included `me`. An uncommitted one counts only if no committed one
+/// does: a leader that was cut off may have entries that the cluster has replaced, at indexes beyond the one
+/// that removed it.
+fn member_since(me: NodeId, committed: &StoredMembership, newest: &StoredMembership) -> KnownMembership {
     let has_me = |known: &StoredMembership| known.membership().get_node(&me).is_some();
     let known = if has_me(committed) { committed } else { newest };
     let index = known.log_id().as_ref().map_or(0, openraft::LogId::index);
     let had_me = has_me(known);
-    Since {
-        // What others have may be the very membership that is known here.
+    KnownMembership {
+        // The peers may have this same membership, which must then count as later.
         index: if had_me { index } else { index.saturating_sub(1) },
         had_me,
     }
 }
 
-/// The answer proves that `me` was removed after the entry at `index`.
-fn is_final(answer: &PeerIdentity, cluster: ClusterId, me: NodeId, index: u64) -> bool {
-    answer.cluster == Some(cluster)
-        && answer.members_settled
-        && answer.members_index > index
-        && answer.members.iter().all(|member| member.node != me)
+/// Whether `response` shows that `me` was removed after the entry at `index`.
+fn proves_removal(response: &PeerIdentity, cluster: ClusterId, me: NodeId, index: u64) -> bool {
+    response.cluster == Some(cluster)
+        && response.members_settled
+        && response.members_index > index
+        && response.members.iter().all(|member| member.node != me)
 }
 
 #[cfg(test)]
@@ -129,7 +135,7 @@ mod tests {
     use crate::consensus::raft::types::{Membership, log_id};
 
     #[test]
-    fn what_was_never_committed_hides_no_removal() {
+    fn an_uncommitted_membership_does_not_hide_a_removal() {
         let stored = |index, nodes: &[u64]| {
             let nodes: BTreeSet<NodeId> = nodes.iter().copied().map(NodeId).collect();
             let members: BTreeMap<NodeId, Member> =
@@ -181,10 +187,10 @@ mod tests {
             ),
         ];
         for (case, committed, newest, (index, had_me)) in cases {
-            let want = Since { index, had_me };
+            let want = KnownMembership { index, had_me };
             assert_eq!(member_since(NodeId(3), &committed, &newest), want, "{case}");
         }
-        let proven = |had_me, witnesses| Since { index: 5, had_me }.is_proven(witnesses, 2);
+        let proven = |had_me, witnesses| KnownMembership { index: 5, had_me }.is_proven(witnesses, 2);
         assert_eq!(
             [0, 1, 2].map(|witnesses| proven(true, witnesses)),
             [false, true, true]
@@ -196,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_proves_a_removal() {
+    fn only_a_later_committed_membership_proves_a_removal() {
         let ours = ClusterId(1);
         let member = |node| Member {
             node: NodeId(node),
@@ -211,34 +217,40 @@ mod tests {
             members_settled: true,
             client_address: String::new(),
             seen_clusters: Vec::new(),
+            boot: None,
+            records: Vec::new(),
         };
         let changed = |change: fn(&mut PeerIdentity)| {
-            let mut answer = without_us.clone();
-            change(&mut answer);
-            answer
+            let mut response = without_us.clone();
+            change(&mut response);
+            response
         };
         let cases = [
             ("a later membership without us", without_us.clone(), true),
             (
                 "not committed",
-                changed(|answer| answer.members_settled = false),
+                changed(|response| response.members_settled = false),
                 false,
             ),
             (
                 "no later than ours",
-                changed(|answer| answer.members_index = 7),
+                changed(|response| response.members_index = 7),
                 false,
             ),
             (
                 "another cluster",
-                changed(|answer| answer.cluster = Some(ClusterId(2))),
+                changed(|response| response.cluster = Some(ClusterId(2))),
                 false,
             ),
-            ("no cluster yet", changed(|answer| answer.cluster = None), false),
+            (
+                "no cluster yet",
+                changed(|response| response.cluster = None),
+                false,
+            ),
             (
                 "we are in it",
-                changed(|answer| {
-                    answer.members.push(Member {
+                changed(|response| {
+                    response.members.push(Member {
                         node: NodeId(3),
                         ..Member::default()
                     })
@@ -246,8 +258,8 @@ mod tests {
                 false,
             ),
         ];
-        for (case, answer, want) in cases {
-            assert_eq!(is_final(&answer, ours, NodeId(3), 7), want, "{case}");
+        for (case, response, want) in cases {
+            assert_eq!(proves_removal(&response, ours, NodeId(3), 7), want, "{case}");
         }
     }
 }

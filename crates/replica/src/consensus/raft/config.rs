@@ -7,8 +7,8 @@ use quorate_types::limits::PROPOSAL_BYTES_IN_FLIGHT_MAX;
 use crate::base::config::SnapshotEvery;
 use crate::base::profile::Timing;
 
-/// The log is cut after this many bytes. As much as can be in flight, so that a follower that lacks one burst of writes
-/// needs no snapshot.
+/// The log is cut after this many bytes. As much as can be in flight, so that a follower that lacks one burst
+/// of writes needs no snapshot.
 pub(super) const PART_BYTES: usize = PROPOSAL_BYTES_IN_FLIGHT_MAX;
 
 /// The configuration of one member.
@@ -23,20 +23,20 @@ pub(crate) fn config(
         heartbeat_interval: ms(timing.heartbeat),
         election_timeout_min: ms(timing.election_min),
         election_timeout_max: ms(timing.election_max),
-        // On the timer path a follower first asks whether it could win: a replica that was cut off for a while must not
-        // depose a healthy leader when it returns.
+        // After an election timeout, a follower first holds a pre-vote. A replica that was cut off for a
+        // while must not depose a healthy leader when it returns.
         enable_pre_vote: Some(true),
         // A leader that restarts must not race the election that its crash has started.
         enable_leader_restore: Some(false),
-        // A leader that is heard but hears nobody keeps its followers from electing another. Once its lease has passed
-        // without an acknowledgement of a quorum it falls silent for so long that they can: openraft's lease, one
-        // election timeout, and some heartbeats of reserve.
+        // A leader that can send but not receive keeps its followers from electing another. So once its lease
+        // has passed without a quorum's acknowledgement, it pauses its heartbeats for long enough: openraft's
+        // lease, one election timeout, and a margin of two heartbeats.
         quorum_loss_probe_interval: Some(2 * (ms(timing.election_max) + ms(timing.heartbeat))),
         max_payload_entries: 1_024,
         replication_lag_threshold: snapshot.entries.saturating_mul(2).max(5_000),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot.entries),
-        max_in_snapshot_log_to_keep: snapshot.keep,
-        purge_batch_size: 256,
+        // `workarounds::log_size` purges instead.
+        max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
     }
     .validate()

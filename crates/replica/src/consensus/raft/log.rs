@@ -1,17 +1,20 @@
-//! openraft's log on our store.
+//! openraft's log storage, implemented on `quorate-store`.
 //!
-//! What openraft asks of a log (see its `RaftLogStorage`): entries are readable when `append` returns and on
-//! disk when its callback runs; a vote is on disk when `save_vote` returns, with one exception that is safe (below);
-//! all writes keep their order. Not handled here: files, which are the store's.
+//! openraft's `RaftLogStorage` requires that entries are readable when `append` returns and on disk when its
+//! callback runs, that a vote is on disk when `save_vote` returns, and that all writes keep their order.
+//! There is one safe exception.
 //!
-//! # The vote that is not flushed on its own
+//! # The committed vote is not awaited
 //!
-//! A leader and its followers save the vote of one election twice: as a candidate's, and again as "committed" once a
-//! quorum has granted it. The second save sits on the critical path of every failover. Only its order matters, not that it is
-//! on disk at once: a replica that crashes between the two comes back with the candidate's vote of the same (term,
-//! node), which still refuses every lower vote, and the mark "committed" only says who leads, which nobody may be after
-//! a restart anyway (`enable_leader_restore` is off). Entries of that leader come later in the same stream, so they are
-//! never on disk without it. So a save that only adds the mark is queued and not waited for.
+//! A leader and its followers save the vote of an election twice: for the candidate, and again as committed
+//! once a quorum has granted it. The second save is on the critical path of every failover, so it is queued
+//! and not awaited. Only its order matters:
+//!
+//! - A replica that crashes between the two saves restarts with the vote for the same term and node, which
+//!   still rejects every lower vote.
+//! - The committed flag only says who leads, and no replica resumes leading after a restart
+//!   (`enable_leader_restore` is off).
+//! - That leader's entries are written later in the same queue, so they are never on disk without the flag.
 
 use std::fmt::Debug;
 use std::io;
@@ -23,25 +26,34 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use quorate_store::{EntryKind, Store, StoreError};
+use quorate_types::NodeId;
 use quorate_types::limits::APPEND_BYTES_MAX;
 use tokio::sync::oneshot;
 
 use super::membership;
 use super::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
+use super::workarounds::disk_waits::DiskWaits;
 
-/// Bytes of entries in one append request, unless a single entry is larger. A request is the unit of progress: it is
-/// sent again in full after a broken connection or a mismatch, so it must cross a slow link quickly.
+/// Bytes of entries in one append request, unless a single entry is larger. A request is the unit of
+/// progress: it is sent again in full after a broken connection or a mismatch, so it must cross a slow link
+/// quickly.
 const REQUEST_BYTES_MAX: usize = 512 * 1024;
 
 /// The adapter; openraft clones it for each replication stream.
 #[derive(Clone)]
 pub(crate) struct RaftLog {
+    me: NodeId,
     store: Arc<dyn Store>,
+    disk_waits: DiskWaits,
 }
 
 impl RaftLog {
-    pub(crate) fn new(store: Arc<dyn Store>) -> Self {
-        Self { store }
+    pub(crate) fn new(me: NodeId, store: Arc<dyn Store>, disk_waits: DiskWaits) -> Self {
+        Self {
+            me,
+            store,
+            disk_waits,
+        }
     }
 
     /// Entries of `[from, to)`, at least one if there is one, and about `bytes_max` of payload at most.
@@ -111,7 +123,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 /// A callback and the future that it resolves.
-fn awaited() -> (quorate_store::Done, impl Future<Output = io::Result<()>>) {
+fn completion() -> (quorate_store::Done, impl Future<Output = io::Result<()>>) {
     let (sender, receiver) = oneshot::channel::<Result<(), StoreError>>();
     let done: quorate_store::Done = Box::new(move |result| {
         // openraft may have been dropped meanwhile.
@@ -149,7 +161,8 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // Page by page: a restart may apply a hundred thousand entries, which need not all be in memory at once.
+        // Page by page: a restart may apply a hundred thousand entries, which need not all be in memory at
+        // once.
         let (from, to) = bounds(&range);
         let log = self.clone();
         let pages = stream::unfold(Some(from), move |from| {
@@ -173,7 +186,11 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.page(start, end, REQUEST_BYTES_MAX).await
+        let page = self.page(start, end, REQUEST_BYTES_MAX).await?;
+        // Workaround: an abandoned replication stream may ask for purged entries, and would send later ones
+        // in their place.
+        let is_purged = page.first().is_some_and(|first| first.index() != start);
+        Ok(if is_purged { Vec::new() } else { page })
     }
 }
 
@@ -196,18 +213,18 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         quorate_types::sabotage!(VoteNotPersisted => return Ok(()););
         let vote = to_stored_vote(vote);
-        let only_marks = self.store.log_state().vote
+        let only_commits = self.store.log_state().vote
             == Some(quorate_store::Vote {
                 committed: false,
                 ..vote
             });
-        let (done, durable) = awaited();
+        let (done, durable) = completion();
         self.store.save_vote(vote, done);
-        if vote.committed && only_marks {
-            // See the module: the order is kept, and that is all that matters here.
+        if vote.committed && only_commits {
+            // Only the order of this write matters. See the module documentation.
             return Ok(());
         }
-        durable.await
+        self.disk_waits.wait(durable).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -226,8 +243,16 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().map(to_stored).collect();
-        // Holds Raft back while the disk is far behind: proposals then wait in their own bounded queue.
-        self.store.room().await;
+        // Holds Raft back while the disk is far behind. A leader must go on sending heartbeats, so its
+        // proposals wait in `Consensus::submit` instead.
+        if self
+            .store
+            .log_state()
+            .vote
+            .is_none_or(|vote| vote.node != self.me)
+        {
+            self.disk_waits.wait(self.store.room()).await;
+        }
         self.store.append(
             entries,
             Box::new(move |result| callback.io_completed(result.map_err(io::Error::other))),
@@ -236,16 +261,16 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let (done, durable) = awaited();
+        let (done, durable) = completion();
         self.store
             .truncate_after(last.map(|last| types::position(&last)), done);
-        durable.await
+        self.disk_waits.wait(durable).await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        let (done, _) = awaited();
+        let (done, _) = completion();
         self.store.purge_upto(types::position(&upto), done);
-        // Nobody waits: purged entries that are still on disk after a crash are purged again.
+        // No need to wait: entries that are still on disk after a crash are purged again.
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! openraft's membership in our own durable form, and the one in force.
+//! Converts memberships between openraft's type and the stored format, and queries the current one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use quorate_types::{Member, NodeId};
 
 use super::types::{Membership, Raft, TypeConfig};
 
-/// Bytes that are no membership.
+/// Why bytes are not a valid membership.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MembershipError {
-    /// They do not decode.
+    /// The bytes cannot be decoded.
     #[error("a membership cannot be read")]
     Open(#[from] OpenError),
-    /// They decode to something that no group has.
+    /// The decoded membership is inconsistent.
     #[error("a membership is inconsistent: {0}")]
     Inconsistent(String),
 }
@@ -26,7 +26,7 @@ pub(crate) enum MembershipError {
 /// The bytes of a membership entry.
 pub(crate) fn encode(membership: &Membership) -> Bytes {
     let configs = membership.get_joint_config().clone();
-    // The key is written as well: openraft's own suite has members that are nothing but a default.
+    // Store the map's key as the node id, because openraft's test suite uses default members.
     let members = membership.nodes().map(|(node, member)| Member {
         node: *node,
         ..member.clone()
@@ -63,8 +63,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
     Membership::new(configs, nodes).map_err(|error| MembershipError::Inconsistent(error.to_string()))
 }
 
-/// The members that are decided, committed that is, and whether each votes: while a joint change is under way, those who
-/// vote in either part of it. Before the group's first entry is committed, those that form it.
+/// The committed members, and whether each is a voter. During a joint change, a voter of either set counts.
+/// Until the cluster's first entry is committed, the founders.
 pub(crate) async fn decided(raft: &Raft) -> Result<Vec<(Member, bool)>, Fatal<TypeConfig>> {
     let known = |state: &openraft::RaftState<TypeConfig>| {
         let known = &state.membership_state;
@@ -80,7 +80,7 @@ pub(crate) async fn decided(raft: &Raft) -> Result<Vec<(Member, bool)>, Fatal<Ty
         .collect())
 }
 
-/// Whether `has` holds for more than half of the voters; while voters change, of the old ones and of the new ones.
+/// Whether `has` holds for a majority of every voter set.
 pub(crate) fn is_majority(voter_sets: &[BTreeSet<NodeId>], has: impl Fn(&NodeId) -> bool) -> bool {
     let most =
         |voters: &BTreeSet<NodeId>| voters.iter().filter(|voter| has(voter)).count() > voters.len() / 2;
@@ -97,7 +97,7 @@ pub(crate) fn name_of(raft: &Raft, node: NodeId) -> String {
     }
 }
 
-/// The membership in force: the last one in the log, committed or not, as Raft wants it.
+/// The effective membership: the last one in the log, committed or not.
 pub(crate) fn effective(raft: &Raft) -> Membership {
     raft.server_metrics()
         .borrow_watched()
@@ -115,9 +115,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whether_two_are_a_majority() {
+    fn a_majority_is_needed_in_every_voter_set() {
         let cases: &[(&str, &[&[u64]], [u64; 2], bool)] = &[
-            ("nobody votes", &[], [1, 2], false),
+            ("no voters", &[], [1, 2], false),
             ("of two", &[&[1, 2]], [1, 2], true),
             ("of three", &[&[1, 2, 3]], [1, 2], true),
             ("of four", &[&[1, 2, 3, 4]], [1, 2], false),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_membership_with_a_learner_reads_back() {
+    fn a_joint_membership_with_a_learner_round_trips() {
         let set = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
         let member = |node: u64| Member {
             node: NodeId(node),
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_without_an_address_is_refused() {
+    fn a_voter_without_an_address_is_rejected() {
         let durable = Durable {
             configs: vec![[NodeId(1)].into()],
             members: Vec::new(),

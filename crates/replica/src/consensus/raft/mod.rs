@@ -10,4 +10,6 @@ pub(crate) mod types;
 pub(crate) mod workarounds;
 
 #[cfg(test)]
+mod follower_tests;
+#[cfg(test)]
 mod suite;

@@ -1,4 +1,4 @@
-//! The async runtime as openraft sees it: tokio, with seedable randomness and longer timeouts for peer calls.
+//! The async runtime as openraft sees it: tokio, with seedable randomness and no timeouts for peer calls.
 //!
 //! openraft draws election timeouts from its runtime's generator, which a simulation must be able to seed.
 
@@ -10,12 +10,6 @@ use std::time::Duration;
 use openraft::impls::TokioRuntime;
 use openraft_rt::{AsyncRuntime, OptionalSend};
 use quorate_host::entropy::{self, Entropy};
-
-/// Workaround: openraft discards a heartbeat response that takes longer than one heartbeat interval, and has no setting
-/// for this. Behind a congested link every response is that late, so a healthy leader would lose its lease. With this
-/// factor a response counts for about as long as the lease lasts. openraft's only other uses of `timeout` are vote and
-/// transfer calls, where a late response is harmless, and the wait for its own fatal error.
-const TIMEOUT_FACTOR: u32 = 10;
 
 /// tokio, adapted for openraft.
 pub(crate) struct Runtime(TokioRuntime);
@@ -55,11 +49,15 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep_until(deadline)
     }
 
+    /// Workaround: openraft gives a heartbeat one interval and a vote one election timeout, and has no
+    /// setting for either. Behind a congested link or a slow disk every response is later, so
+    /// `transport::client` sets the timeouts instead. openraft's only other use of this is to wait for its
+    /// own fatal error.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
-        duration: Duration,
+        _duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.saturating_mul(TIMEOUT_FACTOR), future)
+        TokioRuntime::timeout(Duration::MAX, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

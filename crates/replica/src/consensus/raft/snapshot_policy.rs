@@ -1,29 +1,29 @@
 //! Decides whether the log has grown enough for another snapshot.
 //!
-//! Snapshots are requested after a number of entries or bytes. But a snapshot holds the whole state, which may be far
-//! larger than that. A large state therefore waits until the log is as large as its last snapshot, or until a restart
-//! would spend longer on the log than on the snapshot.
+//! Snapshots are requested after a number of entries or bytes. But a snapshot holds the whole state, which
+//! may be far larger than that. A large state therefore waits until the log is as large as its last snapshot,
+//! or until a restart would spend longer on the log than on the snapshot.
 
 use std::ops::RangeInclusive;
 
-/// States below this are written down whenever openraft asks.
+/// A state of at most this size is snapshotted whenever openraft asks.
 const SMALL_BYTES: u64 = 1024 * 1024;
-/// A restart applies an entry while it reads so much of a snapshot. An estimate: applying a small put takes 7 us (`perf`), with its reading
-/// perhaps 10, and a snapshot comes with some 100 MB a second.
+/// A restart applies one entry in about the time that it reads this much of a snapshot. An estimate: a small
+/// put takes 7 us to apply (`perf`), perhaps 10 with reading it, and a snapshot loads at about 100 MB/s.
 const BYTES_PER_ENTRY: u64 = 1_000;
-/// So many are always left to a restart, as etcd does, and more than so many never.
+/// Bounds on the number of entries after which a large state is snapshotted. The lower one is etcd's.
 const ENTRIES: RangeInclusive<u64> = 100_000..=200_000;
 
 /// What was applied since the last snapshot was begun.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SinceSnapshot {
     pub(super) entries: u64,
-    /// Of commands.
+    /// The total size of their commands.
     pub(super) bytes: u64,
 }
 
 impl SinceSnapshot {
-    /// Whether it is time for the next one, when the newest has `snapshot_bytes`.
+    /// Whether the next snapshot is due, if the newest one has `snapshot_bytes`.
     pub(super) fn is_worth_a_snapshot(self, snapshot_bytes: u64) -> bool {
         let entries_max = (snapshot_bytes / BYTES_PER_ENTRY).clamp(*ENTRIES.start(), *ENTRIES.end());
         snapshot_bytes <= SMALL_BYTES || self.bytes >= snapshot_bytes || self.entries >= entries_max

@@ -1,8 +1,8 @@
 //! Applies committed entries to `quorate-machine` for openraft, and builds and installs snapshots.
 //!
-//! After a batch is applied, readers see it, then proposers get their results, then watchers are notified. In this order
-//! no result is visible before its effect. An entry that cannot be applied stops the replica. A snapshot is written from
-//! an immutable image while further entries are applied.
+//! After a batch is applied, readers see it, then proposers get their results, then watchers are notified. In
+//! this order no result is visible before its effect. An entry that cannot be applied stops the replica. A
+//! snapshot is written from an immutable image while further entries are applied.
 
 use std::io;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use quorate_machine::{DecodedEntry, Image, RestoreError, Restorer};
 use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
 use quorate_types::Index;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::config::PART_BYTES;
 use super::membership;
@@ -24,7 +25,8 @@ use crate::consensus::term::{LeaderTerm, Succession};
 use crate::state::applied::{AppliedState, blocking};
 use crate::state::digests::Digests;
 
-/// Entries that are applied before an image is published. A restart applies many thousands; readers need not see each.
+/// Entries that are applied before an image is published. A restart applies many thousands; readers need not
+/// see each.
 const BATCH_MAX: usize = 1_024;
 /// Bytes that are copied at once when a snapshot is not in the store yet.
 const COPY_BYTES: usize = 1024 * 1024;
@@ -83,7 +85,7 @@ impl StateMachine {
         self.succession.subscribe()
     }
 
-    /// Raises a fault and words it for openraft, which then stops.
+    /// Raises a fault, and returns it as an error for openraft, which then stops.
     fn stop(&self, fault: Fault) -> io::Error {
         let text = chain(&fault);
         self.faults.raise(fault);
@@ -105,7 +107,7 @@ impl StateMachine {
                 let applied = DecodedEntry::new(index, &command.0).and_then(|entry| match entry.is_bulk() {
                     true => self
                         .applied_state
-                        .change_at_length(|machine| machine.apply_decoded(entry)),
+                        .change_blocking(|machine| machine.apply_decoded(entry)),
                     false => self.applied_state.machine().apply_decoded(entry),
                 });
                 let applied = applied.map_err(|cause| self.stop(fault(cause)))?;
@@ -145,22 +147,25 @@ impl StateMachine {
         })
     }
 
-    /// An entry without a command.
+    /// Applies an entry that has no command.
     fn skip(&self, index: Index) -> Result<(), io::Error> {
         let skipped = self.applied_state.machine().skip(index);
         skipped.map_err(|cause| self.stop(Fault::Machine { index, cause }))
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
-        let mut answers: Vec<(ApplyResponder<TypeConfig>, Applied)> = Vec::with_capacity(batch.len());
+        let mut responses: Vec<(ApplyResponder<TypeConfig>, Applied)> = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
+            let began = Instant::now();
             let applied = self.apply_entry(entry).await?;
-            answers.extend(responder.map(|responder| (responder, applied)));
+            self.applied_state.counters.entry_applied(began.elapsed());
+            responses.extend(responder.map(|responder| (responder, applied)));
         }
         self.applied_state.publish();
-        for (responder, applied) in answers {
+        for (responder, applied) in responses {
             responder.send(applied);
         }
+        self.applied_state.count_puts();
         self.applied_state.announce();
         Ok(())
     }
@@ -176,7 +181,7 @@ impl StateMachine {
             blocking(|| records.into_iter().try_for_each(|record| restorer.push(record))).map_err(invalid)?;
         }
         let restored = blocking(|| restorer.finish()).map_err(invalid)?;
-        self.applied_state.change_at_length(|machine| *machine = restored);
+        self.applied_state.change_blocking(|machine| *machine = restored);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.since_snapshot = SinceSnapshot::default();
@@ -185,7 +190,7 @@ impl StateMachine {
     }
 }
 
-/// openraft's words for a snapshot of the store.
+/// Converts the store's snapshot metadata to openraft's.
 pub(crate) fn meta(meta: &quorate_store::SnapshotMeta) -> Result<SnapshotMeta, membership::MembershipError> {
     let membership = match meta.membership.is_empty() {
         true => StoredMembership::default(),
@@ -243,7 +248,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: Box<dyn SnapshotReader>,
     ) -> Result<(), io::Error> {
-        let kept = keep(&*self.store, snapshot)
+        let kept = ensure_stored(&*self.store, snapshot)
             .await
             .map_err(|error| self.stop(Fault::Store(error)))?;
         self.restore(meta, kept).await.map_err(|fault| self.stop(fault))
@@ -254,8 +259,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Sees to it that the store has the snapshot: it has when the peer service received it, and after a restart.
-async fn keep(
+/// Copies the snapshot into the store, unless it is there already, as it is after a transfer or a restart.
+async fn ensure_stored(
     store: &dyn Store,
     mut snapshot: Box<dyn SnapshotReader>,
 ) -> Result<Box<dyn SnapshotReader>, StoreError> {
@@ -284,9 +289,9 @@ async fn current(store: &dyn Store) -> Result<Option<Snapshot>, io::Error> {
     }))
 }
 
-/// Writes one snapshot, of one moment.
+/// Writes one snapshot from an image.
 pub(crate) struct Builder {
-    /// Until it is written: whoever holds it holds all pages that change meanwhile.
+    /// Dropped once the snapshot is written, because it keeps the old version of every page that changes.
     image: Option<Image>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -314,7 +319,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 bytes = written.id.bytes,
                 "took a snapshot"
             ),
-            // Snapshots are written while others arrive.
+            // A snapshot from the leader can arrive while this one is being written.
             Err(StoreError::Snapshot(SnapshotError::Superseded)) => {
                 tracing::info!(
                     "discarded this replica's snapshot: a newer one arrived from the leader first"
@@ -324,7 +329,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         }
         let newest = current(&*self.store).await?;
         let newest = newest.ok_or_else(|| io::Error::other("the snapshot that was just taken is gone"))?;
-        // Never more than was asked for: of one that has just arrived openraft learns by itself, and does not install what it takes for known.
+        // Report only the position that was requested. If openraft saw that of a newer snapshot that has just
+        // arrived, it would consider it known and not install it.
         let meta = SnapshotMeta {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
@@ -335,7 +341,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 #[cfg(test)]
 impl StateMachine {
-    /// Skips what lies before `index`, as no group ever does; see [`super::suite`].
+    /// Skips the entries before `index`. Only [`super::suite`] needs this.
     pub(crate) fn skip_to(&mut self, index: Index) {
         let next = self
             .applied_state

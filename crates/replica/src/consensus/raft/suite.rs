@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::entry::RaftEntry;
@@ -16,19 +17,24 @@ use tokio::sync::watch;
 use super::log::RaftLog;
 use super::state_machine::{Builder, StateMachine};
 use super::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id};
+use super::workarounds::disk_waits::DiskWaits;
 use crate::base::fault::Faults;
 use crate::state::applied::AppliedState;
 use crate::state::digests::Digests;
 
-/// The state machine under test. The suite begins at indexes above 0, which no group does and which ours calls a
-/// fault, so what is left out in front is skipped first.
-struct Suited(StateMachine);
+/// The state machine under test. The suite starts at indexes above 0, which is a fault in a real cluster, so
+/// the missing entries are skipped first.
+pub(super) struct SuiteMachine(pub(super) StateMachine);
 
-fn state_machine(store: Arc<dyn Store>) -> Suited {
+pub(super) fn log(store: Arc<dyn Store>) -> RaftLog {
+    RaftLog::new(NodeId(1), store, DiskWaits::new(Duration::ZERO))
+}
+
+pub(super) fn state_machine(store: Arc<dyn Store>) -> SuiteMachine {
     let applied_state = AppliedState::new(Machine::genesis());
     let (applied_term, _) = watch::channel(None);
     let digests = Arc::new(Digests::default());
-    Suited(StateMachine::new(
+    SuiteMachine(StateMachine::new(
         store,
         applied_state,
         digests,
@@ -37,7 +43,7 @@ fn state_machine(store: Arc<dyn Store>) -> Suited {
     ))
 }
 
-impl RaftStateMachine<TypeConfig> for Suited {
+impl RaftStateMachine<TypeConfig> for SuiteMachine {
     type SnapshotData = Box<dyn SnapshotReader>;
     type SnapshotBuilder = Builder;
 
@@ -77,34 +83,34 @@ impl RaftStateMachine<TypeConfig> for Suited {
 
 struct InMemory;
 
-impl StoreBuilder<TypeConfig, RaftLog, Suited> for InMemory {
-    async fn build(&self) -> Result<((), RaftLog, Suited), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, RaftLog, SuiteMachine> for InMemory {
+    async fn build(&self) -> Result<((), RaftLog, SuiteMachine), StorageError<TypeConfig>> {
         let store =
             MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).expect("a fresh disk opens");
         let store: Arc<dyn Store> = Arc::new(store);
-        Ok(((), RaftLog::new(Arc::clone(&store)), state_machine(store)))
+        Ok(((), log(Arc::clone(&store)), state_machine(store)))
     }
 }
 
 struct OnDisk;
 
-impl StoreBuilder<TypeConfig, RaftLog, Suited, tempfile::TempDir> for OnDisk {
-    async fn build(&self) -> Result<(tempfile::TempDir, RaftLog, Suited), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, RaftLog, SuiteMachine, tempfile::TempDir> for OnDisk {
+    async fn build(&self) -> Result<(tempfile::TempDir, RaftLog, SuiteMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let store = DiskStore::open(dir.path(), DiskOptions::default())
             .await
             .expect("a fresh directory opens");
         let store: Arc<dyn Store> = Arc::new(store);
-        Ok((dir, RaftLog::new(Arc::clone(&store)), state_machine(store)))
+        Ok((dir, log(Arc::clone(&store)), state_machine(store)))
     }
 }
 
-/// Found by the soak: the replica ended, since openraft takes a snapshot that is not written for a broken disk.
+/// openraft takes a snapshot that was not written for a disk failure, and would stop the replica.
 #[tokio::test]
 async fn a_snapshot_that_a_newer_one_overtakes_is_no_failure() {
     let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).expect("opens");
     let store: Arc<dyn Store> = Arc::new(store);
-    let Suited(mut machine) = state_machine(Arc::clone(&store));
+    let SuiteMachine(mut machine) = state_machine(Arc::clone(&store));
     let mut builders = Vec::new();
     for index in 0..2 {
         let position = Position {
@@ -122,7 +128,11 @@ async fn a_snapshot_that_a_newer_one_overtakes_is_no_failure() {
     for (mut builder, index) in builders.into_iter().zip([0, 1]).rev() {
         let built = builder.build_snapshot().await.expect("no failure");
         let last = built.meta.last_log_id.expect("an entry");
-        assert_eq!(last.index(), index, "openraft is told of what it asked for");
+        assert_eq!(
+            last.index(),
+            index,
+            "openraft gets the position that it requested"
+        );
         assert_eq!(
             store
                 .snapshot()

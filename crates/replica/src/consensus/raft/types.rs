@@ -27,20 +27,20 @@ impl fmt::Display for CommandBytes {
     }
 }
 
-/// What applying an entry gave. `None` for entries without a command.
+/// The result of applying an entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Applied {
-    /// The machine's answer.
+    /// The state machine's result, or `None` for an entry without a command.
     pub(crate) outcome: Option<Outcome>,
     /// The metadata's revision after the entry.
     pub(crate) revision: Revision,
-    /// Where the entry stands in the log.
+    /// The entry's log index.
     pub(crate) index: Index,
 }
 
 openraft::declare_raft_types!(
-    /// Quorate's Raft: opaque commands, members with addresses, leader ids ordered by (term, node), so that two
-    /// candidates of one term do not split the vote.
+    /// Quorate's Raft: opaque commands, members with addresses, leader ids ordered by (term, node), so that
+    /// two candidates of one term do not split the vote.
     pub(crate) TypeConfig:
         D = CommandBytes,
         R = Applied,
@@ -59,7 +59,7 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfi
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type RpcError = openraft::errors::RPCError<TypeConfig>;
 
-/// A log id in our own words.
+/// Converts openraft's log id to a position.
 pub(crate) fn position(log_id: &LogId) -> Position {
     let leader = log_id.committed_leader_id();
     Position {
@@ -69,7 +69,7 @@ pub(crate) fn position(log_id: &LogId) -> Position {
     }
 }
 
-/// A position in openraft's words.
+/// Converts a position to openraft's log id.
 pub(crate) fn log_id(position: Position) -> LogId {
     let leader = LeaderId {
         term: position.term.0,

@@ -1,8 +1,9 @@
 //! Request and response over a stream that stays open.
 //!
-//! Frequent small calls (heartbeats, read indexes, lease renewals) then cost one frame each instead of a gRPC call with
-//! its headers. There is one request at a time, and a response always belongs to it: a cancelled request drops the
-//! stream. Requests must be idempotent, because one that meets a broken stream is sent again on a new one.
+//! Frequent small calls (heartbeats, read indexes, lease renewals) then cost one frame each instead of a gRPC
+//! call with its headers. There is one request at a time, and a response always belongs to it: a cancelled
+//! request drops the stream. Requests must be idempotent, because one that meets a broken stream is sent
+//! again on a new one.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -46,8 +47,9 @@ impl<Q: Clone + Send + 'static, A> CallStream<Q, A> {
         self.ask_repeating(peer, request, None, call).await
     }
 
-    /// Like [`Self::ask`], but sends a copy after each `interval` without a response. The peer then keeps receiving
-    /// heartbeats, and TCP detects a lost packet by the next one instead of by its much longer timeout.
+    /// Like [`Self::ask`], but sends a copy after each `interval` without a response. The peer then keeps
+    /// receiving heartbeats, and TCP detects a lost packet by the next one instead of by its much longer
+    /// timeout.
     pub(crate) async fn ask_repeating<F, Called>(
         &mut self,
         peer: &Arc<Peer>,
@@ -59,7 +61,8 @@ impl<Q: Clone + Send + 'static, A> CallStream<Q, A> {
         F: FnOnce(Request<ReceiverStream<Q>>) -> Called,
         Called: Future<Output = Result<Response<Streaming<A>>, Status>>,
     {
-        // Taken out and put back, so that the response to a cancelled request is never taken for the next one's.
+        // Taken out and put back, so that the response to a cancelled request is never taken for the next
+        // one's.
         if let Some(mut open) = self.0.take().filter(|open| Arc::ptr_eq(&open.peer, peer))
             && open.requests.try_send(request.clone()).is_ok()
             && let Ok(Some(response)) = open.response(request.clone(), interval).await

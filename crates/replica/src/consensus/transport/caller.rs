@@ -1,8 +1,8 @@
-//! Who calls whom: the metadata of every peer call.
+//! The metadata of every peer call: who calls whom, and what the caller knows of the receiver.
 
 use std::str::FromStr;
 
-use quorate_types::{BootId, ClusterId, Incarnation, NodeId};
+use quorate_types::{BootId, ClusterId, Incarnation, Index, NodeId};
 use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -11,6 +11,7 @@ const FROM: &str = "quorate-from";
 const TO: &str = "quorate-to";
 const BOOT: &str = "quorate-boot";
 const INCARNATION: &str = "quorate-incarnation";
+const STORED: &str = "quorate-stored";
 
 /// The sender and receiver of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub(crate) struct Caller {
     pub(crate) cluster: ClusterId,
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
-    /// The sender's run.
+    /// The sender's process.
     pub(crate) boot: BootId,
     /// The sender's data directory.
     pub(crate) incarnation: Incarnation,
@@ -52,11 +53,22 @@ impl Caller {
     }
 }
 
+/// Adds the receiver's [stored index](super::stored_indexes), as the caller knows it.
+pub(crate) fn write_stored_index(index: Index, metadata: &mut MetadataMap) {
+    metadata.insert(STORED, index.0.into());
+}
+
+/// Reads the receiver's stored index. Releases before 0.3.0 send none, which counts as 0.
+pub(crate) fn read_stored_index(metadata: &MetadataMap) -> Index {
+    Index(optional_field(metadata, STORED).unwrap_or(0))
+}
+
+fn optional_field<T: FromStr>(metadata: &MetadataMap, name: &'static str) -> Option<T> {
+    metadata.get(name)?.to_str().ok()?.parse().ok()
+}
+
 fn field<T: FromStr>(metadata: &MetadataMap, name: &'static str) -> Result<T, Status> {
-    metadata
-        .get(name)
-        .and_then(|value| value.to_str().ok())
-        .and_then(|text| text.parse().ok())
+    optional_field(metadata, name)
         .ok_or_else(|| Status::invalid_argument(format!("the metadata {name} is missing or malformed")))
 }
 
@@ -75,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn metadata_round_trips() {
         let mut metadata = MetadataMap::new();
         caller().write(&mut metadata);
         assert_eq!(Caller::read(&metadata).expect("complete"), caller());

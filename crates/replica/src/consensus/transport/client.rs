@@ -1,10 +1,9 @@
 //! Calling other replicas: openraft's network traits over gRPC.
 //!
-//! There are three connections to each peer, so that neither a large transfer nor many clients can delay a heartbeat:
-//! one for heartbeats, votes and other small calls, one for log entries and snapshots, and one for forwarded requests.
-//! A fourth carries the console's reports.
-//! Each is dialled at first use and again after each loss. openraft times single calls out. A stream lives until either
-//! side ends it or HTTP/2 pings find the peer gone.
+//! There are three connections to each peer, so that neither a large transfer nor many clients can delay a
+//! heartbeat: one for heartbeats, votes and other small calls, one for log entries and snapshots, and one for
+//! forwarded requests. A fourth carries the console's reports. Each is dialled at first use and again after
+//! each loss. A stream or a vote request lives until either side ends it or HTTP/2 pings find the peer gone.
 
 #![allow(
     clippy::result_large_err,
@@ -33,31 +32,38 @@ use quorate_store::SnapshotReader;
 use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use super::call_stream::CallStream;
-use super::caller::Caller;
+use super::caller::{Caller, write_stored_index};
+use super::stored_indexes::StoredIndexes;
 use super::wire::peer_client::PeerClient as WireClient;
 use super::{convert, snapshot, wire};
 use crate::consensus::raft::types::{LogId, RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::append_responses::{OrderedResponses, TrackedRequests};
+use crate::consensus::raft::workarounds::disk_waits::DiskWaits;
 use crate::consensus::raft::workarounds::voter_log::VoterLog;
 use crate::consensus::term::LeaderTerm;
 
 /// A peer that does not accept a connection within this time is unreachable for now.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pauses between attempts to reach a peer that does not answer; the last one repeats. A liveness link that comes up
-/// cuts the pause short.
+/// Pauses between attempts to reach a peer that does not respond; the last one repeats. A liveness link that
+/// comes up cuts the pause short.
 const BACKOFF_MS: [u64; 5] = [20, 40, 80, 160, 200];
+/// Heartbeats, pre-votes and transfers get this many times the timeout that openraft suggests. A heartbeat's
+/// response then counts for about as long as the lease lasts, so a congested link does not depose the leader.
+const TIMEOUT_FACTOR: u32 = 10;
 
 /// The connections to all peers.
 pub(crate) struct Peers {
-    /// Who we are; `to` is set for each peer.
+    /// This replica's identity. `to` is set for each peer.
     me: Caller,
     network: Arc<dyn Network>,
+    stored_indexes: Arc<StoredIndexes>,
     /// The newest leader term whose first entry this replica has applied.
     applied_term: watch::Receiver<Option<LeaderTerm>>,
     connected: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
@@ -68,12 +74,15 @@ pub(crate) struct Peers {
 pub(crate) struct Peer {
     member: Member,
     metadata: MetadataMap,
+    stored_indexes: Arc<StoredIndexes>,
     urgent: WireClient<Channel>,
     bulk: WireClient<Channel>,
     forwarding: WireClient<Channel>,
     reports: WireClient<Channel>,
-    /// What the peer said when it granted us a vote at last.
+    /// What the peer's last granted vote showed of its log.
     granted: Mutex<Option<VoterLog>>,
+    /// The latest term in which this replica has requested the peer's vote.
+    election: watch::Sender<u64>,
     applied_term: watch::Receiver<Option<LeaderTerm>>,
 }
 
@@ -81,17 +90,19 @@ impl Peers {
     pub(crate) fn new(
         me: Caller,
         network: Arc<dyn Network>,
+        stored_indexes: Arc<StoredIndexes>,
         applied_term: watch::Receiver<Option<LeaderTerm>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             me,
             network,
+            stored_indexes,
             applied_term,
             connected: Mutex::default(),
         })
     }
 
-    /// The connections to `member`; made anew when its address changed.
+    /// The connections to `member`. They are replaced when its address has changed.
     pub(crate) fn get(&self, member: &Member) -> Result<Arc<Peer>, tonic::transport::Error> {
         let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = connected.get(&member.node)
@@ -104,7 +115,7 @@ impl Peers {
         Ok(peer)
     }
 
-    /// The way to the peers.
+    /// The network through which peers are dialled.
     pub(crate) fn network(&self) -> Arc<dyn Network> {
         Arc::clone(&self.network)
     }
@@ -147,34 +158,46 @@ impl Peer {
         Ok(Self {
             member: member.clone(),
             metadata,
+            stored_indexes: Arc::clone(&peers.stored_indexes),
             urgent: dial()?,
             bulk: dial()?,
             forwarding: dial()?,
             reports: dial()?,
             granted: Mutex::default(),
+            election: watch::Sender::new(0),
             applied_term: peers.applied_term.clone(),
         })
     }
 
-    /// Keeps what the peer's answer to a vote request tells about its log.
-    fn voted(&self, request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) {
+    /// Records what the peer's vote response shows of its log.
+    fn record_vote(&self, request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) {
         if let Some(granted) = VoterLog::of(request, response) {
             *self.granted.lock().unwrap_or_else(PoisonError::into_inner) = Some(granted);
         }
     }
 
-    /// The newest entry of `request` that the peer is known to hold. Asked after the request was made, because of what openraft takes
-    /// an answer for; see [`crate::consensus::raft::workarounds::voter_log`].
+    /// Notes an election in `term`, and waits until this replica starts a later one.
+    async fn election_after(&self, term: u64) {
+        self.election.send_modify(|latest| *latest = term.max(*latest));
+        // The sender is in `self`, so the channel cannot close.
+        let _ = self.election.subscribe().wait_for(|latest| *latest > term).await;
+    }
+
+    /// The newest entry of `request` that the peer is known to hold. Call it only after the request was
+    /// created, because openraft takes a response as a sign of life. See
+    /// [`crate::consensus::raft::workarounds::voter_log`].
     fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
         let granted = (*self.granted.lock().unwrap_or_else(PoisonError::into_inner))?;
         let held = granted.holds(request)?;
-        (!granted.is_over(&self.applied_term)).then_some(held)
+        (!granted.is_expired(&self.applied_term)).then_some(held)
     }
 
     /// A request with this replica's metadata.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         *request.metadata_mut() = self.metadata.clone();
+        let stored_index = self.stored_indexes.of(self.member.node);
+        write_stored_index(stored_index, request.metadata_mut());
         request
     }
 
@@ -188,7 +211,7 @@ impl Peer {
         self.bulk.clone()
     }
 
-    /// The connection for what this replica's clients want of the leader.
+    /// The connection for client requests that are forwarded to the leader.
     pub(crate) fn forwarding(&self) -> WireClient<Channel> {
         self.forwarding.clone()
     }
@@ -204,6 +227,10 @@ impl Peer {
 pub(crate) struct PeerNetwork {
     pub(crate) peers: Arc<Peers>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
+    pub(crate) disk_waits: DiskWaits,
+    /// True while this replica leads without a majority. Each new attempt to replicate would renew its lease
+    /// at followers that hear it, and keep them from electing. Heartbeats find out when the majority is back.
+    pub(crate) replication_paused: watch::Receiver<bool>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
@@ -212,6 +239,13 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     async fn new_client(&mut self, _target: NodeId, member: &Member) -> RaftClient {
         RaftClient::new(self.clone(), member.clone())
     }
+
+    async fn new_heartbeat_client(&mut self, _target: NodeId, member: &Member) -> RaftClient {
+        RaftClient {
+            sends_heartbeats: true,
+            ..RaftClient::new(self.clone(), member.clone())
+        }
+    }
 }
 
 /// openraft's client for one peer. It makes one for entries and one for heartbeats in each leader term.
@@ -219,9 +253,10 @@ pub(crate) struct RaftClient {
     network: PeerNetwork,
     /// As openraft knew it when it made this client.
     member: Member,
-    heartbeats: CallStream<wire::AppendRequest, wire::AppendResponse>,
-    /// Stays true if openraft cancels a heartbeat before its response.
-    awaits_heartbeat: bool,
+    empty_appends: CallStream<wire::AppendRequest, wire::AppendResponse>,
+    /// openraft takes no replication progress from this client's responses.
+    sends_heartbeats: bool,
+    heartbeat_timed_out: bool,
 }
 
 impl RaftClient {
@@ -229,35 +264,43 @@ impl RaftClient {
         Self {
             network,
             member,
-            heartbeats: CallStream::default(),
-            awaits_heartbeat: false,
+            empty_appends: CallStream::default(),
+            sends_heartbeats: false,
+            heartbeat_timed_out: false,
         }
     }
 
     /// Sends a request without entries over the urgent connection.
-    async fn heartbeat(
+    async fn append_empty(
         &mut self,
         peer: &Arc<Peer>,
         request: AppendEntriesRequest<TypeConfig>,
         interval: Duration,
     ) -> Result<StreamAppendResult<TypeConfig>, Status> {
-        // This one was queued behind a heartbeat that timed out. The leader may have lost its majority and fallen
-        // silent since, and sending it would delay the election. Otherwise the next one follows soon.
-        if std::mem::take(&mut self.awaits_heartbeat) {
+        // This one was queued behind a heartbeat that timed out. The leader may have lost its majority and
+        // fallen silent since, and sending it would delay the election. Otherwise the next one follows soon.
+        if std::mem::take(&mut self.heartbeat_timed_out) {
             return Err(Status::unavailable("the previous heartbeat timed out"));
         }
-        let (request, mut client) = (convert::to_append(request), peer.urgent());
+        let request = wire::AppendRequest {
+            heartbeat: self.sends_heartbeats,
+            ..convert::to_append(request)
+        };
+        let mut client = peer.urgent();
         let call = |request| async move { client.append(request).await };
-        self.awaits_heartbeat = true;
         let response = self
-            .heartbeats
-            .ask_repeating(peer, request, Some(interval), call)
-            .await;
-        self.awaits_heartbeat = false;
-        convert::from_append_result(response?)
+            .empty_appends
+            .ask_repeating(peer, request, Some(interval), call);
+        // The response to any other request waits for the peer's disk, however slow it is.
+        if !self.sends_heartbeats {
+            return convert::from_append_result(response.await?);
+        }
+        let response = timeout(interval * TIMEOUT_FACTOR, response).await;
+        self.heartbeat_timed_out = response.is_err();
+        convert::from_append_result(response.map_err(timed_out)??)
     }
 
-    /// The peer where it is now: openraft keeps its clients when a member moves.
+    /// The peer at its current address. openraft keeps its clients when a member's address changes.
     fn peer(&self) -> Result<Arc<Peer>, Unreachable<TypeConfig>> {
         let members = self.network.members.borrow();
         let now = members.iter().find(|member| member.node == self.member.node);
@@ -266,9 +309,13 @@ impl RaftClient {
     }
 }
 
-/// Every failure of a call counts as "unreachable": openraft then backs off, and retries would be in vain sooner.
+/// Every failed call counts as unreachable, so that openraft backs off. An earlier retry would fail too.
 fn unreachable(status: Status) -> RpcError {
     RPCError::Unreachable(Unreachable::new(&status))
+}
+
+fn timed_out(_: Elapsed) -> Status {
+    Status::deadline_exceeded("the peer did not respond in time")
 }
 
 impl NetStreamAppend<TypeConfig> for RaftClient {
@@ -283,26 +330,31 @@ impl NetStreamAppend<TypeConfig> for RaftClient {
         Box::pin(async move {
             let mut input = TrackedRequests::new(input);
             let order = input.order();
-            // Poll the first request before connecting: openraft sleeps its back-off inside the request stream only, and a
-            // failure before the first poll makes it spin on a dead peer (openraft issue 1051).
+            // Poll the first request before connecting: openraft sleeps its back-off inside the request
+            // stream only, and a failure before the first poll makes it spin on a dead peer (openraft issue
+            // 1051).
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
+            if !self.sends_heartbeats {
+                // The channel closes when this replica stops.
+                let _ = self.network.replication_paused.wait_for(|paused| !paused).await;
+            }
             let peer = self.peer()?;
             if let Some(held) = peer.holds(&first) {
                 // openraft opens another stream for whatever is left to send.
                 return Ok(stream::iter([Ok(Ok(Some(held)))]).boxed() as BoxStream<'s, _>);
             }
-            // What comes next, as far as it is known: a heartbeat is a request without entries, and the only one. A stream that has
-            // ended must not be asked again, so it is asked here only if that settles it.
+            // A heartbeat is a stream with a single request without entries. A stream must not be polled
+            // after its end, so look ahead only if the first request is empty.
             let next = match first.entries.is_empty() {
                 true => input.next().now_or_never(),
                 false => None,
             };
             if matches!(next, Some(None)) {
-                let answer = self.heartbeat(&peer, first, option.hard_ttl()).await;
-                let answer = answer.map_err(unreachable)?;
-                return Ok(stream::iter([Ok(answer)]).boxed() as BoxStream<'s, _>);
+                let response = self.append_empty(&peer, first, option.hard_ttl()).await;
+                let response = response.map_err(unreachable)?;
+                return Ok(stream::iter([Ok(response)]).boxed() as BoxStream<'s, _>);
             }
             let next = stream::iter(next.flatten());
             let requests = stream::iter([first])
@@ -332,20 +384,33 @@ impl NetVote<TypeConfig> for RaftClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
         let call = peer.request(convert::to_vote_request(&request));
-        let response = peer.urgent().vote(call).await.map_err(unreachable)?;
+        let mut client = peer.urgent();
+        // No timeout: the peer responds when its disk has synced the vote.
+        let response = tokio::select! {
+            biased;
+            () = peer.election_after(request.vote.leader_id.term) => Err(Status::cancelled("a later election has started")),
+            response = client.vote(call) => response,
+        };
+        let response = response.map_err(unreachable)?;
         let response = convert::from_vote_response(response.into_inner()).map_err(unreachable)?;
-        peer.voted(&request, &response);
+        peer.record_vote(&request, &response);
         Ok(response)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
-        let request = peer.request(convert::to_vote_request(&request));
-        let response = peer.urgent().pre_vote(request).await.map_err(unreachable)?;
+        let (request, mut client) = (peer.request(convert::to_vote_request(&request)), peer.urgent());
+        let call = timeout(option.hard_ttl() * TIMEOUT_FACTOR, client.pre_vote(request));
+        let Some(response) = self.network.disk_waits.unless_waiting(call).await else {
+            return Err(unreachable(Status::unavailable(
+                "this replica is waiting for its disk",
+            )));
+        };
+        let response = response.map_err(timed_out).flatten().map_err(unreachable)?;
         convert::from_vote_response(response.into_inner()).map_err(unreachable)
     }
 }
@@ -354,14 +419,18 @@ impl NetTransferLeader<TypeConfig> for RaftClient {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let peer = self.peer()?;
         let call = peer.request(convert::to_transfer(&request));
-        let response = peer
-            .urgent()
-            .transfer_leader(call)
-            .await
+        let response = timeout(
+            option.hard_ttl() * TIMEOUT_FACTOR,
+            peer.urgent().transfer_leader(call),
+        )
+        .await;
+        let response = response
+            .map_err(timed_out)
+            .flatten()
             .map_err(unreachable)?
             .into_inner();
         if response.refused.is_empty() {
@@ -426,7 +495,7 @@ mod tests {
 
     /// A client of a peer that cannot be reached, and that has voted for node 1 in term 7.
     fn client(applied: watch::Receiver<Option<LeaderTerm>>) -> RaftClient {
-        // Port 1 is nobody's: whatever crosses the network fails.
+        // Nothing listens on port 1, so every real call fails.
         let address = || "127.0.0.1:1".to_owned();
         let me = Caller {
             cluster: ClusterId(1),
@@ -443,18 +512,23 @@ mod tests {
             liveness_address: address(),
             client_address: address(),
         };
-        let peers = Peers::new(me, Arc::new(Tcp), applied);
+        let peers = Peers::new(me, Arc::new(Tcp), Arc::default(), applied);
         let peer = peers.get(&member).expect("an address");
         let candidate = types::vote(Term(7), NodeId(1), false);
         let last = Some(LogId::new(OLD, 90));
         let request = VoteRequest::new(candidate, last);
-        peer.voted(&request, &VoteResponse::new(candidate, last, true));
-        let members = watch::channel(Vec::new()).1;
-        RaftClient::new(PeerNetwork { peers, members }, member)
+        peer.record_vote(&request, &VoteResponse::new(candidate, last, true));
+        let network = PeerNetwork {
+            peers,
+            members: watch::channel(Vec::new()).1,
+            disk_waits: DiskWaits::new(Duration::ZERO),
+            replication_paused: watch::channel(false).1,
+        };
+        RaftClient::new(network, member)
     }
 
-    /// What the client answers to entries that end at `last`: the entry up to which they match.
-    async fn answer(client: &mut RaftClient, last: u64) -> Option<u64> {
+    /// Appends entries that end at `last`, and returns the index that the client reports as matched.
+    async fn matched_index(client: &mut RaftClient, last: u64) -> Option<u64> {
         let entries = (last - 7..=last).map(|index| Entry {
             log_id: LogId::new(OLD, index),
             payload: EntryPayload::Blank,
@@ -466,24 +540,24 @@ mod tests {
             leader_commit: None,
         };
         let option = RPCOption::new(Duration::from_secs(1));
-        let mut answers = client.stream_append(stream::iter([request]), option).await.ok()?;
-        let answer = answers.next().await?.ok()?.ok()?;
-        assert!(answers.next().await.is_none(), "one question, one answer");
-        answer.map(|matching| matching.index())
+        let mut responses = client.stream_append(stream::iter([request]), option).await.ok()?;
+        let response = responses.next().await?.ok()?.ok()?;
+        assert!(responses.next().await.is_none(), "one response per request");
+        response.map(|matching| matching.index())
     }
 
     #[tokio::test]
-    async fn what_a_voter_holds_is_not_asked_of_it_until_the_reign_serves() {
+    async fn entries_that_a_voter_holds_are_not_sent_until_the_leader_serves() {
         let (applied, applied_term) = watch::channel(None);
         let mut client = client(applied_term);
         let cases = [(16, Some(16)), (90, Some(90)), (91, Some(90)), (98, None)];
         for (last, want) in cases {
-            assert_eq!(answer(&mut client, last).await, want, "{last}");
+            assert_eq!(matched_index(&mut client, last).await, want, "{last}");
         }
         applied.send_replace(Some(LeaderTerm {
             term: Term(7),
             leader: NodeId(1),
         }));
-        assert_eq!(answer(&mut client, 90).await, None, "the reign serves");
+        assert_eq!(matched_index(&mut client, 90).await, None, "the leader serves");
     }
 }

@@ -1,4 +1,5 @@
-//! Converts between the peer protocol and openraft's types. A message that lacks a field is rejected with the field's name.
+//! Converts between the peer protocol and openraft's types. A message that lacks a field is rejected with the
+//! field's name.
 
 use openraft::alias::{EntryPayloadOf, LogIdOf};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest};
@@ -11,7 +12,7 @@ use crate::consensus::raft::membership;
 use crate::consensus::raft::types::{self, CommandBytes, Entry, LogId, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::later_commit;
 
-/// A field that Raft cannot do without.
+/// Unwraps a required field, or fails with its name.
 pub(crate) fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Status> {
     field.ok_or_else(|| Status::invalid_argument(format!("the field {name} is missing")))
 }
@@ -65,7 +66,7 @@ pub(crate) fn to_member(member: &Member, voter: bool) -> wire::Member {
     }
 }
 
-/// Who asks to join: a member without a node id, with addresses that can be dialled.
+/// Converts a joining replica, which has no node id yet, and checks that its addresses can be dialled.
 pub(crate) fn from_applicant(applicant: Option<wire::Member>) -> Result<Member, Status> {
     let member = from_member(required(applicant, "applicant")?)?;
     for address in [
@@ -97,6 +98,7 @@ pub(crate) fn to_append(request: AppendEntriesRequest<TypeConfig>) -> wire::Appe
         prev: to_log_id(request.prev_log_id.as_ref()),
         leader_commit: to_log_id(request.leader_commit.as_ref()),
         entries: request.entries.into_iter().map(to_entry).collect(),
+        heartbeat: false,
     }
 }
 

@@ -4,32 +4,65 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::Network;
-use quorate_types::{ClusterId, Incarnation, Member, MemberName, NodeId};
+use quorate_types::{BootId, ClusterId, Incarnation, Index, Member, MemberName, NodeId};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::{client, convert, wire};
 
-/// A peer that does not answer in time is waited for.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// An admission is a write to the log, and a change before it may have to end first.
+/// A peer that does not respond within this time is asked again later.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// An admission is a log write, and may have to wait for an earlier membership change.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a peer says of itself.
+/// A peer's response to `Identify`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerIdentity {
     pub(crate) incarnation: Incarnation,
+    pub(crate) boot: Option<BootId>,
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) members: Vec<Member>,
     pub(crate) listed: Vec<String>,
-    /// Where the members stand in the log; 0 for the first ones.
+    /// The log index of `members`; 0 for the founders.
     pub(crate) members_index: u64,
-    /// They are committed.
+    /// Whether `members` is committed.
     pub(crate) members_settled: bool,
     /// Empty from release 0.1.0.
     pub(crate) client_address: String,
     /// The clusters whose members it has met while it has none itself.
     pub(crate) seen_clusters: Vec<ClusterId>,
+    pub(crate) records: Vec<MemberRecord>,
+}
+
+/// What a peer knows of one member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MemberRecord {
+    pub(crate) node: NodeId,
+    /// See [`super::stored_indexes`].
+    pub(crate) stored_index: Index,
+    /// The member's process that responds to the peer's liveness probes.
+    pub(crate) live_boot: Option<BootId>,
+}
+
+impl From<&wire::MemberRecord> for MemberRecord {
+    fn from(record: &wire::MemberRecord) -> Self {
+        Self {
+            node: NodeId(record.node),
+            stored_index: Index(record.stored_index),
+            live_boot: BootId::from_bytes(&record.live_boot),
+        }
+    }
+}
+
+impl From<MemberRecord> for wire::MemberRecord {
+    fn from(record: MemberRecord) -> Self {
+        let live_boot = record.live_boot.map(|boot| boot.to_bytes().to_vec());
+        Self {
+            node: record.node.0,
+            stored_index: record.stored_index.0,
+            live_boot: live_boot.unwrap_or_default().into(),
+        }
+    }
 }
 
 /// Asks the replica `name` at `address` who it is.
@@ -39,68 +72,78 @@ pub(crate) async fn ask(
     network: &Arc<dyn Network>,
 ) -> Result<PeerIdentity, String> {
     let mut client = client::dial(address, network).map_err(|error| error.to_string())?;
-    let question = Request::new(wire::IdentifyRequest {
+    let request = Request::new(wire::IdentifyRequest {
         name: name.to_string(),
     });
-    let answer = answered(address, timeout(ANSWER_TIMEOUT, client.identify(question)).await)?;
+    let response = response_or_reason(address, timeout(RESPONSE_TIMEOUT, client.identify(request)).await)?;
     let malformed = || "its response cannot be decoded".to_owned();
-    let members = answer
+    let members = response
         .members
         .into_iter()
         .map(convert::from_member)
         .collect::<Result<_, _>>();
-    let seen_clusters = answer.seen_clusters.iter().map(|id| ClusterId::from_bytes(id));
+    let seen_clusters = response.seen_clusters.iter().map(|id| ClusterId::from_bytes(id));
     Ok(PeerIdentity {
+        boot: BootId::from_bytes(&response.boot),
+        records: response.records.iter().map(MemberRecord::from).collect(),
         seen_clusters: seen_clusters.collect::<Option<_>>().ok_or_else(malformed)?,
-        incarnation: Incarnation::from_bytes(&answer.incarnation).ok_or_else(malformed)?,
-        cluster: match answer.cluster_id.is_empty() {
+        incarnation: Incarnation::from_bytes(&response.incarnation).ok_or_else(malformed)?,
+        cluster: match response.cluster_id.is_empty() {
             true => None,
-            false => Some(ClusterId::from_bytes(&answer.cluster_id).ok_or_else(malformed)?),
+            false => Some(ClusterId::from_bytes(&response.cluster_id).ok_or_else(malformed)?),
         },
         members: members.map_err(|_| malformed())?,
-        listed: answer.listed,
-        members_index: answer.members_index,
-        members_settled: answer.members_settled,
-        client_address: answer.client_address,
+        listed: response.listed,
+        members_index: response.members_index,
+        members_settled: response.members_settled,
+        client_address: response.client_address,
     })
 }
 
-/// What came of asking to join.
+/// The response to a request to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Joining {
-    /// A learner now, under this id.
+    /// The applicant is now a learner with this id.
     Joined(NodeId),
     /// The leader is at this peer address; empty when the asked replica knows none.
     Leader(String),
     /// The leader rejected the applicant for this reason.
     Refused(String),
+    /// The applicant must be added first.
+    NotAdded,
 }
 
 /// Asks the replica at `address` to let `applicant` join `cluster`.
 pub(crate) async fn join(
     cluster: ClusterId,
     applicant: &Member,
+    must_be_added: bool,
     address: &str,
     network: &Arc<dyn Network>,
 ) -> Result<Joining, String> {
     let mut client = client::dial(address, network).map_err(|error| error.to_string())?;
-    let question = Request::new(wire::JoinRequest {
+    let request = Request::new(wire::JoinRequest {
         cluster_id: cluster.to_bytes().to_vec().into(),
         applicant: Some(convert::to_member(applicant, false)),
+        must_be_added,
     });
-    let answer = answered(address, timeout(JOIN_TIMEOUT, client.join(question)).await)?;
-    match answer.result {
+    let response = response_or_reason(address, timeout(JOIN_TIMEOUT, client.join(request)).await)?;
+    match response.result {
         Some(wire::join_response::Result::Node(node)) => Ok(Joining::Joined(NodeId(node))),
         Some(wire::join_response::Result::Leader(address)) => Ok(Joining::Leader(address)),
         Some(wire::join_response::Result::Refused(why)) => Ok(Joining::Refused(why)),
+        Some(wire::join_response::Result::NotAdded(_)) => Ok(Joining::NotAdded),
         None => Err("its response cannot be decoded".to_owned()),
     }
 }
 
-/// The answer, or why there is none.
-fn answered<T, E>(address: &str, answer: Result<Result<Response<T>, Status>, E>) -> Result<T, String> {
-    match answer {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
+/// The response, or the reason why there is none.
+fn response_or_reason<T, E>(
+    address: &str,
+    response: Result<Result<Response<T>, Status>, E>,
+) -> Result<T, String> {
+    match response {
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition => {
             Err(status.message().to_owned())
         }

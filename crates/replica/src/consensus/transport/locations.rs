@@ -1,8 +1,10 @@
-//! The IP addresses of peers whose host names resolve wrongly, as a pod's does while DNS caches its old address.
+//! The IP addresses of peers whose host names resolve wrongly, as a pod's does while DNS caches its old
+//! address.
 //!
-//! A *hint* is an unverified address, such as the source of a peer's connection, which may belong to a proxy or a NAT
-//! gateway. Only the liveness link dials hints. An address is *verified* while that link is up: the peer has sent its
-//! cluster and node id from there, and with TLS a certificate for its host name. All other connections follow the link.
+//! A *hint* is an unverified address, such as the source of a peer's connection, which may belong to a proxy
+//! or a NAT gateway. Only the liveness link dials hints. An address is *verified* while that link is up: the
+//! peer has sent its cluster and node id from there, and with TLS a certificate for its host name. All other
+//! connections follow the link.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,8 +47,8 @@ impl Locations {
         hints.truncate(HINTS_MAX);
     }
 
-    /// Where else to look for the liveness port of `member`, newest first. A member that is listed by IP address is
-    /// dialled only there.
+    /// Where else to look for the liveness port of `member`, newest first. A member that is listed by IP
+    /// address is dialled only there.
     pub(crate) fn hints(&self, member: &Member) -> Vec<SocketAddr> {
         let Some((_, port)) = host_name(&member.liveness_address) else {
             return Vec::new();
@@ -79,7 +81,8 @@ impl Locations {
         verified.map(|(node, (_, link))| (*node, link.ip())).collect()
     }
 
-    /// The verified location of a member's peer or client address, if that is on the host of its liveness address.
+    /// The verified location of a member's peer or client address, if that is on the host of its liveness
+    /// address.
     pub(crate) fn find(&self, address: &str) -> Option<SocketAddr> {
         let (host, port) = host_name(address)?;
         let state = self.state();

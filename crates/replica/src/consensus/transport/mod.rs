@@ -1,7 +1,7 @@
 //! The gRPC protocol between replicas (`proto/quorate/peer/v1`): connections, calls and message conversion.
 //!
-//! Every call names its cluster, sender and receiver, which the peer server checks. Liveness links have a transport of
-//! their own.
+//! Every call names its cluster, sender and receiver, which the peer server checks. Liveness links have a
+//! transport of their own.
 
 pub(crate) mod call_stream;
 pub(crate) mod caller;
@@ -10,6 +10,7 @@ pub(crate) mod convert;
 pub(crate) mod identify;
 pub(crate) mod locations;
 pub(crate) mod snapshot;
+pub(crate) mod stored_indexes;
 
 /// Messages, client and server of package `quorate.peer.v1`.
 #[allow(dead_code, missing_docs, clippy::all, clippy::pedantic, unreachable_pub)]

@@ -1,6 +1,7 @@
 //! Sends and receives snapshots in chunks, on the bulk connection.
 //!
-//! A broken transfer resumes at what the receiver has on disk. Nothing is installed before the whole file is verified.
+//! A broken transfer resumes at what the receiver has on disk. Nothing is installed before the whole file is
+//! verified.
 
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use super::client::Peer;
 use super::{convert, wire};
 use crate::consensus::raft::state_machine;
 use crate::consensus::raft::types::{Raft, Vote};
+use crate::consensus::raft::workarounds::snapshot_install::Installs;
 
 /// Bytes of one chunk. A broken transfer resumes at a chunk, so one must cross a slow link quickly.
 const CHUNK_BYTES: usize = 512 * 1024;
@@ -48,12 +50,12 @@ fn failed(error: StoreError) -> Status {
     }
 }
 
-/// Sends a snapshot; gives the receiver's vote after it was installed.
+/// Sends a snapshot, and returns the receiver's vote after it has installed it.
 pub(crate) async fn send(peer: &Peer, vote: Vote, reader: Box<dyn SnapshotReader>) -> Result<Vote, Status> {
     let id = to_id(&reader.snapshot().id);
     let mut client = peer.bulk();
-    let question = peer.request(wire::SnapshotOffsetRequest { id: Some(id) });
-    let offset = client.snapshot_offset(question).await?.into_inner().offset;
+    let request = peer.request(wire::SnapshotOffsetRequest { id: Some(id) });
+    let offset = client.snapshot_offset(request).await?.into_inner().offset;
     tracing::info!(bytes = id.bytes, offset, "sending a snapshot");
 
     let start = wire::SnapshotStart {
@@ -63,14 +65,15 @@ pub(crate) async fn send(peer: &Peer, vote: Vote, reader: Box<dyn SnapshotReader
     let failure = Arc::new(Mutex::new(None));
     let chunks = chunks(reader, start, offset, Arc::clone(&failure));
     let response = client.install_snapshot(peer.request(chunks)).await;
-    // Our own disk's failure is the cause when the stream ended early; the receiver only saw the end.
+    // If a local read error ended the stream early, report that. The receiver saw only the end of the stream.
     if let Some(error) = failure.lock().await.take() {
         return Err(failed(error));
     }
     convert::from_vote(response?.into_inner().vote)
 }
 
-/// The file from `offset` on, as chunks; the first one carries `start`, and there is one even when nothing is left.
+/// The file from `offset` on, as chunks; the first one carries `start`, and there is one even when nothing is
+/// left.
 fn chunks(
     reader: Box<dyn SnapshotReader>,
     start: wire::SnapshotStart,
@@ -108,10 +111,11 @@ pub(crate) async fn offset(store: &dyn Store, id: Option<wire::SnapshotId>) -> R
         .offset())
 }
 
-/// Receives a snapshot and installs it; gives this replica's vote.
+/// Receives and installs a snapshot, and returns this replica's vote.
 pub(crate) async fn receive(
     raft: &Raft,
     store: &Arc<dyn Store>,
+    installs: &Installs,
     mut chunks: Streaming<wire::SnapshotChunk>,
 ) -> Result<Vote, Status> {
     let first = chunks
@@ -141,10 +145,8 @@ pub(crate) async fn receive(
         meta,
         snapshot: reader,
     };
-    let response = raft.install_full_snapshot(vote, snapshot).await;
-    Ok(response
-        .map_err(|fatal| Status::unavailable(fatal.to_string()))?
-        .vote)
+    let installed = installs.install(raft, vote, snapshot).await;
+    installed.map_err(|fatal| Status::unavailable(fatal.to_string()))
 }
 
 async fn take(inbox: &mut dyn SnapshotInbox, offset: u64, bytes: Bytes) -> Result<(), Status> {

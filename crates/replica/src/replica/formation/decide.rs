@@ -1,4 +1,5 @@
-//! What a replica without a log does, given what its peers say: wait, form a group, go along with one, or join one. Pure.
+//! Decides from its peers' responses whether a replica without a log waits, forms a cluster or joins one. No
+//! I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +7,12 @@ use quorate_store::Identity as Directory;
 use quorate_types::{ClusterId, Incarnation, Member, MemberName, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Place, member, names};
+use super::{Placement, member, names};
 use crate::base::config::Listed;
 use crate::base::fault::Fault;
 use crate::consensus::transport::identify::PeerIdentity;
 
-/// The replica's own directory, or why it is not its own.
+/// Checks that the data directory belongs to the replica `name`.
 pub(super) fn own_directory(name: &MemberName, directory: Directory) -> Result<Directory, Fault> {
     if directory.name != *name {
         let why = format!(
@@ -24,31 +25,47 @@ pub(super) fn own_directory(name: &MemberName, directory: Directory) -> Result<D
     Ok(directory)
 }
 
-/// What to do.
+/// Whether a replica called `name` may use a directory that was created under another name. `members` are
+/// those stored in it.
+///
+/// The list must not show that the directory is another member's, or a cluster of one that is mistaken for
+/// part of a larger one.
+pub(super) fn may_rename(
+    name: &MemberName,
+    directory: &Directory,
+    listed: &[Listed],
+    members: &[Member],
+) -> bool {
+    let is_renamed = |member: &Member| member.node == directory.node && member.name == *name;
+    let is_old_name_listed = listed.iter().any(|listed| listed.name == directory.name);
+    members.iter().any(is_renamed) || !is_old_name_listed && (listed.len() == 1 || members.len() > 1)
+}
+
+/// What a replica without a log does next.
 #[derive(Debug)]
 pub(super) enum Decision {
-    Place(Place),
-    /// Ask this cluster to be let in, as a new member.
+    Placement(Placement),
+    /// Ask to join this cluster as a new member.
     Join(ClusterId),
-    /// Not yet, for this reason.
+    /// Wait, for this reason.
     Wait(String),
 }
 
-/// Who decides.
+/// The replica that decides.
 pub(super) struct Me<'a> {
     pub(super) name: &'a MemberName,
     pub(super) incarnation: Incarnation,
-    /// It never forms a group.
+    /// It never forms a cluster.
     pub(super) joins: bool,
-    /// Its place, when it stopped between saving that and the first entry of its log.
+    /// Its saved identity, if it stopped between saving that and writing its first log entry.
     pub(super) directory: Option<&'a Directory>,
 }
 
-/// Decides from what the peers say.
+/// Decides from the peers' responses. `missing` describes the peers that did not respond.
 pub(super) fn decide(
     me: &Me<'_>,
     listed: &[Listed],
-    answers: &BTreeMap<MemberName, PeerIdentity>,
+    responses: &BTreeMap<MemberName, PeerIdentity>,
     missing: &[String],
 ) -> Decision {
     let Me {
@@ -57,15 +74,15 @@ pub(super) fn decide(
         joins,
         directory,
     } = *me;
-    let verdict = match directory {
-        Some(directory) => go_on(directory, answers),
-        None => go_along(me, incarnation, answers),
+    let decision = match directory {
+        Some(directory) => resume(directory, responses),
+        None => follow_existing(me, incarnation, responses),
     };
-    if let Some(verdict) = verdict {
-        return verdict;
+    if let Some(decision) = decision {
+        return decision;
     }
     if joins {
-        let others: Vec<String> = answers
+        let others: Vec<String> = responses
             .keys()
             .map(|name| format!("{name} (not in a cluster yet)"))
             .chain(missing.iter().cloned())
@@ -73,13 +90,16 @@ pub(super) fn decide(
         return Decision::Wait(format!("waiting for a cluster to join: {}", others.join(", ")));
     }
     if !missing.is_empty() {
-        return Decision::Wait(format!("waiting for {}", missing.join(", ")));
+        return Decision::Wait(format!(
+            "waiting for {}; a new cluster forms only when all of its members are running",
+            missing.join(", ")
+        ));
     }
     let own = names(listed);
-    if let Some((name, answer)) = answers.iter().find(|(_, answer)| answer.listed != own) {
+    if let Some((name, response)) = responses.iter().find(|(_, response)| response.listed != own) {
         return Decision::Wait(format!(
             "waiting for the replica lists to agree: {name} lists {}, this replica lists {}",
-            answer.listed.join(", "),
+            response.listed.join(", "),
             own.join(", ")
         ));
     }
@@ -87,14 +107,14 @@ pub(super) fn decide(
         .map(NodeId)
         .zip(listed)
         .map(|(node, listed)| {
-            let answer = answers.get(&listed.name);
+            let response = responses.get(&listed.name);
             let mut member = member(
                 node,
                 listed,
-                answer.map_or(incarnation, |answer| answer.incarnation),
+                response.map_or(incarnation, |response| response.incarnation),
             );
-            if let Some(answer) = answer.filter(|_| listed.client_address.is_empty()) {
-                member.client_address.clone_from(&answer.client_address);
+            if let Some(response) = response.filter(|_| listed.client_address.is_empty()) {
+                member.client_address.clone_from(&response.client_address);
             }
             (node, member)
         })
@@ -111,17 +131,18 @@ pub(super) fn decide(
         .map(|member| member.node);
     let node = node.expect("a checked list names the replica itself");
     let cluster = cluster_id(&members);
-    // Whoever has a place already and no log has computed it like this, or it is of a cluster that we are not part of.
-    let mut decided = answers
+    // A replica with an identity but no log must have computed the same id. Otherwise it belongs to another
+    // cluster.
+    let mut decided = responses
         .iter()
-        .filter_map(|(name, answer)| Some((name, answer.cluster?)))
+        .filter_map(|(name, response)| Some((name, response.cluster?)))
         .chain(directory.map(|own| (me, own.cluster)));
-    if let Some((who, other)) = decided.find(|(_, other)| *other != cluster) {
+    if let Some((replica, other)) = decided.find(|(_, other)| *other != cluster) {
         return Decision::Wait(format!(
-            "waiting for the members of the cluster that {who} belongs to (cluster {other})"
+            "waiting for the members of the cluster that {replica} belongs to (cluster {other})"
         ));
     }
-    Decision::Place(Place {
+    Decision::Placement(Placement {
         directory: Directory {
             cluster,
             node,
@@ -132,62 +153,63 @@ pub(super) fn decide(
     })
 }
 
-/// With the place that is in the directory; `None` while the group has to be formed once more.
-fn go_on(directory: &Directory, answers: &BTreeMap<MemberName, PeerIdentity>) -> Option<Decision> {
-    let runs = |answer: &PeerIdentity| {
-        !answer.members.is_empty() || answer.cluster.is_some_and(|other| other != directory.cluster)
+/// Resumes with the saved identity. Returns `None` if the cluster must be formed again.
+fn resume(directory: &Directory, responses: &BTreeMap<MemberName, PeerIdentity>) -> Option<Decision> {
+    let is_running = |response: &PeerIdentity| {
+        !response.members.is_empty() || response.cluster.is_some_and(|other| other != directory.cluster)
     };
-    answers.values().any(runs).then(|| {
-        let mut ours = answers
+    responses.values().any(is_running).then(|| {
+        let mut ours = responses
             .values()
-            .filter(|answer| answer.cluster == Some(directory.cluster));
-        Decision::Place(Place {
+            .filter(|response| response.cluster == Some(directory.cluster));
+        Decision::Placement(Placement {
             directory: directory.clone(),
-            initial: ours.find_map(|answer| first_members(answer, directory.incarnation)),
+            initial: ours.find_map(|response| first_members(response, directory.incarnation)),
         })
     })
 }
 
-/// The first members of a cluster that may have no leader yet, if the directory `incarnation` is one of theirs. Its log then
-/// begins with them as the others' do.
-fn first_members(answer: &PeerIdentity, incarnation: Incarnation) -> Option<BTreeMap<NodeId, Member>> {
-    let is_first = answer.members_index == 0 && !answer.members_settled;
-    let members = || answer.members.iter();
+/// The founders of a cluster that may have no leader yet, if `incarnation` is one of them. This replica's log
+/// then starts with the same entry as theirs.
+fn first_members(response: &PeerIdentity, incarnation: Incarnation) -> Option<BTreeMap<NodeId, Member>> {
+    let is_first = response.members_index == 0 && !response.members_settled;
+    let members = || response.members.iter();
     (is_first && members().any(|member| member.incarnation == incarnation))
         .then(|| members().map(|member| (member.node, member.clone())).collect())
 }
 
-/// With a group that has formed already; `None` while nobody knows of one.
-fn go_along(
+/// Takes this replica's node id in a cluster that has already formed, or joins it. Returns `None` if no peer
+/// runs in one.
+fn follow_existing(
     me: &MemberName,
     incarnation: Incarnation,
-    answers: &BTreeMap<MemberName, PeerIdentity>,
+    responses: &BTreeMap<MemberName, PeerIdentity>,
 ) -> Option<Decision> {
-    let formation = || {
-        answers
+    let in_cluster = || {
+        responses
             .iter()
-            .filter_map(|(name, answer)| Some((name, answer.cluster?, answer)))
+            .filter_map(|(name, response)| Some((name, response.cluster?, response)))
     };
-    let (first, cluster, _) = formation().next()?;
-    if let Some((other, another, _)) = formation().find(|(_, other, _)| *other != cluster) {
+    let (first, cluster, _) = in_cluster().next()?;
+    if let Some((other, another, _)) = in_cluster().find(|(_, other, _)| *other != cluster) {
         return Some(Decision::Wait(format!(
             "waiting for the peers to belong to one cluster: {first} belongs to cluster {cluster}, and \
              {other} to {another}; correct the replica list, or delete the data that a recovery or restore replaced"
         )));
     }
-    let ours = |answer: &PeerIdentity| {
-        let mut members = answer.members.iter();
+    let ours = |response: &PeerIdentity| {
+        let mut members = response.members.iter();
         members
             .find(|member| member.name == *me && member.incarnation == incarnation)
             .map(|member| member.node)
     };
-    // The first members are what all have computed alike, and they must go along before anything can be committed. Later
-    // ones are members only once that is committed.
-    let known = formation()
-        .filter(|(_, _, answer)| answer.members_settled || answer.members_index == 0)
-        .find_map(|(_, _, answer)| Some((ours(answer)?, first_members(answer, incarnation))));
+    // All founders compute the same members, and must start before anything can be committed. A later member
+    // counts only once its admission is committed.
+    let known = in_cluster()
+        .filter(|(_, _, response)| response.members_settled || response.members_index == 0)
+        .find_map(|(_, _, response)| Some((ours(response)?, first_members(response, incarnation))));
     if let Some((node, initial)) = known {
-        return Some(Decision::Place(Place {
+        return Some(Decision::Placement(Placement {
             directory: Directory {
                 cluster,
                 node,
@@ -197,14 +219,14 @@ fn go_along(
             initial,
         }));
     }
-    // Without members: it is starting, or it stopped before its log began.
-    let nobody_runs = formation().all(|(_, _, answer)| answer.members.is_empty());
-    (!nobody_runs).then_some(Decision::Join(cluster))
+    // A peer that reports no members is starting, or stopped before its first log entry.
+    let none_is_running = in_cluster().all(|(_, _, response)| response.members.is_empty());
+    (!none_is_running).then_some(Decision::Join(cluster))
 }
 
-/// The id that all first members compute alike: a hash of their names and data directories.
+/// The cluster id that all founders compute: a hash of their names and incarnations.
 ///
-/// Directories are named at random, so two groups never share an id by accident.
+/// Incarnations are random, so two clusters never share an id by accident.
 fn cluster_id(members: &BTreeMap<NodeId, Member>) -> ClusterId {
     let mut hash = Xxh3::new();
     for member in members.values() {

@@ -8,14 +8,14 @@ fn name(name: &str) -> MemberName {
     MemberName::new(name).expect("a good name")
 }
 
-fn listed(who: &[&str]) -> Vec<Listed> {
-    let one = |who: &&str| Listed {
-        name: name(who),
-        peer_address: format!("{who}:1"),
-        liveness_address: format!("{who}:2"),
-        client_address: format!("{who}:3"),
+fn listed(replicas: &[&str]) -> Vec<Listed> {
+    let one = |replica: &&str| Listed {
+        name: name(replica),
+        peer_address: format!("{replica}:1"),
+        liveness_address: format!("{replica}:2"),
+        client_address: format!("{replica}:3"),
     };
-    who.iter().map(one).collect()
+    replicas.iter().map(one).collect()
 }
 
 fn empty(incarnation: u128) -> PeerIdentity {
@@ -29,11 +29,13 @@ fn empty(incarnation: u128) -> PeerIdentity {
         members_settled: false,
         client_address: String::new(),
         seen_clusters: Vec::new(),
+        boot: None,
+        records: Vec::new(),
     }
 }
 
 /// A member of cluster 7 that knows `a` with this directory.
-fn settled(a: Option<Incarnation>) -> PeerIdentity {
+fn member_of_7(a: Option<Incarnation>) -> PeerIdentity {
     let members = a
         .into_iter()
         .map(|incarnation| member(NodeId(1), &listed(&["a"])[0], incarnation));
@@ -44,18 +46,18 @@ fn settled(a: Option<Incarnation>) -> PeerIdentity {
     }
 }
 
-/// The same, and a leader has committed it.
-fn led(answer: PeerIdentity) -> PeerIdentity {
+/// The same response, with its membership committed.
+fn committed(response: PeerIdentity) -> PeerIdentity {
     PeerIdentity {
         members_settled: true,
-        ..answer
+        ..response
     }
 }
 
-fn decide_for_a(answers: &[(&str, PeerIdentity)], missing: &[&str]) -> Decision {
-    let answers = answers
+fn decide_for_a(responses: &[(&str, PeerIdentity)], missing: &[&str]) -> Decision {
+    let responses = responses
         .iter()
-        .map(|(who, answer)| (name(who), answer.clone()))
+        .map(|(peer, response)| (name(peer), response.clone()))
         .collect();
     let missing: Vec<String> = missing.iter().map(|missing| (*missing).to_owned()).collect();
     let me = Me {
@@ -64,7 +66,7 @@ fn decide_for_a(answers: &[(&str, PeerIdentity)], missing: &[&str]) -> Decision 
         joins: false,
         directory: None,
     };
-    decide(&me, &listed(&["a", "b", "c"]), &answers, &missing)
+    decide(&me, &listed(&["a", "b", "c"]), &responses, &missing)
 }
 
 #[test]
@@ -78,17 +80,17 @@ fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
         directory: None,
     };
     let decide_with = |reported: &str| {
-        let answers = [("b", 0xb), ("c", 0xc)].map(|(who, incarnation)| {
-            let mut answer = empty(incarnation);
-            answer.client_address = reported.to_owned();
-            (name(who), answer)
+        let responses = [("b", 0xb), ("c", 0xc)].map(|(peer, incarnation)| {
+            let mut response = empty(incarnation);
+            response.client_address = reported.to_owned();
+            (name(peer), response)
         });
-        decide(&me, &list, &answers.into(), &[])
+        decide(&me, &list, &responses.into(), &[])
     };
-    let Decision::Place(place) = decide_with("reported:9") else {
+    let Decision::Placement(placement) = decide_with("reported:9") else {
         panic!("they form a cluster");
     };
-    let members = place.initial.expect("the first members").into_values();
+    let members = placement.initial.expect("the first members").into_values();
     let addresses: Vec<_> = members.map(|member| member.client_address).collect();
     assert_eq!(addresses, ["a:3", "reported:9", "c:3"]);
     assert!(matches!(decide_with(""), Decision::Wait(why) if why.contains("client address of b")));
@@ -97,13 +99,13 @@ fn a_client_address_that_the_list_lacks_comes_from_the_peer() {
 /// The cluster that `a`, `b` and `c` with these directories form.
 fn of_these_three() -> ClusterId {
     match decide_for_a(&[("b", empty(0xb)), ("c", empty(0xc))], &[]) {
-        Decision::Place(place) => place.directory.cluster,
+        Decision::Placement(placement) => placement.directory.cluster,
         other => panic!("they form none: {other:?}"),
     }
 }
 
 #[test]
-fn a_place_without_a_log_forms_the_same_group_again() {
+fn an_identity_without_a_log_forms_the_same_cluster_again() {
     let own = |cluster| Directory {
         cluster,
         node: NodeId(1),
@@ -139,43 +141,46 @@ fn a_place_without_a_log_forms_the_same_group_again() {
         (
             "one has begun the log",
             ClusterId(7),
-            &[("b", settled(None)), ("c", settled(Some(MINE)))],
+            &[("b", member_of_7(None)), ("c", member_of_7(Some(MINE)))],
             &[],
             "forms",
         ),
         (
             "one runs",
             ClusterId(7),
-            &[("b", settled(None)), ("c", led(settled(Some(MINE))))],
+            &[
+                ("b", member_of_7(None)),
+                ("c", committed(member_of_7(Some(MINE)))),
+            ],
             &[],
             "goes on",
         ),
         (
             "one runs with another directory of ours",
             ClusterId(7),
-            &[("b", settled(Some(Incarnation(9))))],
+            &[("b", member_of_7(Some(Incarnation(9))))],
             &["c"],
             "goes on",
         ),
         (
-            "one is a stranger",
+            "one is of another cluster",
             of_these_three(),
-            &[("b", settled(None))],
+            &[("b", member_of_7(None))],
             &["c"],
             "goes on",
         ),
         (
             "one was wiped",
             ClusterId(7),
-            &[("b", settled(None)), ("c", empty(0xc))],
+            &[("b", member_of_7(None)), ("c", empty(0xc))],
             &[],
             "waits: waiting for the members of the cluster that b belongs to",
         ),
     ];
-    for (case, cluster, answers, missing, want) in cases {
-        let answers = answers
+    for (case, cluster, responses, missing, want) in cases {
+        let responses = responses
             .iter()
-            .map(|(who, answer)| (name(who), answer.clone()))
+            .map(|(peer, response)| (name(peer), response.clone()))
             .collect();
         let missing: Vec<String> = missing.iter().map(|missing| (*missing).to_owned()).collect();
         let me = Me {
@@ -184,12 +189,12 @@ fn a_place_without_a_log_forms_the_same_group_again() {
             joins: false,
             directory: Some(&own(*cluster)),
         };
-        let got = match decide(&me, &listed(&["a", "b", "c"]), &answers, &missing) {
+        let got = match decide(&me, &listed(&["a", "b", "c"]), &responses, &missing) {
             Decision::Wait(why) => format!("waits: {why}"),
             Decision::Join(cluster) => format!("joins: {cluster}"),
-            Decision::Place(place) => {
-                assert_eq!(place.directory, own(*cluster), "{case}");
-                if place.initial.is_some() {
+            Decision::Placement(placement) => {
+                assert_eq!(placement.directory, own(*cluster), "{case}");
+                if placement.initial.is_some() {
                     "forms"
                 } else {
                     "goes on"
@@ -202,54 +207,54 @@ fn a_place_without_a_log_forms_the_same_group_again() {
 }
 
 #[test]
-fn who_only_joins_never_forms() {
+fn a_joining_replica_never_forms_a_cluster() {
     let me = Me {
         name: &name("a"),
         incarnation: MINE,
         joins: true,
         directory: None,
     };
-    let answers = |b: PeerIdentity| BTreeMap::from([(name("b"), b), (name("c"), empty(0xc))]);
+    let responses = |b: PeerIdentity| BTreeMap::from([(name("b"), b), (name("c"), empty(0xc))]);
     let list = listed(&["a", "b", "c"]);
-    let verdict = decide(&me, &list, &answers(empty(0xb)), &["d (no answer)".to_owned()]);
-    let Decision::Wait(why) = verdict else {
-        panic!("it does not wait: {verdict:?}")
+    let decision = decide(&me, &list, &responses(empty(0xb)), &["d (no answer)".to_owned()]);
+    let Decision::Wait(why) = decision else {
+        panic!("it does not wait: {decision:?}")
     };
     assert_eq!(
         why,
         "waiting for a cluster to join: b (not in a cluster yet), c (not in a cluster yet), d (no answer)"
     );
-    let verdict = decide(&me, &list, &answers(settled(Some(Incarnation(9)))), &[]);
-    assert!(matches!(verdict, Decision::Join(ClusterId(7))), "{verdict:?}");
+    let decision = decide(&me, &list, &responses(member_of_7(Some(Incarnation(9)))), &[]);
+    assert!(matches!(decision, Decision::Join(ClusterId(7))), "{decision:?}");
 }
 
 #[test]
-fn when_a_replica_waits_goes_along_or_stops() {
+fn an_empty_replica_waits_forms_or_joins() {
     let other_list = PeerIdentity {
         listed: vec!["a".to_owned(), "b".to_owned()],
         ..empty(0xc)
     };
-    let stranger = PeerIdentity {
+    let foreign = PeerIdentity {
         members: vec![member(NodeId(1), &listed(&["x"])[0], MINE)],
-        ..settled(None)
+        ..member_of_7(None)
     };
     let at = |members_index, members_settled| PeerIdentity {
         members_index,
         members_settled,
-        ..settled(Some(MINE))
+        ..member_of_7(Some(MINE))
     };
     let of_another = PeerIdentity {
         cluster: Some(ClusterId(8)),
-        ..settled(Some(MINE))
+        ..member_of_7(Some(MINE))
     };
     let begun = PeerIdentity {
         cluster: Some(of_these_three()),
         ..empty(0xb)
     };
     let cases: &[(&str, &[(&str, PeerIdentity)], &[&str], &str)] = &[
-        ("nobody answers", &[], &["b", "c"], "wait: waiting for b, c"),
+        ("no responses", &[], &["b", "c"], "wait: waiting for b, c"),
         (
-            "only a majority answers",
+            "only a majority responds",
             &[("b", empty(0xb))],
             &["c"],
             "wait: waiting for c",
@@ -268,25 +273,25 @@ fn when_a_replica_waits_goes_along_or_stops() {
         ),
         (
             "one has formed with us",
-            &[("b", settled(Some(MINE)))],
+            &[("b", member_of_7(Some(MINE)))],
             &["c"],
             "place: node 1, forms",
         ),
         (
             "one has formed with us and there is a leader",
-            &[("b", led(settled(Some(MINE))))],
+            &[("b", committed(member_of_7(Some(MINE))))],
             &["c"],
             "place: node 1, goes along",
         ),
         (
             "one has formed with another directory of ours",
-            &[("b", settled(Some(Incarnation(9))))],
+            &[("b", member_of_7(Some(Incarnation(9))))],
             &["c"],
             "join: cluster 7",
         ),
         (
             "one belongs to a cluster without us",
-            &[("b", stranger)],
+            &[("b", foreign)],
             &["c"],
             "join: cluster 7",
         ),
@@ -310,19 +315,19 @@ fn when_a_replica_waits_goes_along_or_stops() {
         ),
         (
             "two clusters",
-            &[("b", settled(Some(MINE))), ("c", of_another)],
+            &[("b", member_of_7(Some(MINE))), ("c", of_another)],
             &[],
             "wait: waiting for the peers to belong to one cluster",
         ),
         (
             "one is starting, and one is not there",
-            &[("b", settled(None))],
+            &[("b", member_of_7(None))],
             &["c"],
             "wait: waiting for c",
         ),
         (
             "one is starting, and one was wiped like us",
-            &[("b", settled(None)), ("c", empty(0xc))],
+            &[("b", member_of_7(None)), ("c", empty(0xc))],
             &[],
             "wait: waiting for the members of the cluster that b belongs to",
         ),
@@ -333,17 +338,17 @@ fn when_a_replica_waits_goes_along_or_stops() {
             "place: node 1, forms",
         ),
     ];
-    for (case, answers, missing, want) in cases {
-        let got = match decide_for_a(answers, missing) {
+    for (case, responses, missing, want) in cases {
+        let got = match decide_for_a(responses, missing) {
             Decision::Wait(why) => format!("wait: {why}"),
             Decision::Join(cluster) => format!("join: cluster {}", cluster.0),
-            Decision::Place(place) => {
-                let how = if place.initial.is_some() {
+            Decision::Placement(placement) => {
+                let how = if placement.initial.is_some() {
                     "forms"
                 } else {
                     "goes along"
                 };
-                format!("place: node {}, {how}", place.directory.node)
+                format!("place: node {}, {how}", placement.directory.node)
             }
         };
         assert!(got.starts_with(want), "{case}: {got}");
@@ -351,27 +356,27 @@ fn when_a_replica_waits_goes_along_or_stops() {
 }
 
 #[test]
-fn all_first_members_compute_the_same_group() {
+fn all_founders_compute_the_same_cluster() {
     let list = listed(&["a", "b", "c"]);
     let directories = [("a", 0xa), ("b", 0xb), ("c", 0xc)];
     let groups: Vec<_> = directories
         .iter()
         .map(|(me, incarnation)| {
-            let answers = directories
+            let responses = directories
                 .iter()
-                .filter(|(who, _)| who != me)
-                .map(|(who, inc)| (name(who), empty(*inc)));
-            let who = Me {
+                .filter(|(peer, _)| peer != me)
+                .map(|(peer, inc)| (name(peer), empty(*inc)));
+            let replica = Me {
                 name: &name(me),
                 incarnation: Incarnation(*incarnation),
                 joins: false,
                 directory: None,
             };
-            let verdict = decide(&who, &list, &answers.collect(), &[]);
-            let Decision::Place(place) = verdict else {
+            let decision = decide(&replica, &list, &responses.collect(), &[]);
+            let Decision::Placement(placement) = decision else {
                 panic!("{me} does not form")
             };
-            (place.directory.cluster, place.initial)
+            (placement.directory.cluster, placement.initial)
         })
         .collect();
     assert_eq!(groups[0], groups[1]);
@@ -379,8 +384,8 @@ fn all_first_members_compute_the_same_group() {
 }
 
 #[test]
-fn who_goes_along_before_there_is_a_leader_begins_with_the_same_members() {
-    let Decision::Place(first) = decide_for_a(&[("b", empty(0xb)), ("c", empty(0xc))], &[]) else {
+fn a_late_founder_starts_with_the_same_members() {
+    let Decision::Placement(first) = decide_for_a(&[("b", empty(0xb)), ("c", empty(0xc))], &[]) else {
         panic!("it does not form")
     };
     let members = first.initial.expect("the first members");
@@ -389,7 +394,7 @@ fn who_goes_along_before_there_is_a_leader_begins_with_the_same_members() {
         members: members.values().cloned().collect(),
         ..empty(0xb)
     };
-    let Decision::Place(second) = decide_for_a(&[("b", begun)], &["c"]) else {
+    let Decision::Placement(second) = decide_for_a(&[("b", begun)], &["c"]) else {
         panic!("it does not go along")
     };
     assert_eq!(second.directory, first.directory);
@@ -397,7 +402,7 @@ fn who_goes_along_before_there_is_a_leader_begins_with_the_same_members() {
 }
 
 #[test]
-fn a_directory_of_another_replica_is_refused() {
+fn a_directory_of_another_replica_is_rejected() {
     let directory = Directory {
         cluster: ClusterId(7),
         node: NodeId(2),

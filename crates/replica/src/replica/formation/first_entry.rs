@@ -1,7 +1,8 @@
 //! Writes the first entry of a new cluster's log.
 //!
-//! Every founder writes the same entry before Raft starts, so any majority can elect a leader. openraft's `initialize` would
-//! give each founder its own entry and make it campaign at once, so that the last one deposes the first leader.
+//! Every founder writes the same entry before Raft starts, so any majority can elect a leader. openraft's
+//! `initialize` would give each founder its own entry and make it campaign at once, so that the last one
+//! deposes the first leader.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +13,26 @@ use quorate_types::{Index, Member, NodeId, Position, Term};
 
 use crate::backup::durable;
 
-/// Who stands for election at once, so that the founders do not compete: the one with the highest id.
+/// The founder that campaigns at once, so that the founders do not compete: the one with the highest id.
 pub(crate) fn first_candidate(members: &BTreeMap<NodeId, Member>) -> NodeId {
     let last = members.last_key_value().map(|(node, _)| *node);
     last.expect("a checked list has replicas")
 }
 
-/// Begins the log of a replica that has none. Durable when it returns.
+/// Writes the first vote and entry of an empty log. They are durable when it returns.
 pub(crate) async fn begin_log(
     store: &dyn Store,
     members: &BTreeMap<NodeId, Member>,
 ) -> Result<(), StoreError> {
-    let (vote, entry) = beginning(members);
-    // In this order: a vote for term 0 without an entry is a beginning that a power cut has interrupted.
+    let (vote, entry) = first_vote_and_entry(members);
+    // The vote goes first. A vote for term 0 without an entry then means that a power cut interrupted this.
     let vote = durable(|done| store.save_vote(vote, done));
     let entry = durable(|done| store.append(vec![entry], done));
     try_join(vote, entry).await.map(|_| ())
 }
 
-/// As if the first candidate had led term 0, in which nobody is elected, and its followers had all heard of it.
-fn beginning(members: &BTreeMap<NodeId, Member>) -> (Vote, Entry) {
+/// The state of a follower of the first candidate in term 0, in which no leader is ever elected.
+fn first_vote_and_entry(members: &BTreeMap<NodeId, Member>) -> (Vote, Entry) {
     let vote = Vote {
         term: Term(0),
         node: first_candidate(members),

@@ -11,40 +11,59 @@ use crate::consensus::transport::identify::{Joining, join};
 /// A redirect leads to the leader; one more when it has just changed.
 const REDIRECTS_MAX: usize = 3;
 
-/// Tries each of `contacts`, the names and peer addresses of members. Returns the new node id, or why there is none yet.
-pub(super) async fn join_through(
-    contacts: &[(MemberName, String)],
-    cluster: ClusterId,
-    applicant: &Member,
-    network: &Arc<dyn Network>,
-) -> Result<NodeId, String> {
-    let mut last = String::new();
-    for (name, address) in contacts {
-        match follow_redirects(address.clone(), cluster, applicant, network).await {
-            Ok(node) => return Ok(node),
-            Err(why) => last = format!("waiting to join the cluster that {name} belongs to: {why}"),
-        }
-    }
-    Err(last)
+/// Why this replica is not a member.
+pub(super) enum NotJoined {
+    /// A later attempt may succeed.
+    Waiting(String),
+    /// The replica must be added first, and the leader has no record of that.
+    NotAdded,
 }
 
-async fn follow_redirects(
-    mut address: String,
-    cluster: ClusterId,
-    applicant: &Member,
-    network: &Arc<dyn Network>,
-) -> Result<NodeId, String> {
-    for _ in 0..REDIRECTS_MAX {
-        match join(cluster, applicant, &address, network).await {
-            Ok(Joining::Joined(node)) => return Ok(node),
-            Ok(Joining::Refused(why)) => return Err(why),
-            Ok(Joining::Leader(leader)) if leader.is_empty() => break,
-            Ok(Joining::Leader(leader)) => address = leader,
-            // A member without a quorum may still name its last leader.
-            Err(why) => return Err(format!("{why}; {ADVICE}")),
+/// A request to join a cluster.
+pub(super) struct JoinRequest<'a> {
+    pub(super) cluster: ClusterId,
+    pub(super) applicant: Member,
+    pub(super) must_be_added: bool,
+    pub(super) network: &'a Arc<dyn Network>,
+}
+
+impl JoinRequest<'_> {
+    /// Tries each of `contacts`, the names and peer addresses of members. Returns the new node id.
+    pub(super) async fn send(&self, contacts: &[(MemberName, String)]) -> Result<NodeId, NotJoined> {
+        let mut last = String::new();
+        for (name, address) in contacts {
+            match self.follow_redirects(address.clone()).await {
+                Err(NotJoined::Waiting(why)) => {
+                    last = format!("waiting to join the cluster that {name} belongs to: {why}");
+                }
+                result => return result,
+            }
         }
+        Err(NotJoined::Waiting(last))
     }
-    Err(format!(
-        "it has no leader, and needs a majority to elect one; {ADVICE}"
-    ))
+
+    async fn follow_redirects(&self, mut address: String) -> Result<NodeId, NotJoined> {
+        for _ in 0..REDIRECTS_MAX {
+            match join(
+                self.cluster,
+                &self.applicant,
+                self.must_be_added,
+                &address,
+                self.network,
+            )
+            .await
+            {
+                Ok(Joining::Joined(node)) => return Ok(node),
+                Ok(Joining::NotAdded) => return Err(NotJoined::NotAdded),
+                Ok(Joining::Refused(why)) => return Err(NotJoined::Waiting(why)),
+                Ok(Joining::Leader(leader)) if leader.is_empty() => break,
+                Ok(Joining::Leader(leader)) => address = leader,
+                // A member without a quorum may still name its last leader.
+                Err(why) => return Err(NotJoined::Waiting(format!("{why}; {ADVICE}"))),
+            }
+        }
+        Err(NotJoined::Waiting(format!(
+            "it has no leader, and needs a majority to elect one; {ADVICE}"
+        )))
+    }
 }

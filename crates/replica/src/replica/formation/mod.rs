@@ -1,17 +1,19 @@
 //! Finds this replica's cluster and node id: in its data directory, by forming a cluster, or by joining one.
 //!
-//! A replica with an empty directory asks every listed peer. It forms a cluster only if all of them are empty and have the
-//! same list; each then computes the same members and cluster id. If a peer's cluster already names this directory, the
-//! replica takes that place. Otherwise it joins under a new node id.
+//! A replica with an empty directory asks every listed peer. It forms a cluster only if all of them are empty
+//! and have the same list; each then computes the same members and cluster id. If a peer's cluster already
+//! names this directory, the replica takes that member's node id. Otherwise it joins under a new one.
 //!
-//! The list may name only a part of a cluster that has grown. So a replica also forms none beside the [`survivors`] of
-//! another, which dial it or are found among the other pods of its [`stateful_set`].
+//! The list may name only a part of a cluster that has grown. So a replica also forms none beside the
+//! [`survivors`] of another, which dial it or are found among the other pods of its [`stateful_set`].
 //!
-//! A replica with data reports its cluster from the moment it starts. Otherwise two wiped replicas could form a new cluster
-//! with it. It stops if a majority of its list belongs to another cluster. If the power failed between saving the identity
-//! and the first entry, the cluster is formed again, with the same result.
+//! A replica with data reports its cluster from the moment it starts. Otherwise two wiped replicas could form
+//! a new cluster with it. It stops if a majority of its list belongs to another cluster. If the power failed
+//! between saving the identity and the first entry, the cluster is formed again, with the same result. A
+//! directory that is a copy goes no further than the [`copy_gate`].
 
 pub(crate) mod cluster_check;
+pub(crate) mod copy_gate;
 mod decide;
 pub(crate) mod first_entry;
 mod join;
@@ -29,65 +31,74 @@ use quorate_store::{Identity as Directory, Store};
 use quorate_types::{BootId, ClusterId, Incarnation, Member, MemberName, NodeId, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::MetadataMap;
 
 use super::group::Group;
 use crate::base::config::{Listed, ReplicaConfig};
 use crate::base::fault::Fault;
 use crate::consensus::liveness::Identity;
 use crate::consensus::liveness::listener::OnEarlyDial;
+use crate::consensus::transport::caller::Caller;
 use crate::consensus::transport::identify::{PeerIdentity, ask};
 use crate::consensus::transport::{convert, wire};
+use crate::recover::applied_members;
 use cluster_check::{ClusterCheck, check_cluster};
-use decide::{Decision, Me, decide, own_directory};
-use join::join_through;
+use decide::{Decision, Me, decide, may_rename, own_directory};
+use join::{JoinRequest, NotJoined};
 use stateful_set::{DNS_CACHE_MAX, StatefulSet, Survey};
 use survivors::Survivors;
 
-/// Between two rounds of questions.
+/// The pause between two rounds of requests to the peers.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
-/// Longest pause between two rounds in which a replica with a place asks whether it stands among strangers.
-const LOOK_AROUND_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Between two rounds that ask the unlisted pods of a StatefulSet, which takes many DNS lookups.
+/// The longest pause between two checks of whether the listed peers belong to another cluster.
+const CLUSTER_CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The pause between two rounds that ask the unlisted pods of a StatefulSet, which takes many DNS lookups.
 const SURVEY_PAUSE: Duration = Duration::from_secs(1);
-/// Empty replicas wait this long for the members of an existing cluster, whose liveness links redial within 375 ms.
+/// Empty replicas wait this long for the members of an existing cluster, whose liveness links redial within
+/// 375 ms.
 const LISTEN_FOR: Duration = Duration::from_millis(400);
 /// How often a waiting replica logs the reason.
 const LOG_EVERY: Duration = Duration::from_secs(5);
-/// How long a candidate's request waits for this replica to be part of a group. Enough for a round of questions and a flush;
-/// the candidate itself gives up earlier, and asks again.
-const CANDIDATE_WAITS_MAX: Duration = Duration::from_millis(500);
+/// How long a vote request is held until this replica is part of a cluster. It is enough for a round of
+/// requests and a sync. The candidate gives up earlier, and retries.
+const VOTE_HOLD_MAX: Duration = Duration::from_millis(500);
 
-/// The part of a replica that exists before it is part of a group, and the group once there is one.
+/// The state of forming or joining a cluster, and the [`Group`] once that is done.
 pub(crate) struct Formation {
     name: MemberName,
     incarnation: Incarnation,
     boot: BootId,
     listed: Vec<Listed>,
-    /// It never forms a group.
+    /// It never forms a cluster.
     joins: bool,
+    etcd_membership: bool,
     stateful_set: Option<StatefulSet>,
     survivors: Mutex<Survivors>,
-    /// The cluster that the data directory is of, once it is of one. Known long before there is a group.
+    /// The cluster that the data directory belongs to, if any. It is known long before `group` is set.
     cluster: OnceLock<ClusterId>,
     group: OnceLock<Arc<Group>>,
-    /// For whom it waits; empty once it is part of a group.
+    /// What this replica is waiting for. Empty once it is part of a cluster.
     waiting: watch::Sender<String>,
-    /// A candidate has asked for this replica's vote before it was part of a group: the others have formed one.
+    /// A vote request arrived before this replica was part of a cluster, so the others have formed one.
     has_candidate: AtomicBool,
-    /// The same, for who sleeps until the next round of questions.
-    candidate_came: Notify,
+    /// Ends the pause between two rounds when such a request arrives.
+    candidate_arrived: Notify,
+    /// The latest call from a member of the directory's cluster that arrived before there was a group.
+    early_call: watch::Sender<Option<Caller>>,
 }
 
-/// What a replica with this directory is in its group.
+/// The cluster and node id of this replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Placement {
     pub(crate) directory: Directory,
-    /// The first members, with whom the log begins; absent when it has them or will get them from the leader.
+    /// The founders, for the first log entry. `None` if the log has that entry or will get it from the
+    /// leader.
     pub(crate) initial: Option<BTreeMap<NodeId, Member>>,
 }
 
 impl Formation {
-    /// `directory` is what the store knows of a place: whoever asks while this replica starts must hear of it.
+    /// `directory` is the identity in the store, if any. Peers must see its cluster even while this replica
+    /// starts.
     pub(crate) fn new(
         config: &ReplicaConfig,
         incarnation: Incarnation,
@@ -100,13 +111,15 @@ impl Formation {
             boot,
             listed: config.listed.clone(),
             joins: config.joins,
+            etcd_membership: config.etcd_membership,
             stateful_set: StatefulSet::of(config),
             survivors: Mutex::default(),
             cluster: directory.map_or_else(OnceLock::new, |directory| directory.cluster.into()),
             group: OnceLock::new(),
             waiting: watch::Sender::new("starting".to_owned()),
             has_candidate: AtomicBool::new(false),
-            candidate_came: Notify::new(),
+            candidate_arrived: Notify::new(),
+            early_call: watch::Sender::new(None),
         })
     }
 
@@ -114,43 +127,66 @@ impl Formation {
         &self.name
     }
 
+    /// Whether this replica responds to a peer that calls it `name`. With etcd's rules, a member's name can
+    /// change, and the names in the list of a joining replica do not matter.
+    pub(crate) fn responds_to(&self, name: &str) -> bool {
+        let is_in_membership = |group: &Arc<Group>| {
+            let own = group.consensus.member(group.identity.node);
+            own.is_some_and(|own| own.name.as_str() == name)
+        };
+        name == self.name.as_str()
+            || self.etcd_membership && self.cluster.get().is_some()
+            || self.group().is_some_and(is_in_membership)
+    }
+
     /// The group, once this replica is part of one.
     pub(crate) fn group(&self) -> Option<&Arc<Group>> {
         self.group.get()
     }
 
-    /// For whom this replica waits before it can be part of a group.
+    /// Subscribes to what this replica is waiting for before it can be part of a cluster.
     pub(crate) fn waiting(&self) -> watch::Receiver<String> {
         self.waiting.subscribe()
     }
 
-    /// From here on the data directory is of this cluster.
+    /// Records the cluster that the data directory now belongs to.
     pub(crate) fn belongs_to(&self, cluster: ClusterId) {
         // Set once: a directory never changes its cluster.
         let _ = self.cluster.set(cluster);
     }
 
-    /// From here on this replica is part of `group`.
+    /// Records that this replica is now a running member.
     pub(crate) fn settle(&self, group: Arc<Group>) {
         // Set once, by the one task that forms.
         let _ = self.group.set(group);
         self.waiting.send_replace(String::new());
     }
 
-    /// Holds a candidate's request until this replica is part of a group, but not for long. The founders of a group notice one
-    /// after the other that it is complete, and the first candidate must not lose its election to that.
+    /// Keeps a call that arrives before there is a group, for the [`copy_gate`].
+    pub(crate) fn note_call(&self, metadata: &MetadataMap) {
+        if self.group().is_none()
+            && let Ok(caller) = Caller::read(metadata)
+            && self.cluster.get() == Some(&caller.cluster)
+        {
+            self.early_call.send_replace(Some(caller));
+        }
+    }
+
+    /// Holds a vote request briefly, until this replica is part of a cluster. The founders notice at
+    /// different times that all are present, and the first candidate must not lose its election because of
+    /// that.
     pub(crate) async fn receive_candidate(&self) {
         if self.group().is_some() {
             return;
         }
         self.has_candidate.store(true, Ordering::Relaxed);
-        self.candidate_came.notify_one();
+        self.candidate_arrived.notify_one();
         let mut waiting = self.waiting();
-        // Too late is for the caller to say: it looks for the group in any case.
-        let _ = timeout(CANDIDATE_WAITS_MAX, waiting.wait_for(String::is_empty)).await;
+        // After a timeout, the caller finds no group and reports that.
+        let _ = timeout(VOTE_HOLD_MAX, waiting.wait_for(String::is_empty)).await;
     }
 
-    /// Somebody stood for election while this replica was not yet part of the group.
+    /// Whether a vote request arrived before this replica was part of the cluster.
     pub(crate) fn has_candidate(&self) -> bool {
         self.has_candidate.load(Ordering::Relaxed)
     }
@@ -169,7 +205,7 @@ impl Formation {
         self.survivors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What this replica answers to those who ask who it is.
+    /// This replica's response to `Identify`.
     pub(crate) fn identify(&self) -> wire::IdentifyResponse {
         let own = self.listed.iter().find(|listed| listed.name == self.name);
         let mut identity = wire::IdentifyResponse {
@@ -190,6 +226,9 @@ impl Formation {
             identity.members = members
                 .map(|(member, is_voter)| convert::to_member(member, *is_voter))
                 .collect();
+            let nodes = latest.members.iter().map(|(member, _)| member.node);
+            let records = group.consensus.member_records(nodes);
+            identity.records = records.into_iter().map(Into::into).collect();
             identity.members_index = latest.index;
             identity.members_settled = latest.is_committed;
             for (node, ip) in group.consensus.peer_table.locations.verified() {
@@ -204,23 +243,34 @@ impl Formation {
         identity
     }
 
-    /// Finds this replica's place, waiting as long as it takes.
-    pub(crate) async fn find_place(
+    /// Finds this replica's cluster and node id, waiting as long as it takes.
+    pub(crate) async fn find_placement(
         &self,
         store: &dyn Store,
         network: &Arc<dyn Network>,
-    ) -> Result<Place, Fault> {
+    ) -> Result<Placement, Fault> {
+        let members = || applied_members(&store.facts().memberships, store.snapshot().as_ref());
         let directory = match store.facts().identity {
+            Some(directory)
+                if self.etcd_membership && may_rename(&self.name, &directory, &self.listed, &members()) =>
+            {
+                Some(directory)
+            }
             Some(directory) => Some(own_directory(&self.name, directory)?),
             None => None,
         };
         if let Some(directory) = &directory
-            && has_begun(store)
+            && has_raft_state(store)
         {
-            return Ok(Place {
+            return Ok(Placement {
                 directory: directory.clone(),
                 initial: None,
             });
+        }
+        if self.joins && self.others().next().is_none() {
+            let why = "the data directory belongs to no cluster, and no member is listed to join; list this replica and \
+                       the members of its cluster";
+            return Err(Fault::Formation { why: why.to_owned() });
         }
         let me = Me {
             name: &self.name,
@@ -231,8 +281,8 @@ impl Formation {
         let started = Instant::now();
         let (mut all_empty_since, mut log_at) = (None, started);
         loop {
-            let (mut answers, missing) = self.ask_all(network).await;
-            let is_new = directory.is_none() && answers.values().all(|answer| answer.cluster.is_none());
+            let (mut responses, missing) = self.ask_all(network).await;
+            let is_new = directory.is_none() && responses.values().all(|response| response.cluster.is_none());
             all_empty_since =
                 (is_new && missing.is_empty()).then(|| all_empty_since.unwrap_or_else(Instant::now));
             let all_empty_for = all_empty_since.map(|since: Instant| since.elapsed());
@@ -243,16 +293,19 @@ impl Formation {
                 }
                 _ => Survey::default(),
             };
-            self.merge(&survey, &mut answers);
-            let why = match decide(&me, &self.listed, &answers, &missing) {
-                Decision::Place(place) => match self.objection(&place, &answers, &survey, all_empty_for) {
-                    Some(why) => why,
-                    None => return Ok(place),
-                },
+            self.merge(&survey, &mut responses);
+            let why = match decide(&me, &self.listed, &responses, &missing) {
+                Decision::Placement(placement) => {
+                    match self.objection(&placement, &responses, &survey, all_empty_for) {
+                        Some(why) => why,
+                        None => return Ok(placement),
+                    }
+                }
                 Decision::Wait(why) => why,
-                Decision::Join(cluster) => match self.join(cluster, &answers, network).await {
-                    Ok(place) => return Ok(place),
-                    Err(why) => why,
+                Decision::Join(cluster) => match self.join(cluster, &responses, network).await {
+                    Ok(placement) => return Ok(placement),
+                    Err(NotJoined::Waiting(why)) => why,
+                    Err(NotJoined::NotAdded) => return Err(self.not_added()),
                 },
             };
             if Instant::now() >= log_at {
@@ -267,32 +320,44 @@ impl Formation {
                 SURVEY_PAUSE
             };
             let pause = pause.mul_f64(0.5 + entropy::random_fraction());
-            // Woken by a candidate or not: the next round follows.
-            let _ = timeout(pause, self.candidate_came.notified()).await;
+            // A vote request ends the pause early.
+            let _ = timeout(pause, self.candidate_arrived.notified()).await;
         }
     }
 
-    /// Records all responses, and adds those of unlisted pods that belong to a cluster to `answers`.
-    fn merge(&self, survey: &Survey, answers: &mut BTreeMap<MemberName, PeerIdentity>) {
+    /// As etcd does, the replica exits: a playbook takes a running process for a member.
+    fn not_added(&self) -> Fault {
+        let why = format!(
+            "the cluster has no member with the peer address {address}; run `etcdctl member add {} --peer-urls URL` \
+             with exactly this address, and then start this replica again",
+            self.name,
+            address = self.own().peer_address,
+        );
+        Fault::Formation { why }
+    }
+
+    /// Records all responses, and adds those of unlisted pods that belong to a cluster to `responses`.
+    fn merge(&self, survey: &Survey, responses: &mut BTreeMap<MemberName, PeerIdentity>) {
         let mut survivors = self.survivors();
-        for (name, response) in answers.iter().chain(&survey.responses) {
+        for (name, response) in responses.iter().chain(&survey.responses) {
             survivors.responded(name, response);
         }
         let members = survey.responses.iter().filter(|(_, pod)| pod.cluster.is_some());
-        answers.extend(members.map(|(name, pod)| (name.clone(), pod.clone())));
+        responses.extend(members.map(|(name, pod)| (name.clone(), pod.clone())));
     }
 
-    /// Why this replica must not take `place` now. `all_empty_for` is set if it would be the first to form the cluster.
+    /// Why this replica must not take `placement` now. `all_empty_for` is set if it would be the first to
+    /// form the cluster.
     fn objection(
         &self,
-        place: &Place,
-        answers: &BTreeMap<MemberName, PeerIdentity>,
+        placement: &Placement,
+        responses: &BTreeMap<MemberName, PeerIdentity>,
         survey: &Survey,
         all_empty_for: Option<Duration>,
     ) -> Option<String> {
         // Without first members, the cluster runs already.
-        place.initial.as_ref()?;
-        let objection = self.survivors().objection(place.directory.cluster, answers);
+        placement.initial.as_ref()?;
+        let objection = self.survivors().objection(placement.directory.cluster, responses);
         objection.or_else(|| {
             let waited = all_empty_for?;
             let is_early = waited < LISTEN_FOR && !self.is_standalone();
@@ -310,32 +375,40 @@ impl Formation {
         matches!(&self.listed[..], [only] if is_local(&only.liveness_address))
     }
 
-    /// What all listed peers say, and who says nothing for which reason.
+    /// The responses of the listed peers, and a description of each peer that gave none.
     async fn ask_all(&self, network: &Arc<dyn Network>) -> (BTreeMap<MemberName, PeerIdentity>, Vec<String>) {
-        let (mut answers, mut missing) = (BTreeMap::new(), Vec::new());
+        let (mut responses, mut missing) = (BTreeMap::new(), Vec::new());
         for peer in self.others() {
             match ask(&peer.name, &peer.peer_address, network).await {
-                Ok(answer) => _ = answers.insert(peer.name.clone(), answer),
+                Ok(response) => _ = responses.insert(peer.name.clone(), response),
                 Err(why) => missing.push(format!("{} ({why})", peer.name)),
             }
         }
-        (answers, missing)
+        (responses, missing)
+    }
+
+    pub(crate) fn own(&self) -> &Listed {
+        let own = self.listed.iter().find(|listed| listed.name == self.name);
+        own.expect("a checked list names the replica itself")
     }
 
     fn others(&self) -> impl Iterator<Item = &Listed> {
         self.listed.iter().filter(|peer| peer.name != self.name)
     }
 
-    /// Asks the leader of `cluster` to be let in; who answered tells where it is.
+    /// Asks to join `cluster`. The peers that responded as its members redirect to the leader.
     async fn join(
         &self,
         cluster: ClusterId,
-        answers: &BTreeMap<MemberName, PeerIdentity>,
+        responses: &BTreeMap<MemberName, PeerIdentity>,
         network: &Arc<dyn Network>,
-    ) -> Result<Place, String> {
-        let own = self.listed.iter().find(|listed| listed.name == self.name);
-        let own = own.expect("a checked list names the replica itself");
-        let applicant = member(NodeId(0), own, self.incarnation);
+    ) -> Result<Placement, NotJoined> {
+        let request = JoinRequest {
+            cluster,
+            applicant: member(NodeId(0), self.own(), self.incarnation),
+            must_be_added: self.etcd_membership,
+            network,
+        };
         let mut contacts: Vec<_> = self
             .others()
             .map(|peer| (peer.name.clone(), peer.peer_address.clone()))
@@ -344,13 +417,13 @@ impl Formation {
             contacts.extend(set.unlisted.clone());
         }
         contacts.retain(|(name, _)| {
-            answers
+            responses
                 .get(name)
-                .is_some_and(|answer| answer.cluster == Some(cluster))
+                .is_some_and(|response| response.cluster == Some(cluster))
         });
-        let node = join_through(&contacts, cluster, &applicant, network).await?;
+        let node = request.send(&contacts).await?;
         tracing::info!(%cluster, node = node.0, "joined a running cluster as a learner");
-        Ok(Place {
+        Ok(Placement {
             directory: Directory {
                 cluster,
                 node,
@@ -361,33 +434,37 @@ impl Formation {
         })
     }
 
-    /// Asks the listed peers which cluster they are of until a majority is known, and gives the fault when it is another
-    /// than `mine`. Two clusters with replicas of the same names would otherwise never notice that a directory was
-    /// mixed up: the stranger would wait for votes for ever.
-    pub(crate) async fn look_around(&self, mine: ClusterId, network: &Arc<dyn Network>) -> Option<Fault> {
+    /// Asks the listed peers for their cluster until a majority is known. Returns a fault if that is not
+    /// `mine`. Otherwise a replica that got the directory of its namesake in another cluster would wait for
+    /// votes forever.
+    pub(crate) async fn check_peers_cluster(
+        &self,
+        mine: ClusterId,
+        network: &Arc<dyn Network>,
+    ) -> Option<Fault> {
         let mut pause = ROUND_PAUSE;
         loop {
-            let mut answers = BTreeMap::new();
+            let mut responses = BTreeMap::new();
             for peer in self.others() {
-                if let Ok(answer) = ask(&peer.name, &peer.peer_address, network).await
-                    && let Some(cluster) = answer.cluster
+                if let Ok(response) = ask(&peer.name, &peer.peer_address, network).await
+                    && let Some(cluster) = response.cluster
                 {
-                    answers.insert(peer.name.clone(), cluster);
+                    responses.insert(peer.name.clone(), cluster);
                 }
             }
-            match check_cluster(mine, self.listed.len(), &answers) {
+            match check_cluster(mine, self.listed.len(), &responses) {
                 ClusterCheck::Ours => return None,
-                ClusterCheck::Strangers(why) => return Some(Fault::Formation { why }),
+                ClusterCheck::Foreign(why) => return Some(Fault::Formation { why }),
                 ClusterCheck::Unknown => {}
             }
             sleep(pause.mul_f64(0.5 + entropy::random_fraction())).await;
-            pause = (pause * 2).min(LOOK_AROUND_PAUSE_MAX);
+            pause = (pause * 2).min(CLUSTER_CHECK_PAUSE_MAX);
         }
     }
 }
 
-/// Raft has run on this store, or can: it has a log or a snapshot to start from.
-fn has_begun(store: &dyn Store) -> bool {
+/// Whether the store has a vote, a log or a snapshot for Raft to start from.
+fn has_raft_state(store: &dyn Store) -> bool {
     let log = store.log_state();
     let has_voted = log.vote.is_some_and(|vote| vote.term > Term(0));
     has_voted || log.last.is_some() || store.snapshot().is_some()
@@ -397,7 +474,7 @@ fn names(listed: &[Listed]) -> Vec<String> {
     listed.iter().map(|listed| listed.name.to_string()).collect()
 }
 
-/// This entry of a list as a member.
+/// Converts a list entry to a member.
 fn member(node: NodeId, listed: &Listed, incarnation: Incarnation) -> Member {
     Member {
         node,
@@ -418,6 +495,7 @@ mod tests {
     fn a_directory_with_a_cluster_never_looks_empty() {
         let name = MemberName::new("a").expect("a good name");
         let config = ReplicaConfig {
+            etcd_membership: false,
             peers_dns: None,
             name: name.clone(),
             listed: Vec::new(),

@@ -1,8 +1,9 @@
 //! Asks the pods of a StatefulSet that are not in the replica list whether they belong to a cluster.
 //!
-//! The name of the headless Service resolves to all pods. DNS may return an old response, but one that contains every
-//! listed pod is newer than those pods, and so contains each pod that existed before them. Call [`StatefulSet::survey`]
-//! only after the listed pods have responded: an earlier lookup would put an incomplete response into the cache.
+//! The name of the headless Service resolves to all pods. DNS may return an old response, but one that
+//! contains every listed pod is newer than those pods, and so contains each pod that existed before them.
+//! Call [`StatefulSet::survey`] only after the listed pods have responded: an earlier lookup would put an
+//! incomplete response into the cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,7 +1,9 @@
-//! The members of existing clusters that a replica without a cluster has met. It forms no cluster beside them. No I/O.
+//! The members of existing clusters that a replica without a cluster has met. It forms no cluster beside
+//! them. No I/O.
 //!
-//! A survivor is remembered until it responds with an empty directory, or this process ends. A timeout would let the empty
-//! replicas form a cluster just when an operator has stopped the survivors in order to recover one of them.
+//! A survivor is remembered until it responds with an empty directory, or this process ends. A timeout would
+//! let the empty replicas form a cluster just when an operator has stopped the survivors in order to recover
+//! one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -63,8 +65,8 @@ impl Survivors {
         dialled.chain(self.responders.values().copied()).collect()
     }
 
-    /// Why the cluster `new` must not be formed, by what this replica or one of its peers has met. Founders of `new` that
-    /// are ahead of this replica dial it too, and do not count.
+    /// Why the cluster `new` must not be formed, by what this replica or one of its peers has met. Founders
+    /// of `new` that are ahead of this replica dial it too, and do not count.
     pub(super) fn objection(
         &self,
         new: ClusterId,

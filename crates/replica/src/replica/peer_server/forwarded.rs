@@ -1,7 +1,7 @@
 //! Serves the writes, reads and lease requests that followers forward to the leader.
 //!
-//! A replica that does not lead rejects them at once. A command is decoded and stamped with the leader's clock before it is
-//! proposed, so an entry that this build cannot apply never reaches the log.
+//! A replica that does not lead rejects them at once. A command is decoded and stamped with the leader's
+//! clock before it is proposed, so an entry that this build cannot apply never reaches the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,26 +15,26 @@ use tonic::Status;
 
 use crate::base::unavailable::Unavailable;
 use crate::replica::group::Group;
-use crate::requests::messages::{Answered, Proposal, Proposed};
+use crate::requests::messages::{IndexedResult, Proposal, Proposed};
 use crate::requests::read_index::conditional::Conditional;
 use crate::services::leases::kv::{LeaseRequest, LeaseStatus};
 
-/// Messages of one asker whose proposals are under way at once; the next one waits to be read.
+/// The limit on one follower's messages whose proposals are in flight. At the limit, the next is not read.
 const MESSAGES_MAX: usize = 64;
 
-/// Proposes what comes; gives the places of the proposals, counted from the first one on, and what became of them, as it becomes known. Ends with
-/// the first message that cannot be read.
+/// Proposes each forwarded command, and yields its position in the stream with its result as soon as that is
+/// known. Ends at the first message that cannot be read.
 pub(crate) fn propose(
     group: Arc<Group>,
     messages: impl Stream<Item = Result<Vec<Proposal>, Status>> + Send + 'static,
-) -> impl Stream<Item = Result<Answered, Status>> + Send + 'static {
+) -> impl Stream<Item = Result<IndexedResult, Status>> + Send + 'static {
     let mut count = 0;
-    let numbered = messages.map_ok(move |proposals| {
+    let indexed = messages.map_ok(move |proposals| {
         let first = count;
         count += proposals.len();
         (first, proposals)
     });
-    numbered.flat_map_unordered(MESSAGES_MAX, move |message| match message {
+    indexed.flat_map_unordered(MESSAGES_MAX, move |message| match message {
         Ok((first, proposals)) => propose_all(&group, first, proposals).map(Ok).left_stream(),
         Err(status) => stream::iter([Err(status)]).right_stream(),
     })
@@ -44,24 +44,24 @@ fn propose_all(
     group: &Arc<Group>,
     first: usize,
     proposals: Vec<Proposal>,
-) -> FuturesUnordered<impl Future<Output = Answered> + Send + use<>> {
+) -> FuturesUnordered<impl Future<Output = IndexedResult> + Send + use<>> {
     let arrived = Instant::now();
-    let outcomes = (first..).zip(proposals).map(|(place, proposal)| {
+    let outcomes = (first..).zip(proposals).map(|(position, proposal)| {
         let group = Arc::clone(group);
-        async move { (place, propose_one(&group, proposal, arrived).await) }
+        async move { (position, propose_one(&group, proposal, arrived).await) }
     });
     outcomes.collect()
 }
 
 async fn propose_one(group: &Group, proposal: Proposal, arrived: Instant) -> Result<Proposed, Unavailable> {
-    lead(group)?;
+    require_leader(group)?;
     let Some((command, request)) = Command::decode(&proposal.entry) else {
-        // Of a later release, most likely: while replicas are being replaced, the next leader may know it.
+        // Most likely from a later release. During a rolling upgrade, the next leader may know it.
         tracing::warn!("a follower forwarded a command that this build does not know; it was not proposed");
         let term = group.leadership.borrow().term;
         return Err(Unavailable::NotLeader { term, leader: None });
     };
-    let deadline = arrived + proposal.patience;
+    let deadline = arrived + proposal.timeout;
     let decided = group.proposer.propose(&command, request, deadline).await?;
     Ok(Proposed {
         index: decided.index,
@@ -69,43 +69,47 @@ async fn propose_one(group: &Group, proposal: Proposal, arrived: Instant) -> Res
     })
 }
 
-/// The index that a state must have applied to be new enough for a read that arrived before this call. `vouching` is the member who asks, if
-/// it will heed what the answer hangs on.
+/// The read index for a read that arrived before this call. `two_node_with` is the calling follower, if it
+/// will check the response against its own vote.
 pub(crate) async fn read_index(
     group: &Group,
-    vouching: Option<NodeId>,
-    patience: Duration,
+    two_node_with: Option<NodeId>,
+    timeout: Duration,
 ) -> Result<Conditional<Index>, Unavailable> {
-    lead(group)?;
-    if let Some(asker) = vouching
-        && let Some(said) = group.two_node.read_index(asker).await
+    require_leader(group)?;
+    if let Some(follower) = two_node_with
+        && let Some(conditional) = group.two_node.read_index(follower).await
     {
-        return Ok(said);
+        return Ok(conditional);
     }
-    let confirmed = group.barrier.pass(Instant::now() + patience).await?;
+    let confirmed = group.barrier.pass(Instant::now() + timeout).await?;
     Ok(Conditional {
-        said: confirmed.index,
+        value: confirmed.index,
         if_follows: None,
     })
 }
 
-/// Renews leases of etcd's, or says how long they have. `vouches`: the follower `from` will check its own vote, as for a read.
+/// Serves forwarded lease requests. `checks_vote` is true if the follower `from` will check its own vote, as
+/// for a read.
 pub(crate) async fn ask_leases(
     group: &Group,
     from: NodeId,
-    vouches: bool,
-    questions: &[LeaseRequest],
-    patience: Duration,
+    checks_vote: bool,
+    requests: &[LeaseRequest],
+    timeout: Duration,
 ) -> Result<Conditional<Vec<LeaseStatus>>, Unavailable> {
     let arrived = Instant::now();
-    let Conditional { said, if_follows } = read_index(group, vouches.then_some(from), patience).await?;
-    let applied = timeout_at(arrived + patience, group.applied_state.reached(said)).await;
+    let Conditional {
+        value: index,
+        if_follows,
+    } = read_index(group, checks_vote.then_some(from), timeout).await?;
+    let applied = timeout_at(arrived + timeout, group.applied_state.reached(index)).await;
     applied.map_err(|_| Unavailable::TimedOut)?;
-    let said = group.kv_leases.answer(questions, Some(from), arrived)?;
-    Ok(Conditional { said, if_follows })
+    let value = group.kv_leases.serve_confirmed(requests, Some(from), arrived)?;
+    Ok(Conditional { value, if_follows })
 }
 
-fn lead(group: &Group) -> Result<(), Unavailable> {
+fn require_leader(group: &Group) -> Result<(), Unavailable> {
     let leadership = group.leadership.borrow();
     match leadership.is_me {
         true => Ok(()),

@@ -1,7 +1,7 @@
 //! Accepts connections on the peer port, and closes them when the replica stops.
 //!
-//! tonic would leave them open until the process exits. Where several replicas run in one process, a peer would then keep
-//! calling a stopped replica instead of dialling its replacement.
+//! tonic would leave them open until the process exits. Where several replicas run in one process, a peer
+//! would then keep calling a stopped replica instead of dialling its replacement.
 
 use std::io;
 use std::pin::Pin;
@@ -25,16 +25,17 @@ use super::service::{PeerService, Remote};
 use crate::base::tasks::TaskGroup;
 use crate::consensus::transport::wire::peer_server::PeerServer;
 
-/// Connections at once; more are closed at once. A peer needs a handful.
+/// The limit on open connections. Further ones are closed at once. A peer needs only a few.
 const CONNECTIONS_MAX: usize = 1_024;
-/// A connection that has not said what it speaks after so long is closed.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
-/// What HTTP/2 begins with (RFC 9113, section 3.4). tonic would wait for it for ever: its pings begin only behind it.
+/// A connection that has not sent the HTTP/2 preface within this time is closed.
+const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The HTTP/2 connection preface (RFC 9113, section 3.4). tonic would wait for it forever, because its pings
+/// start only afterwards.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// After an accept that failed: without a file to spare, the next one would fail at once.
+/// The pause after a failed accept. If file descriptors have run out, the next one would fail at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
-/// Serves the peer protocol until `task_group`.
+/// Serves the peer protocol until `task_group` is stopped.
 pub(crate) fn serve(
     service: PeerService,
     listener: Listener,
@@ -51,13 +52,13 @@ pub(crate) fn serve(
             .http2_keepalive_interval(Some(Duration::from_secs(2)))
             .http2_keepalive_timeout(Some(Duration::from_secs(2)))
             .add_service(calls);
-        // A connection that finds it full waits in its own task.
+        // If the channel is full, a connection waits in its own task.
         let (grpc, checked) = mpsc::channel(1);
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let accepting = incoming(listener).for_each(async |accepted| match accepted {
-            Ok(stream) => match Arc::clone(&room).try_acquire_owned() {
-                Ok(place) => {
-                    let connection = Connection::new(stream, place, &stop, &tasks);
+            Ok(stream) => match Arc::clone(&permits).try_acquire_owned() {
+                Ok(permit) => {
+                    let connection = Connection::new(stream, permit, &stop, &tasks);
                     tasks.spawn(pass_on(connection, grpc.clone()));
                 }
                 Err(_) => tracing::debug!("too many connections on the peer port; closed a new one"),
@@ -98,23 +99,23 @@ async fn speaks_http2(connection: &mut (impl AsyncRead + Unpin)) -> bool {
             && connection.read_exact(&mut rest).await.is_ok()
             && rest == PREFACE[1..]
     };
-    timeout(GREETING_TIMEOUT, reading).await.unwrap_or(false)
+    timeout(PREFACE_TIMEOUT, reading).await.unwrap_or(false)
 }
 
 /// An accepted connection that breaks when the replica stops.
 struct Connection {
     stream: Stream,
-    /// Its first bytes, which were looked at and are to be read again.
+    /// The preface, which was read to check it and must be returned again.
     unread: &'static [u8],
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _alive: TaskTrackerToken,
 }
 
 impl Connection {
     fn new(
         stream: Stream,
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
@@ -122,7 +123,7 @@ impl Connection {
             stream,
             unread: &[],
             stopped: Box::pin(stop.clone().cancelled_owned()),
-            _place: place,
+            _permit: permit,
             _alive: tasks.token(),
         }
     }
@@ -207,19 +208,19 @@ mod tests {
     use super::*;
 
     fn connection(stream: Stream, task_group: &TaskGroup) -> Connection {
-        let place = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        Connection::new(stream, place, &task_group.stop(), &task_group.tasks())
+        let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        Connection::new(stream, permit, &task_group.stop(), &task_group.tasks())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_spoken_and_how_long_a_stranger_stays() {
+    async fn only_http2_is_accepted_and_silent_connections_time_out() {
         let at_once = Duration::ZERO;
         let cases: [(&str, &[u8], bool, Duration); 7] = [
             ("HTTP/2", PREFACE, true, at_once),
             ("the previous release's direct protocol", b"Q", false, at_once),
-            ("nothing", b"", false, GREETING_TIMEOUT),
-            ("one byte", b"P", false, GREETING_TIMEOUT),
-            ("all but one", &PREFACE[..23], false, GREETING_TIMEOUT),
+            ("nothing", b"", false, PREFACE_TIMEOUT),
+            ("one byte", b"P", false, PREFACE_TIMEOUT),
+            ("all but one", &PREFACE[..23], false, PREFACE_TIMEOUT),
             ("HTTP/1", b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", false, at_once),
             ("TLS", &[0x16, 3, 1], false, at_once),
         ];
@@ -236,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_that_nobody_reads_ends_with_the_replica() {
+    async fn a_blocked_write_fails_when_the_replica_stops() {
         let ((near, _far), task_group) = (duplex(1), TaskGroup::default());
         let mut connection = connection(Stream::new(near), &task_group);
         let writer = tokio::spawn(async move { connection.write_all(b"two").await });
@@ -261,7 +262,7 @@ mod tests {
         connection.read_exact(&mut four).await.expect("read");
         assert_eq!(&four, b"ping");
 
-        // As hyper would: it waits for more, is woken with the error, and lets go.
+        // Like hyper, the reader waits for more bytes, is woken by the error, and drops the connection.
         let reader = tokio::spawn(async move { connection.read(&mut [0; 4]).await });
         task_group.end().await;
         assert!(reader.is_finished(), "the end waits for the connection");

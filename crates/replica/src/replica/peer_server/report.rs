@@ -9,7 +9,7 @@ use tokio::time::timeout;
 /// How long the server has to build a report.
 pub(crate) const REPORT_WITHIN: Duration = Duration::from_millis(500);
 
-/// The way to whatever builds this replica's reports. Cheap to clone.
+/// The channel to the task that builds this replica's reports. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct Reporter(Arc<OnceLock<mpsc::Sender<oneshot::Sender<Vec<u8>>>>>);
 

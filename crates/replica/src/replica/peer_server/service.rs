@@ -8,23 +8,23 @@ use std::sync::Arc;
 
 use futures_util::stream::TryReadyChunksError;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use quorate_types::{Index, NodeId, Term};
+use quorate_types::{Index, Member, NodeId, Term};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::report::Reporter;
 use super::{forwarded, streams};
 use crate::consensus::Consensus;
 use crate::consensus::membership::{Applicant, JoinError, MemberError, member_messages};
-use crate::consensus::transport::caller::Caller;
+use crate::consensus::transport::caller::{Caller, read_stored_index};
 use crate::consensus::transport::wire::peer_server::Peer;
 use crate::consensus::transport::{convert, snapshot, wire};
 use crate::replica::formation::Formation;
 use crate::replica::group::Group;
 use crate::requests::messages;
 use crate::services::leases::lease_messages;
-use crate::services::members::forward::lead_change;
+use crate::services::members::forward::change_on_leader;
 
-/// The service; cheap to clone.
+/// The gRPC service on the peer port. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct PeerService {
     pub(crate) formation: Arc<Formation>,
@@ -35,7 +35,7 @@ pub(crate) struct PeerService {
 #[derive(Clone, Copy)]
 pub(super) struct Remote(pub(super) Option<SocketAddr>);
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl PeerService {
     fn group(&self) -> Result<&Arc<Group>, Status> {
@@ -43,16 +43,30 @@ impl PeerService {
         group.ok_or_else(|| Status::unavailable("this replica is not part of a cluster yet"))
     }
 
-    /// Checks who calls whom.
+    /// Checks the call's cluster, sender and receiver.
     fn admit<T>(&self, request: &Request<T>) -> Result<(&Consensus, Caller), Status> {
+        self.formation.note_call(request.metadata());
         let group = self.group()?;
         let caller = Caller::read(request.metadata())?;
         check_caller(group, caller)?;
+        group
+            .consensus
+            .reject_copies(caller, read_stored_index(request.metadata()))?;
         Ok((&group.consensus, caller))
     }
 
-    /// Checks who calls whom, where only a member may: whoever was removed has no business with this cluster's clients. Gives the
-    /// caller, too.
+    /// Checks a request for a vote or a pre-vote.
+    async fn admit_candidate(&self, request: &Request<wire::VoteRequest>) -> Result<&Consensus, Status> {
+        // Before the wait, during which the candidate may give up.
+        self.formation.note_call(request.metadata());
+        self.formation.receive_candidate().await;
+        let (consensus, caller) = self.admit(request)?;
+        consensus.reject_rolled_back(caller.from, request.get_ref())?;
+        Ok(consensus)
+    }
+
+    /// Like [`Self::admit`], but also requires a current member, so that a removed replica cannot forward
+    /// requests. Returns the caller's node id too.
     fn admit_member<T>(&self, request: &Request<T>) -> Result<(Arc<Group>, NodeId), Status> {
         let (_, Caller { from, .. }) = self.admit(request)?;
         let group = self.group()?;
@@ -60,28 +74,29 @@ impl PeerService {
         Ok((Arc::clone(group), from))
     }
 
-    /// Answers a member's questions, with who asks, one after the other, over a stream that stays open.
-    fn converse<Q, A, F, Answered>(
+    /// Serves a member's requests one at a time, over a stream that stays open. `handle` also gets the
+    /// member's node id.
+    fn serve_stream<Q, A, F, Handled>(
         &self,
         request: Request<Streaming<Q>>,
-        answer: F,
-    ) -> Result<Response<Answers<A>>, Status>
+        handle: F,
+    ) -> Result<Response<ResponseStream<A>>, Status>
     where
         Q: Send + 'static,
         A: Send + 'static,
-        F: Fn(Arc<Group>, NodeId, Q) -> Answered + Copy + Send + 'static,
-        Answered: Future<Output = Result<A, Status>> + Send,
+        F: Fn(Arc<Group>, NodeId, Q) -> Handled + Copy + Send + 'static,
+        Handled: Future<Output = Result<A, Status>> + Send,
     {
         let (group, from) = self.admit_member(&request)?;
-        let answers = request.into_inner().then(move |question| {
+        let responses = request.into_inner().then(move |message| {
             let group = Arc::clone(&group);
             async move {
-                // It may have been removed since the last one.
+                // The caller may have been removed since its last request.
                 check_member(&group, from)?;
-                answer(group, from, question?).await
+                handle(group, from, message?).await
             }
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 }
 
@@ -120,21 +135,21 @@ fn check_member(group: &Group, from: NodeId) -> Result<(), Status> {
 
 #[tonic::async_trait]
 impl Peer for PeerService {
-    type AppendStream = Answers<wire::AppendResponse>;
-    type ProposeStream = Answers<wire::ProposeResponse>;
-    type ReadIndexStream = Answers<wire::ReadIndexResponse>;
-    type SavedVoteStream = Answers<wire::Vote>;
-    type AskLeasesStream = Answers<wire::AskLeasesResponse>;
+    type AppendStream = ResponseStream<wire::AppendResponse>;
+    type ProposeStream = ResponseStream<wire::ProposeResponse>;
+    type ReadIndexStream = ResponseStream<wire::ReadIndexResponse>;
+    type SavedVoteStream = ResponseStream<wire::Vote>;
+    type AskLeasesStream = ResponseStream<wire::AskLeasesResponse>;
 
     async fn identify(
         &self,
         request: Request<wire::IdentifyRequest>,
     ) -> Result<Response<wire::IdentifyResponse>, Status> {
-        let asked = request.into_inner().name;
+        let name = request.into_inner().name;
         let own = self.formation.name();
-        if asked != own.as_str() {
+        if !self.formation.responds_to(&name) {
             return Err(Status::failed_precondition(format!(
-                "this replica is {own}, not {asked:?}: check the addresses"
+                "this replica is {own}, not {name:?}: check the addresses"
             )));
         }
         Ok(Response::new(self.formation.identify()))
@@ -148,8 +163,10 @@ impl Peer for PeerService {
         let wire::JoinRequest {
             cluster_id,
             applicant,
+            must_be_added,
         } = request.into_inner();
-        let applicant = Applicant::new(convert::from_applicant(applicant)?);
+        let mut applicant = Applicant::new(convert::from_applicant(applicant)?);
+        applicant.must_be_added = must_be_added;
         let group = self.group()?;
         if cluster_id != group.identity.cluster.to_bytes()[..] {
             return Err(Status::failed_precondition(format!(
@@ -169,7 +186,8 @@ impl Peer for PeerService {
             Err(JoinError::Member(MemberError::NotLeader)) => {
                 Joined::Leader(group.consensus.leader_peer_address().unwrap_or_default())
             }
-            Err(refused) => Joined::Refused(refused.to_string()),
+            Err(JoinError::Unexpected) => Joined::NotAdded(wire::Blank {}),
+            Err(error) => Joined::Refused(error.to_string()),
         };
         Ok(Response::new(wire::JoinResponse { result: Some(result) }))
     }
@@ -188,8 +206,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
-        self.formation.receive_candidate().await;
-        let (consensus, _) = self.admit(&request)?;
+        let consensus = self.admit_candidate(&request).await?;
         consensus
             .receive_vote(request.into_inner())
             .await
@@ -200,8 +217,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
-        self.formation.receive_candidate().await;
-        let (consensus, _) = self.admit(&request)?;
+        let consensus = self.admit_candidate(&request).await?;
         consensus
             .receive_pre_vote(request.into_inner())
             .await
@@ -266,39 +282,40 @@ impl Peer for PeerService {
         let proposals = request.into_inner().map({
             let group = Arc::clone(&group);
             move |message| {
-                // It may have been removed since the last one.
+                // The caller may have been removed since its last message.
                 check_member(&group, from)?;
                 messages::from_proposals(message?)
             }
         });
-        let answers = forwarded::propose(group, proposals)
+        let responses = forwarded::propose(group, proposals)
             .try_ready_chunks(messages::PROPOSALS_PER_MESSAGE_MAX)
-            // Answers that were ready together with the end are lost, and the asker finds out what they were.
+            // Results that were ready together with the error are dropped. The follower recovers them by
+            // resending.
             .map_err(|TryReadyChunksError(_, status)| status)
-            .map_ok(|said| stream::iter(messages::to_proposed(said).map(Ok)))
+            .map_ok(|results| stream::iter(messages::to_proposed(results).map(Ok)))
             .try_flatten();
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn read_index(
         &self,
         request: Request<Streaming<wire::ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
-        self.converse(request, streams::read_index)
+        self.serve_stream(request, streams::read_index)
     }
 
     async fn saved_vote(
         &self,
         request: Request<Streaming<wire::Blank>>,
     ) -> Result<Response<Self::SavedVoteStream>, Status> {
-        self.converse(request, streams::saved_vote)
+        self.serve_stream(request, streams::saved_vote)
     }
 
     async fn ask_leases(
         &self,
         request: Request<Streaming<wire::AskLeasesRequest>>,
     ) -> Result<Response<Self::AskLeasesStream>, Status> {
-        self.converse(request, streams::ask_leases)
+        self.serve_stream(request, streams::ask_leases)
     }
 
     async fn idle_leases(
@@ -317,8 +334,24 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::ChangeMembersResponse>, Status> {
         let (group, _) = self.admit_member(&request)?;
         let change = member_messages::from_change(request.into_inner())?;
-        let changed = lead_change(&group.members, &group.consensus, change).await;
+        let changed = change_on_leader(&group.members, &group.consensus, change).await;
         Ok(Response::new(member_messages::to_changed(changed)))
+    }
+
+    async fn publish_member(
+        &self,
+        request: Request<wire::Member>,
+    ) -> Result<Response<wire::ChangeMembersResponse>, Status> {
+        let (group, node) = self.admit_member(&request)?;
+        let boot = Caller::read(request.metadata())?.boot;
+        let member = Member {
+            node,
+            ..convert::from_applicant(Some(request.into_inner()))?
+        };
+        let published = group.members.publish(member, boot).await;
+        Ok(Response::new(member_messages::to_changed(
+            published.map(|()| Vec::new()),
+        )))
     }
 
     async fn report(

@@ -16,16 +16,16 @@ use crate::services::leases::lease_messages;
 pub(crate) async fn read_index(
     group: Arc<Group>,
     from: NodeId,
-    asked: wire::ReadIndexRequest,
+    request: wire::ReadIndexRequest,
 ) -> Result<wire::ReadIndexResponse, Status> {
-    let patience = messages::from_patience(asked.patience_ms);
-    let said = forwarded::read_index(&group, asked.vouches.then_some(from), patience).await;
-    Ok(to_read_index(said))
+    let timeout = messages::from_timeout_ms(request.patience_ms);
+    let result = forwarded::read_index(&group, request.vouches.then_some(from), timeout).await;
+    Ok(to_read_index(result))
 }
 
 /// Only leaders of the previous release send this request.
 pub(crate) async fn saved_vote(group: Arc<Group>, _: NodeId, _: wire::Blank) -> Result<wire::Vote, Status> {
-    // Whoever has not voted follows nobody, and term 0 has no leader.
+    // A replica that has not voted reports term 0, which has no leader.
     let vote = voted_for(&*group.store).map(to_leader_term);
     Ok(vote.unwrap_or_default())
 }
@@ -33,11 +33,11 @@ pub(crate) async fn saved_vote(group: Arc<Group>, _: NodeId, _: wire::Blank) -> 
 pub(crate) async fn ask_leases(
     group: Arc<Group>,
     from: NodeId,
-    asked: wire::AskLeasesRequest,
+    request: wire::AskLeasesRequest,
 ) -> Result<wire::AskLeasesResponse, Status> {
-    let patience = messages::from_patience(asked.patience_ms);
-    let vouches = asked.vouches;
-    let questions = lease_messages::from_questions(asked)?;
-    let said = forwarded::ask_leases(&group, from, vouches, &questions, patience).await;
-    Ok(lease_messages::to_said(said))
+    let timeout = messages::from_timeout_ms(request.patience_ms);
+    let checks_vote = request.vouches;
+    let requests = lease_messages::from_requests(request)?;
+    let result = forwarded::ask_leases(&group, from, checks_vote, &requests, timeout).await;
+    Ok(lease_messages::to_statuses(result))
 }

@@ -1,11 +1,13 @@
 //! Serves writes and reads at any replica, for clients that do not follow redirects.
 //!
-//! The replica acts as a client of the state machine and gives each write a request id ([`request_ids`]). It can therefore
-//! resend a write after a leader change or a lost connection without executing it twice ([`retry`]). It responds after it
-//! has applied the write itself, so that even a stale read here sees it.
+//! The replica acts as a client of the state machine and gives each write a request id ([`request_ids`]). It
+//! can therefore resend a write after a leader change or a lost connection without executing it twice
+//! ([`retry`]). It responds after it has applied the write itself, so that even a stale read here sees it.
 //!
-//! While there is no leader, requests wait until their deadline. Concurrent writes may be executed in any order.
+//! While there is no leader, requests wait until their deadline. Concurrent writes may be executed in any
+//! order.
 
+mod proxied;
 pub(crate) mod request_ids;
 pub(crate) mod retry;
 pub(crate) mod sequences;
@@ -34,22 +36,22 @@ use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::client::Peers;
 use crate::state::applied::AppliedState;
 use request_ids::{Number, RequestIds};
-use retry::{Attempt, Next, judge};
+use retry::{Attempt, Next, next_step};
 use writes::{ForwardedWrites, ForwardedWritesTask};
 
-/// Before a write is sent again to the same leader.
-const AGAIN_AFTER: Duration = Duration::from_millis(5);
-/// Numbers that one write may take: each was answered by "client unknown" at once, and a group that goes on like that is
-/// broken.
-const NUMBERS_MAX: u32 = 4;
-/// As wide as a request id can be: what a write without a number yet will need at most.
-const WIDEST: RequestId = RequestId {
+/// The pause before a write is resent to the same leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
+/// The most request ids that one write may use. It needs another only when the state machine has evicted the
+/// id's client, and a cluster that keeps doing so is broken.
+const REQUEST_IDS_MAX: u32 = 4;
+/// The request id with the longest encoding, used to size a write that has no id yet.
+const LARGEST_REQUEST_ID: RequestId = RequestId {
     client: ClientId(u128::MAX),
     sequence: u64::MAX,
     floor: u64::MAX,
 };
 
-/// Serves writes and reads wherever the leader is; cheap to clone.
+/// Serves writes and reads on any replica, forwarding them to the leader if necessary. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     applied_state: AppliedState,
@@ -59,14 +61,15 @@ pub(crate) struct Forwarder {
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
     admission: AdmissionControl,
-    numbers: Arc<RequestIds>,
-    /// Who holds it registers; the others wait. A caller that gives up passes it on.
-    turn: Arc<Mutex<()>>,
+    request_ids: Arc<RequestIds>,
+    /// Held while registering a client, so that only one caller does so. If that caller gives up, the next
+    /// takes over.
+    registration: Arc<Mutex<()>>,
     writes: ForwardedWrites,
     reads: ForwardedReads,
 }
 
-/// What it is made of.
+/// The dependencies of a [`Forwarder`].
 pub(crate) struct Parts {
     pub(crate) me: NodeId,
     pub(crate) applied_state: AppliedState,
@@ -80,14 +83,14 @@ pub(crate) struct Parts {
     pub(crate) stop: CancellationToken,
 }
 
-/// The tasks behind a forwarder.
-pub(crate) struct Tasks {
+/// The background tasks of a [`Forwarder`].
+pub(crate) struct ForwarderTasks {
     writes: ForwardedWritesTask,
     reads: ForwardedReadsTask,
     stop: CancellationToken,
 }
 
-impl Tasks {
+impl ForwarderTasks {
     /// Forwards until the replica stops.
     pub(crate) async fn run(self) {
         let writes = self.writes.run(self.stop.clone());
@@ -97,8 +100,8 @@ impl Tasks {
 }
 
 impl Forwarder {
-    /// The handle and the tasks behind it.
-    pub(crate) fn new(parts: Parts) -> (Self, Tasks) {
+    /// Returns the handle and its background tasks.
+    pub(crate) fn new(parts: Parts) -> (Self, ForwarderTasks) {
         let Parts {
             me,
             applied_state,
@@ -124,7 +127,7 @@ impl Forwarder {
             leadership: leadership.clone(),
             waiting,
         };
-        let tasks = Tasks {
+        let tasks = ForwarderTasks {
             writes: writes_task,
             reads: reads_task,
             stop: stop.clone(),
@@ -137,8 +140,8 @@ impl Forwarder {
             clock,
             stop,
             admission: AdmissionControl::new("too many writes in flight"),
-            numbers: Arc::default(),
-            turn: Arc::default(),
+            request_ids: Arc::default(),
+            registration: Arc::default(),
             writes,
             reads,
         };
@@ -151,28 +154,37 @@ impl Forwarder {
         command: &Command,
         deadline: Instant,
     ) -> Result<(Outcome, Index), Unavailable> {
-        let taken = self.numbers.take();
-        let entry = self.encode(command, Some(taken.as_ref().map_or(WIDEST, Number::request)));
-        // From here on the command occupies memory, whatever it waits for.
-        let _place = self.admission.admit(entry.len())?;
-        let (mut number, mut ready) = match taken {
-            Some(number) => (number, Some(entry)),
-            None => (self.number(deadline).await?, None),
+        let taken = self.request_ids.take();
+        let entry = self.encode(
+            command,
+            Some(taken.as_ref().map_or(LARGEST_REQUEST_ID, Number::request)),
+        );
+        // Admit it before any wait, because the command already occupies memory.
+        let _permit = self.admission.admit(entry.len())?;
+        let (mut id, mut encoded) = match taken {
+            Some(id) => (id, Some(entry)),
+            None => (self.next_request_id(deadline).await?, None),
         };
-        let mut open = false;
-        for _ in 0..NUMBERS_MAX {
+        let mut maybe_executed = false;
+        for _ in 0..REQUEST_IDS_MAX {
             match self
-                .drive(command, Some(&number), ready.take(), &mut open, deadline)
+                .send_with_retries(
+                    command,
+                    &|| Some(id.request()),
+                    encoded.take(),
+                    &mut maybe_executed,
+                    deadline,
+                )
                 .await
             {
-                Next::Answer { index, outcome } => {
-                    let outcome = self.await_applied(index, outcome, &number, deadline).await?;
+                Next::Respond { index, outcome } => {
+                    let outcome = self.await_applied(index, outcome, id.request(), deadline).await?;
                     return Ok((outcome, index));
                 }
                 Next::GiveUp(why) => return Err(why),
-                Next::Renumber | Next::Again => {
-                    self.numbers.forgotten(&number);
-                    number = self.number(deadline).await?;
+                Next::NewRequestId | Next::Retry => {
+                    self.request_ids.forgotten(&id);
+                    id = self.next_request_id(deadline).await?;
                 }
             }
         }
@@ -184,11 +196,11 @@ impl Forwarder {
 
     /// See [`crate::Replica::read_anywhere`].
     pub(crate) async fn read(&self, deadline: Instant) -> Result<Image, Unavailable> {
-        let leads = self.leadership.borrow().is_me;
-        if leads {
+        let is_leader = self.leadership.borrow().is_me;
+        if is_leader {
             match self.barrier.pass(deadline).await {
                 Ok(confirmed) => return Ok(self.applied_state.image_with(confirmed.index)),
-                // Another does now.
+                // The leader has changed, so forward the read.
                 Err(Unavailable::NotLeader { .. }) => {}
                 Err(why) => return Err(why),
             }
@@ -201,22 +213,22 @@ impl Forwarder {
         command.encode(self.clock.unix_ms(), request)
     }
 
-    /// Attempts until there is an answer, or cannot be one. Never gives [`Next::Again`].
-    async fn drive(
+    /// Sends the command until it has a result or cannot get one. Never returns [`Next::Retry`].
+    async fn send_with_retries(
         &self,
         command: &Command,
-        number: Option<&Number>,
-        mut ready: Option<Bytes>,
-        open: &mut bool,
+        request: &(dyn Fn() -> Option<RequestId> + Sync),
+        mut encoded: Option<Bytes>,
+        maybe_executed: &mut bool,
         deadline: Instant,
     ) -> Next {
         loop {
-            let (leader, is_me) = match self.leader(*open, deadline).await {
+            let (leader, is_me) = match self.leader(*maybe_executed, deadline).await {
                 Ok(leader) => leader,
                 Err(why) => return Next::GiveUp(why),
             };
-            let request = number.map(Number::request);
-            let entry = ready.take().unwrap_or_else(|| self.encode(command, request));
+            let request = request();
+            let entry = encoded.take().unwrap_or_else(|| self.encode(command, request));
             let attempt = if is_me {
                 match self.proposer.propose_entry(entry, deadline).await {
                     Ok(decided) => Attempt::Decided {
@@ -228,18 +240,22 @@ impl Forwarder {
             } else {
                 self.writes.propose(entry, deadline).await
             };
-            match judge(attempt, request.as_ref(), open) {
-                Next::Again => {
+            match next_step(attempt, request.as_ref(), maybe_executed) {
+                Next::Retry => {
                     let mut leadership = self.leadership.clone();
-                    let _ = timeout(AGAIN_AFTER, deposed(&mut leadership, leader)).await;
+                    let _ = timeout(RETRY_PAUSE, deposed(&mut leadership, leader)).await;
                 }
                 next => return next,
             }
         }
     }
 
-    /// Who leads, and whether it is this replica; waits while nobody does.
-    pub(crate) async fn leader(&self, open: bool, deadline: Instant) -> Result<(NodeId, bool), Unavailable> {
+    /// Waits until a leader is known. Returns its id, and whether it is this replica.
+    pub(crate) async fn leader(
+        &self,
+        maybe_executed: bool,
+        deadline: Instant,
+    ) -> Result<(NodeId, bool), Unavailable> {
         let mut leadership = self.leadership.clone();
         let found = async {
             let known = leadership.wait_for(|now| now.leader.is_some()).await.ok()?;
@@ -250,72 +266,75 @@ impl Forwarder {
             () = self.stop.cancelled() => None,
             found = timeout_at(deadline, found) => match found {
                 Ok(found) if Instant::now() < deadline => found,
-                _ => return Err(deadline_error(open, &self.leadership.borrow())),
+                _ => return Err(deadline_error(maybe_executed, &self.leadership.borrow())),
             },
         };
-        found.ok_or(match open {
+        found.ok_or(match maybe_executed {
             true => Unavailable::OutcomeUnknown,
             false => Unavailable::Stopped,
         })
     }
 
-    /// A number, of a client that is registered for it when need be.
-    async fn number(&self, deadline: Instant) -> Result<Number, Unavailable> {
-        let late = || deadline_error(false, &self.leadership.borrow());
+    /// Takes a request id, registering another client first if necessary.
+    async fn next_request_id(&self, deadline: Instant) -> Result<Number, Unavailable> {
+        let timed_out = || deadline_error(false, &self.leadership.borrow());
         loop {
-            if let Some(number) = self.numbers.take() {
-                return Ok(number);
+            if let Some(id) = self.request_ids.take() {
+                return Ok(id);
             }
-            let Ok(_turn) = timeout_at(deadline, self.turn.lock()).await else {
-                return Err(late());
+            let Ok(_registration) = timeout_at(deadline, self.registration.lock()).await else {
+                return Err(timed_out());
             };
-            if let Some(number) = self.numbers.take() {
-                return Ok(number);
+            if let Some(id) = self.request_ids.take() {
+                return Ok(id);
             }
-            if self.numbers.is_full() {
+            if self.request_ids.is_full() {
                 return Err(Unavailable::Overloaded {
                     what: "too many writes in flight",
                 });
             }
             let client = ClientId(entropy::random_u128());
             let register = Command::RegisterClient { client };
-            match self.drive(&register, None, None, &mut false, deadline).await {
-                Next::Answer {
+            match self
+                .send_with_retries(&register, &|| None, None, &mut false, deadline)
+                .await
+            {
+                Next::Respond {
                     outcome: Some(Ok(_)), ..
                 } => {
                     tracing::debug!(%client, "registered this replica as a client, to forward writes");
-                    self.numbers.registered(client);
+                    self.request_ids.registered(client);
                 }
-                Next::Answer {
+                Next::Respond {
                     outcome: Some(Err(Refusal::ClientLimit)),
                     ..
                 } => return Err(Unavailable::Overloaded { what: "clients" }),
-                // Whether it is registered does not matter to the write that wanted it, which was not executed.
-                Next::GiveUp(Unavailable::OutcomeUnknown) => return Err(late()),
+                // Only the registration's outcome is unknown. The write itself was not executed.
+                Next::GiveUp(Unavailable::OutcomeUnknown) => return Err(timed_out()),
                 Next::GiveUp(why) => return Err(why),
-                Next::Answer { .. } | Next::Renumber | Next::Again => return Err(late()),
+                Next::Respond { .. } | Next::NewRequestId | Next::Retry => return Err(timed_out()),
             }
         }
     }
 
-    /// Waits until this replica has applied the write, and looks its outcome up if that was too large to travel.
+    /// Waits until this replica has applied the write. Looks up the outcome locally if it was too large to
+    /// send.
     async fn await_applied(
         &self,
         index: Index,
         outcome: Option<Outcome>,
-        number: &Number,
+        RequestId { client, sequence, .. }: RequestId,
         deadline: Instant,
     ) -> Result<Outcome, Unavailable> {
         tokio::select! {
             biased;
             () = self.applied_state.reached(index) => {}
-            // It is decided, but whoever asked would not find it here.
+            // The write is committed, but a read on this replica would not see it yet.
             () = tokio::time::sleep_until(deadline) => return Err(Unavailable::OutcomeUnknown),
             () = self.stop.cancelled() => return Err(Unavailable::OutcomeUnknown),
         }
-        let RequestId { client, sequence, .. } = number.request();
         let outcome = outcome.or_else(|| self.applied_state.image().remembered(client, sequence));
-        // Without one, the client was evicted while its number was open.
+        // The result is missing only if the client was evicted while the write was in flight.
         outcome.ok_or(Unavailable::OutcomeUnknown)
     }
 }

@@ -1,7 +1,8 @@
 //! Assigns request ids to the writes that this replica forwards.
 //!
-//! An id is released when it is dropped: the caller then has the result or has given up. One client of the state machine
-//! can have only so many writes in flight, so a further client is registered when the others are full.
+//! An id is released when it is dropped: the caller then has the result or has given up. One client of the
+//! state machine can have only so many writes in flight, so a further client is registered when the others
+//! are full.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,29 +12,29 @@ use quorate_types::limits::FORWARDING_CLIENTS_MAX;
 
 use super::sequences::Sequences;
 
-/// The clients that this replica has registered.
+/// The clients that one sender uses, and their open sequence numbers.
 #[derive(Debug, Default)]
-pub(super) struct RequestIds {
+pub struct RequestIds {
     registered: Mutex<Vec<Arc<Registered>>>,
 }
 
-/// A client that the machine knows, and its numbers.
+/// A client that is registered in the state machine, and its sequence numbers.
 #[derive(Debug)]
 struct Registered {
     client: ClientId,
     sequences: Mutex<Sequences>,
 }
 
-/// The number of one write.
+/// The request id of one write in flight. Dropping it releases the id.
 #[derive(Debug)]
-pub(super) struct Number {
+pub struct Number {
     registered: Arc<Registered>,
     sequence: u64,
 }
 
 impl RequestIds {
-    /// A number of the first client that has room.
-    pub(super) fn take(&self) -> Option<Number> {
+    /// Takes a request id from the first client that has capacity.
+    pub fn take(&self) -> Option<Number> {
         let registered = lock(&self.registered);
         registered.iter().find_map(|registered| {
             let sequence = lock(&registered.sequences).take()?;
@@ -44,28 +45,28 @@ impl RequestIds {
         })
     }
 
-    /// There may be no further client.
-    pub(super) fn is_full(&self) -> bool {
+    /// Whether the limit on registered clients is reached.
+    pub fn is_full(&self) -> bool {
         lock(&self.registered).len() >= FORWARDING_CLIENTS_MAX
     }
 
-    /// The machine knows this client from now on.
-    pub(super) fn registered(&self, client: ClientId) {
+    /// Adds a client that the state machine has registered.
+    pub fn registered(&self, client: ClientId) {
         lock(&self.registered).push(Arc::new(Registered {
             client,
             sequences: Mutex::new(Sequences::new()),
         }));
     }
 
-    /// The machine does not know the client of `number` any more.
-    pub(super) fn forgotten(&self, number: &Number) {
+    /// Removes the client of `number`, because the state machine has evicted it.
+    pub fn forgotten(&self, number: &Number) {
         lock(&self.registered).retain(|known| !Arc::ptr_eq(known, &number.registered));
     }
 }
 
 impl Number {
-    /// The request id for an attempt that leaves now.
-    pub(super) fn request(&self) -> RequestId {
+    /// The request id to send now, with the client's current floor.
+    pub fn request(&self) -> RequestId {
         RequestId {
             client: self.registered.client,
             sequence: self.sequence,
@@ -89,47 +90,47 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    fn all(numbers: &RequestIds) -> Vec<Number> {
-        std::iter::from_fn(|| numbers.take()).collect()
+    fn all(ids: &RequestIds) -> Vec<Number> {
+        std::iter::from_fn(|| ids.take()).collect()
     }
 
     #[test]
     fn a_further_client_is_used_only_while_the_first_is_full() {
-        let numbers = RequestIds::default();
-        assert!(numbers.take().is_none(), "nobody is registered");
-        numbers.registered(ClientId(1));
-        let mut first = all(&numbers);
-        numbers.registered(ClientId(2));
-        let second = numbers.take().expect("room at the second client");
+        let ids = RequestIds::default();
+        assert!(ids.take().is_none(), "no client is registered");
+        ids.registered(ClientId(1));
+        let mut first = all(&ids);
+        ids.registered(ClientId(2));
+        let second = ids.take().expect("the second client has capacity");
         assert_eq!(second.request().client, ClientId(2));
         first.remove(0);
-        let next = numbers.take().expect("room at the first client");
+        let next = ids.take().expect("the first client has capacity");
         let (client, floor) = (next.request().client, next.request().floor);
         assert_eq!((client, floor), (ClientId(1), 2));
     }
 
     #[test]
-    fn a_forgotten_client_gets_no_numbers_and_the_others_keep_theirs() {
-        let numbers = RequestIds::default();
-        numbers.registered(ClientId(1));
-        let old = numbers.take().expect("a number");
-        numbers.forgotten(&old);
-        assert!(numbers.take().is_none());
-        numbers.registered(ClientId(2));
-        numbers.forgotten(&old);
-        let new = numbers
+    fn an_evicted_client_issues_no_ids_and_others_are_unaffected() {
+        let ids = RequestIds::default();
+        ids.registered(ClientId(1));
+        let old = ids.take().expect("a request id");
+        ids.forgotten(&old);
+        assert!(ids.take().is_none());
+        ids.registered(ClientId(2));
+        ids.forgotten(&old);
+        let new = ids
             .take()
-            .expect("an old number says nothing of a new client");
+            .expect("evicting the old client does not affect the new one");
         assert_eq!((new.request().client, new.request().sequence), (ClientId(2), 1));
     }
 
     #[test]
     fn clients_are_bounded() {
-        let numbers = RequestIds::default();
+        let ids = RequestIds::default();
         for client in 0..FORWARDING_CLIENTS_MAX {
-            assert!(!numbers.is_full());
-            numbers.registered(ClientId(client as u128));
+            assert!(!ids.is_full());
+            ids.registered(ClientId(client as u128));
         }
-        assert!(numbers.is_full());
+        assert!(ids.is_full());
     }
 }

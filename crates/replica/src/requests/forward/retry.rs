@@ -1,58 +1,59 @@
 //! Decides what follows an attempt to forward a write. No I/O.
 //!
-//! A write keeps its request id over all attempts, so at most one of them is executed. It gets a new id only if the state
-//! machine does not know the id's client and no earlier attempt can have been executed. Otherwise the outcome is unknown.
+//! A write keeps its request id over all attempts, so at most one of them is executed. It gets a new id only
+//! if the state machine does not know the id's client and no earlier attempt can have been executed.
+//! Otherwise the outcome is unknown.
 
 use quorate_machine::{Outcome, Refusal, RequestId};
 use quorate_types::Index;
 
 use crate::base::unavailable::Unavailable;
 
-/// What came of one attempt.
+/// The result of one attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Attempt {
-    /// The machine has answered; without an outcome when that was too large to travel.
+    /// The write was applied. `outcome` is `None` if it was too large to send.
     Decided { index: Index, outcome: Option<Outcome> },
-    /// Whoever was asked said why not.
+    /// The attempt failed with this error.
     Failed(Unavailable),
-    /// It left, and nobody said what became of it.
+    /// The write may have been sent, but no response arrived.
     Lost,
 }
 
-/// What to do now.
+/// The next step after an attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Next {
-    /// It is decided.
-    Answer { index: Index, outcome: Option<Outcome> },
-    /// Ask again with the same number, at whoever leads then.
-    Again,
-    /// The number's client is unknown and the write was never executed: take another number.
-    Renumber,
-    /// There will be no answer.
+    /// Return this result to the caller.
+    Respond { index: Index, outcome: Option<Outcome> },
+    /// Resend with the same request id to the current leader.
+    Retry,
+    /// The id's client is unknown and the write was never executed, so resend it with a new id.
+    NewRequestId,
+    /// Return this error to the caller.
     GiveUp(Unavailable),
 }
 
-/// Judges an attempt under the number `request`; `None` for a command that may act twice without harm. `open` says, and
-/// is told, whether some attempt may have been executed without an answer.
-pub(crate) fn judge(attempt: Attempt, request: Option<&RequestId>, open: &mut bool) -> Next {
+/// Decides what follows an attempt. `request` is `None` for an idempotent command. `maybe_executed` is read
+/// and updated: it is true once any attempt may have been executed without a response.
+pub(crate) fn next_step(attempt: Attempt, request: Option<&RequestId>, maybe_executed: &mut bool) -> Next {
     match attempt {
         Attempt::Decided { index, outcome } => match (&outcome, request) {
-            (Some(Err(refusal)), Some(request)) => match about_number(refusal, request) {
-                AboutNumber::Nothing => Next::Answer { index, outcome },
-                AboutNumber::Forgotten if *open => Next::GiveUp(Unavailable::OutcomeUnknown),
-                AboutNumber::Forgotten => Next::Renumber,
-                AboutNumber::NotYet => Next::Again,
+            (Some(Err(refusal)), Some(request)) => match id_rejection(refusal, request) {
+                IdRejection::Unrelated => Next::Respond { index, outcome },
+                IdRejection::Evicted if *maybe_executed => Next::GiveUp(Unavailable::OutcomeUnknown),
+                IdRejection::Evicted => Next::NewRequestId,
+                IdRejection::CacheFull => Next::Retry,
             },
-            _ => Next::Answer { index, outcome },
+            _ => Next::Respond { index, outcome },
         },
         Attempt::Failed(Unavailable::OutcomeUnknown) | Attempt::Lost => {
-            *open = true;
-            Next::Again
+            *maybe_executed = true;
+            Next::Retry
         }
-        Attempt::Failed(Unavailable::NotLeader { .. } | Unavailable::TimedOut) => Next::Again,
-        // Somebody may have executed an earlier attempt: only the leader can say, so it is asked until it does.
-        Attempt::Failed(Unavailable::Overloaded { .. }) if *open => Next::Again,
-        Attempt::Failed(Unavailable::Stopped | Unavailable::TooLarge { .. }) if *open => {
+        Attempt::Failed(Unavailable::NotLeader { .. } | Unavailable::TimedOut) => Next::Retry,
+        // An earlier attempt may have been executed. Only the leader can tell, so retry until it does.
+        Attempt::Failed(Unavailable::Overloaded { .. }) if *maybe_executed => Next::Retry,
+        Attempt::Failed(Unavailable::Stopped | Unavailable::TooLarge { .. }) if *maybe_executed => {
             Next::GiveUp(Unavailable::OutcomeUnknown)
         }
         Attempt::Failed(
@@ -61,22 +62,23 @@ pub(crate) fn judge(attempt: Attempt, request: Option<&RequestId>, open: &mut bo
     }
 }
 
-/// What a refusal says about the number instead of the command. In each case this attempt was not executed.
-enum AboutNumber {
-    Nothing,
-    /// The machine does not know, or no longer, what became of it.
-    Forgotten,
-    /// There was no room to remember the answer.
-    NotYet,
+/// Whether a rejection concerns the request id instead of the command. The attempt was not executed in any
+/// case.
+enum IdRejection {
+    Unrelated,
+    /// The state machine does not know the client, or has dropped the request's result.
+    Evicted,
+    /// The client's result cache is full.
+    CacheFull,
 }
 
-fn about_number(refusal: &Refusal, request: &RequestId) -> AboutNumber {
+fn id_rejection(refusal: &Refusal, request: &RequestId) -> IdRejection {
     match refusal {
-        // Of another client it is the command that speaks.
-        Refusal::ClientUnknown { client } if *client == request.client => AboutNumber::Forgotten,
-        Refusal::RequestForgotten { .. } => AboutNumber::Forgotten,
-        Refusal::ClientAnswersLimit => AboutNumber::NotYet,
-        _ => AboutNumber::Nothing,
+        // If it names another client, the rejection comes from the command itself.
+        Refusal::ClientUnknown { client } if *client == request.client => IdRejection::Evicted,
+        Refusal::RequestForgotten { .. } => IdRejection::Evicted,
+        Refusal::ClientAnswersLimit => IdRejection::CacheFull,
+        _ => IdRejection::Unrelated,
     }
 }
 
@@ -100,17 +102,17 @@ mod tests {
         }
     }
 
-    fn answer(outcome: Outcome) -> Next {
-        Next::Answer {
+    fn respond(outcome: Outcome) -> Next {
+        Next::Respond {
             index: Index(7),
             outcome: Some(outcome),
         }
     }
 
     #[test]
-    fn each_answer_has_its_consequence() {
+    fn each_result_leads_to_the_right_next_step() {
         let accepted = || Ok(Reply::IdsAllocated { first: 1, count: 1 });
-        let refused = || Err(Refusal::DatabaseLimit);
+        let rejected = || Err(Refusal::DatabaseLimit);
         let evicted = || {
             Err(Refusal::ClientUnknown {
                 client: REQUEST.client,
@@ -134,58 +136,64 @@ mod tests {
         let unknown = || Next::GiveUp(Unavailable::OutcomeUnknown);
         let give_up = Next::GiveUp;
         let failed = Attempt::Failed;
-        // What was said; then what follows and whether it may have been executed: at first, and after an attempt was lost.
+        // The attempt; the next step and `maybe_executed` after it; and the next step if an earlier attempt
+        // was lost.
         let cases: Vec<(&str, Attempt, (Next, bool), Next)> = vec![
             (
                 "accepted",
                 decided(accepted()),
-                (answer(accepted()), false),
-                answer(accepted()),
+                (respond(accepted()), false),
+                respond(accepted()),
             ),
             (
-                "refused",
-                decided(refused()),
-                (answer(refused()), false),
-                answer(refused()),
+                "rejected",
+                decided(rejected()),
+                (respond(rejected()), false),
+                respond(rejected()),
             ),
-            ("evicted", decided(evicted()), (Next::Renumber, false), unknown()),
+            (
+                "evicted",
+                decided(evicted()),
+                (Next::NewRequestId, false),
+                unknown(),
+            ),
             (
                 "another client is unknown",
                 decided(other()),
-                (answer(other()), false),
-                answer(other()),
+                (respond(other()), false),
+                respond(other()),
             ),
             (
                 "forgotten",
                 decided(forgotten()),
-                (Next::Renumber, false),
+                (Next::NewRequestId, false),
                 unknown(),
             ),
             (
-                "no room for the answer",
+                "the result cache is full",
                 decided(Err(Refusal::ClientAnswersLimit)),
-                (Next::Again, false),
-                Next::Again,
+                (Next::Retry, false),
+                Next::Retry,
             ),
-            ("another leads", not_leader(), (Next::Again, false), Next::Again),
+            ("another leads", not_leader(), (Next::Retry, false), Next::Retry),
             (
                 "timed out",
                 failed(Unavailable::TimedOut),
-                (Next::Again, false),
-                Next::Again,
+                (Next::Retry, false),
+                Next::Retry,
             ),
             (
                 "unknown",
                 failed(Unavailable::OutcomeUnknown),
-                (Next::Again, true),
-                Next::Again,
+                (Next::Retry, true),
+                Next::Retry,
             ),
-            ("lost", Attempt::Lost, (Next::Again, true), Next::Again),
+            ("lost", Attempt::Lost, (Next::Retry, true), Next::Retry),
             (
                 "overloaded",
                 failed(overloaded()),
                 (give_up(overloaded()), false),
-                Next::Again,
+                Next::Retry,
             ),
             (
                 "too large",
@@ -200,26 +208,34 @@ mod tests {
                 unknown(),
             ),
         ];
-        for (name, attempt, (first, open_after), later) in cases {
-            let mut open = false;
-            assert_eq!(judge(attempt.clone(), Some(&REQUEST), &mut open), first, "{name}");
-            assert_eq!(open, open_after, "{name}");
-            let mut open = true;
-            assert_eq!(judge(attempt, Some(&REQUEST), &mut open), later, "{name}, later");
-            assert!(open, "{name}: what was lost stays lost");
+        for (name, attempt, (first, maybe_executed_after), later) in cases {
+            let mut maybe_executed = false;
+            assert_eq!(
+                next_step(attempt.clone(), Some(&REQUEST), &mut maybe_executed),
+                first,
+                "{name}"
+            );
+            assert_eq!(maybe_executed, maybe_executed_after, "{name}");
+            let mut maybe_executed = true;
+            assert_eq!(
+                next_step(attempt, Some(&REQUEST), &mut maybe_executed),
+                later,
+                "{name}, later"
+            );
+            assert!(maybe_executed, "{name}: the flag is never cleared");
         }
     }
 
     #[test]
-    fn without_a_number_every_refusal_is_the_commands() {
+    fn without_a_request_id_every_rejection_is_returned() {
         for refusal in [
             Refusal::ClientUnknown {
                 client: REQUEST.client,
             },
             Refusal::ClientAnswersLimit,
         ] {
-            let said = judge(decided(Err(refusal.clone())), None, &mut false);
-            assert_eq!(said, answer(Err(refusal)));
+            let next = next_step(decided(Err(refusal.clone())), None, &mut false);
+            assert_eq!(next, respond(Err(refusal)));
         }
     }
 }

@@ -1,13 +1,14 @@
 //! Tracks one client's open sequence numbers, and the floor below which none will be sent again.
 //!
-//! The span from the floor to the newest number stays below the number of results that the state machine caches for a client.
+//! The span from the floor to the newest number stays below the number of results that the state machine
+//! caches for a client.
 
 use std::collections::BTreeSet;
 
 use quorate_types::limits::CLIENT_ANSWERS_MAX;
 
-/// Numbers from the floor to the newest at most. It is the span that counts, not how many are open: an answer stays
-/// remembered until the floor has passed it.
+/// The limit on the distance from the floor to the newest number. The distance matters, not the count of open
+/// numbers, because a result stays cached until the floor has passed it.
 const SPAN_MAX: u64 = CLIENT_ANSWERS_MAX as u64 - 1;
 
 /// One client's sequence numbers.
@@ -25,7 +26,7 @@ impl Sequences {
         }
     }
 
-    /// The next number, open from now on; `None` when the oldest open one is too far back.
+    /// Opens the next number. Returns `None` if the oldest open one is too far behind.
     pub(super) fn take(&mut self) -> Option<u64> {
         if self.next - self.floor() >= SPAN_MAX {
             return None;
@@ -36,12 +37,12 @@ impl Sequences {
         Some(number)
     }
 
-    /// All numbers below it are settled.
+    /// The lowest number that may still be sent.
     pub(super) fn floor(&self) -> u64 {
         self.open.first().copied().unwrap_or(self.next)
     }
 
-    /// Nobody will send this number again.
+    /// Closes `number`: it will not be sent again.
     pub(super) fn settle(&mut self, number: u64) {
         self.open.remove(&number);
     }
@@ -53,14 +54,14 @@ mod tests {
 
     #[test]
     fn the_floor_rises_when_the_oldest_is_settled() {
-        // How many are taken first; then what is settled, and the floor after it.
+        // The count of numbers taken; then each number that is settled, with the floor after it.
         type Steps = &'static [(u64, u64)];
         let cases: &[(&str, u64, Steps)] = &[
             ("none taken", 0, &[(1, 1)]),
             ("in order", 3, &[(1, 2), (2, 3), (3, 4)]),
             ("the oldest last", 3, &[(3, 1), (2, 1), (1, 4)]),
             ("a gap", 3, &[(2, 1), (1, 3), (3, 4)]),
-            ("twice is once", 2, &[(1, 2), (1, 2), (2, 3)]),
+            ("settled twice", 2, &[(1, 2), (1, 2), (2, 3)]),
             ("a number never given", 1, &[(9, 1), (1, 2)]),
         ];
         for (name, taken, steps) in cases {

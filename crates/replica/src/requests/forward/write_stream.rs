@@ -1,7 +1,7 @@
 //! The stream on which writes travel to one leader, and the writes that wait for its responses.
 //!
-//! The stream stays open until the leader changes or the connection breaks. Each write then gets the leader's response,
-//! or learns how the stream ended.
+//! The stream stays open until the leader changes or the connection breaks. Each write then gets the leader's
+//! response, or learns how the stream ended.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,13 +20,16 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::client::Peer;
 use crate::consensus::transport::wire;
-use crate::requests::messages::{self, Answered, PROPOSALS_PER_MESSAGE_MAX, Proposal, Proposed, batches};
+use crate::requests::messages::{
+    self, IndexedResult, PROPOSALS_PER_MESSAGE_MAX, Proposal, Proposed, batches,
+};
 use crate::requests::routing::{deposed, is_rejection};
 
-/// Bytes of commands in one message, unless a single one has more.
+/// The limit on command bytes in one message. A single larger command is sent alone.
 const MESSAGE_BYTES_MAX: usize = APPEND_BYTES_MAX;
-/// Messages that were sent and have not left yet. More cannot be: each has a write, and at most [`PROPOSALS_PER_MESSAGE_MAX`] writes are sent
-/// together while a few messages are under way. Beyond it a write would be lost, and is told so.
+/// The capacity of the queue of unsent messages. It should never fill: each message has at least one write,
+/// at most [`PROPOSALS_PER_MESSAGE_MAX`] writes are sent together, and only a few messages are in flight. If
+/// it does, the writes are reported as lost.
 const UNSENT_MAX: usize = 2 * PROPOSALS_PER_MESSAGE_MAX;
 
 /// The open stream to one leader.
@@ -35,39 +38,39 @@ pub(super) struct WriteStream {
     peer: Arc<Peer>,
     leadership: watch::Receiver<Leadership>,
     messages: mpsc::Sender<wire::ProposeRequest>,
-    answers: BoxStream<'static, Result<Vec<Answered>, Over>>,
-    sent: Sent<Queued>,
+    responses: BoxStream<'static, Result<Vec<IndexedResult>, StreamEnd>>,
+    sent: InFlight<Queued>,
 }
 
-/// How a line ended.
+/// How a stream ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Over {
-    /// The peer turned it away before it read what was in it.
-    Refused,
-    /// What became of the writes without an answer is not known.
+pub(super) enum StreamEnd {
+    /// The peer rejected the stream before reading any write.
+    Rejected,
+    /// The outcome of the writes without a response is unknown.
     Broken,
 }
 
 impl WriteStream {
-    /// A line to `leader`, who is asked with the first message.
+    /// Creates a stream to `leader`. The call starts when the stream is first polled for responses.
     pub(super) fn open(leader: NodeId, peer: Arc<Peer>, leadership: watch::Receiver<Leadership>) -> Self {
         let (messages, unsent) = mpsc::channel(UNSENT_MAX);
         let request = peer.request(ReceiverStream::new(unsent));
         let mut client = peer.forwarding();
-        let answers = async move {
-            let answers = client.propose(request).await.map_err(|status| {
+        let responses = async move {
+            let responses = client.propose(request).await.map_err(|status| {
                 tracing::debug!(%status, "could not forward writes to the leader");
                 match is_rejection(&status) {
-                    true => Over::Refused,
-                    false => Over::Broken,
+                    true => StreamEnd::Rejected,
+                    false => StreamEnd::Broken,
                 }
             })?;
-            let answers = answers
+            let responses = responses
                 .into_inner()
-                .and_then(async |answer| messages::from_proposed(answer));
-            Ok(answers.map_err(|status| {
+                .and_then(async |response| messages::from_proposed(response));
+            Ok(responses.map_err(|status| {
                 tracing::debug!(%status, "a stream of forwarded writes ended");
-                Over::Broken
+                StreamEnd::Broken
             }))
         };
         Self {
@@ -75,17 +78,17 @@ impl WriteStream {
             peer,
             leadership,
             messages,
-            answers: answers.try_flatten_stream().boxed(),
-            sent: Sent::default(),
+            responses: responses.try_flatten_stream().boxed(),
+            sent: InFlight::default(),
         }
     }
 
-    pub(super) fn leads_to(&self, peer: &Arc<Peer>) -> bool {
+    pub(super) fn is_to(&self, peer: &Arc<Peer>) -> bool {
         Arc::ptr_eq(&self.peer, peer)
     }
 
-    /// Messages with writes that have no answer yet.
-    pub(super) fn under_way(&self) -> usize {
+    /// The number of messages with a write that has no response yet.
+    pub(super) fn in_flight(&self) -> usize {
         self.sent.messages.len()
     }
 
@@ -94,31 +97,34 @@ impl WriteStream {
         for batch in batches(queued, |queued| queued.entry.len(), MESSAGE_BYTES_MAX) {
             let proposals = batch.iter().map(|queued| Proposal {
                 entry: queued.entry.clone(),
-                patience: queued.deadline.saturating_duration_since(now),
+                timeout: queued.deadline.saturating_duration_since(now),
             });
             let message = messages::to_proposals(proposals.collect());
             match self.messages.try_send(message) {
-                // A line that is closed is over, which its writes hear with all others.
+                // If the stream has closed, these writes fail with all the others when it ends.
                 Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => self.sent.add(batch),
-                Err(mpsc::error::TrySendError::Full(_)) => tell(batch, &Attempt::Lost),
+                Err(mpsc::error::TrySendError::Full(_)) => respond_to_all(batch, &Attempt::Lost),
             }
         }
     }
 
-    /// Waits for what the leader says next, and passes it on. Cancel-safe.
-    pub(super) async fn hear(&mut self) -> Result<(), Over> {
-        let answers = tokio::select! {
+    /// Waits for the leader's next responses, and passes them to their callers. Cancel-safe.
+    pub(super) async fn receive(&mut self) -> Result<(), StreamEnd> {
+        let responses = tokio::select! {
             biased;
-            answers = self.answers.next() => answers.unwrap_or(Err(Over::Broken))?,
-            // Whoever it is, the numbers see to it that asking the next leader as well does no harm.
-            () = deposed(&mut self.leadership, self.leader) => return Err(Over::Broken),
+            responses = self.responses.next() => responses.unwrap_or(Err(StreamEnd::Broken))?,
+            // Request ids make it safe to resend these writes to the next leader.
+            () = deposed(&mut self.leadership, self.leader) => return Err(StreamEnd::Broken),
         };
-        for (place, said) in answers {
-            let Some(queued) = self.sent.take(place) else {
-                tracing::warn!(place, "received a response that matches no forwarded write");
+        for (position, result) in responses {
+            let Some(queued) = self.sent.take(position) else {
+                tracing::warn!(
+                    place = position,
+                    "received a response that matches no forwarded write"
+                );
                 continue;
             };
-            queued.tell(match said {
+            queued.respond(match result {
                 Ok(Proposed { index, outcome }) => Attempt::Decided { index, outcome },
                 Err(unavailable) => Attempt::Failed(unavailable),
             });
@@ -126,27 +132,28 @@ impl WriteStream {
         Ok(())
     }
 
-    /// Tells all that still wait.
-    pub(super) fn end(self, over: Over) {
-        let attempt = match over {
-            Over::Refused => Attempt::Failed(Unavailable::not_leader(&Leadership::default())),
-            Over::Broken => Attempt::Lost,
+    /// Fails all writes that still wait for a response.
+    pub(super) fn end(self, reason: StreamEnd) {
+        let attempt = match reason {
+            StreamEnd::Rejected => Attempt::Failed(Unavailable::not_leader(&Leadership::default())),
+            StreamEnd::Broken => Attempt::Lost,
         };
-        tell(self.sent.rest(), &attempt);
+        respond_to_all(self.sent.into_remaining(), &attempt);
     }
 }
 
-fn tell(writes: impl IntoIterator<Item = Queued>, attempt: &Attempt) {
+fn respond_to_all(writes: impl IntoIterator<Item = Queued>, attempt: &Attempt) {
     for queued in writes {
-        queued.tell(attempt.clone());
+        queued.respond(attempt.clone());
     }
 }
 
-/// What waits for answers, by the places that the leader counts, too.
-struct Sent<T> {
-    /// In the order in which they left; none without a write that waits.
+/// The writes that wait for a response, by position in the stream. The leader counts positions in the same
+/// way.
+struct InFlight<T> {
+    /// In the order sent. Each has at least one waiting write.
     messages: VecDeque<Message<T>>,
-    /// The place of the next write.
+    /// The position of the next write.
     next: usize,
 }
 
@@ -156,7 +163,7 @@ struct Message<T> {
     waiting: usize,
 }
 
-impl<T> Default for Sent<T> {
+impl<T> Default for InFlight<T> {
     fn default() -> Self {
         Self {
             messages: VecDeque::new(),
@@ -165,8 +172,8 @@ impl<T> Default for Sent<T> {
     }
 }
 
-impl<T> Sent<T> {
-    /// A message that is not empty.
+impl<T> InFlight<T> {
+    /// Adds the writes of one message, which must not be empty.
     fn add(&mut self, writes: Vec<T>) {
         let (first, waiting) = (self.next, writes.len());
         self.next += waiting;
@@ -177,12 +184,12 @@ impl<T> Sent<T> {
         });
     }
 
-    /// The write at `place`, which waits no more. `None` when none waits there.
-    fn take(&mut self, place: usize) -> Option<T> {
-        let behind = self.messages.partition_point(|message| message.first <= place);
-        let at = behind.checked_sub(1)?;
+    /// Removes and returns the write at `position`, if it is still waiting.
+    fn take(&mut self, position: usize) -> Option<T> {
+        let after = self.messages.partition_point(|message| message.first <= position);
+        let at = after.checked_sub(1)?;
         let message = &mut self.messages[at];
-        let write = message.writes.get_mut(place - message.first)?.take()?;
+        let write = message.writes.get_mut(position - message.first)?.take()?;
         message.waiting -= 1;
         if message.waiting == 0 {
             self.messages.remove(at);
@@ -190,7 +197,7 @@ impl<T> Sent<T> {
         Some(write)
     }
 
-    fn rest(self) -> impl Iterator<Item = T> {
+    fn into_remaining(self) -> impl Iterator<Item = T> {
         self.messages
             .into_iter()
             .flat_map(|message| message.writes)
@@ -203,8 +210,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_find_their_writes_in_any_order() {
-        let mut sent = Sent::default();
+    fn responses_match_their_writes_in_any_order() {
+        let mut sent = InFlight::default();
         sent.add(vec!["a", "b"]);
         sent.add(vec!["c"]);
         sent.add(vec!["d", "e"]);
@@ -215,18 +222,18 @@ mod tests {
             ("an earlier one", 0, Some("a"), 2),
             ("the last of its message", 1, Some("b"), 1),
             ("of a message that is done", 0, None, 1),
-            ("one that never was", 5, None, 1),
+            ("one that was never sent", 5, None, 1),
             ("the largest", usize::MAX, None, 1),
         ];
-        for (name, place, want, messages) in cases {
+        for (name, position, want, messages) in cases {
             assert_eq!(
-                (sent.take(place), sent.messages.len()),
+                (sent.take(position), sent.messages.len()),
                 (want, messages),
                 "{name}"
             );
         }
         sent.add(vec!["f"]);
-        assert_eq!(sent.take(5), Some("f"), "places go on");
-        assert_eq!(sent.rest().collect::<Vec<_>>(), ["d"]);
+        assert_eq!(sent.take(5), Some("f"), "positions keep counting");
+        assert_eq!(sent.into_remaining().collect::<Vec<_>>(), ["d"]);
     }
 }

@@ -1,7 +1,7 @@
 //! Sends batches of writes to the leader, once each.
 //!
-//! When the leader changes or the connection breaks, all writes in flight fail at once. [`super::retry`] decides whether
-//! they are sent again.
+//! When the leader changes or the connection breaks, all writes in flight fail at once. [`super::retry`]
+//! decides whether they are sent again.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::Attempt;
-use super::write_stream::{Over, WriteStream};
+use super::write_stream::{StreamEnd, WriteStream};
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::client::{Peer, Peers};
@@ -27,33 +27,33 @@ pub(super) struct ForwardedWrites {
     queue: BatchQueue<Queued>,
 }
 
-/// A write, and who waits for its answer.
+/// A write, and the channel for its result.
 pub(super) struct Queued {
     pub(super) entry: Bytes,
     pub(super) deadline: Instant,
-    pub(super) said: oneshot::Sender<Attempt>,
+    pub(super) sender: oneshot::Sender<Attempt>,
 }
 
 impl Queued {
-    pub(super) fn tell(self, attempt: Attempt) {
-        // Whoever gave up does not listen.
-        let _ = self.said.send(attempt);
+    pub(super) fn respond(self, attempt: Attempt) {
+        // The caller may have given up.
+        let _ = self.sender.send(attempt);
     }
 }
 
-/// The task behind it.
+/// The background task of [`ForwardedWrites`].
 pub(super) struct ForwardedWritesTask {
     me: NodeId,
     peers: Arc<Peers>,
     members: watch::Receiver<Vec<Member>>,
     leadership: watch::Receiver<Leadership>,
     queue: Batches<Queued>,
-    /// To whom writes went last, until that is over.
-    line: Option<WriteStream>,
+    /// The stream to the leader, if one is open.
+    stream: Option<WriteStream>,
 }
 
 impl ForwardedWrites {
-    /// The handle and the task behind it.
+    /// Returns the handle and its background task.
     pub(super) fn new(
         me: NodeId,
         peers: Arc<Peers>,
@@ -68,76 +68,76 @@ impl ForwardedWrites {
             members,
             leadership,
             queue: receiver,
-            line: None,
+            stream: None,
         };
         (Self { queue }, task)
     }
 
     /// Asks the leader, once, to propose `entry`.
     pub(super) async fn propose(&self, entry: Bytes, deadline: Instant) -> Attempt {
-        let (said, hears) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let queued = Queued {
             entry,
             deadline,
-            said,
+            sender,
         };
         if let Err(why) = self.queue.join(queued) {
             return Attempt::Failed(why);
         }
-        match timeout_at(deadline, hears).await {
+        match timeout_at(deadline, receiver).await {
             Ok(Ok(attempt)) => attempt,
-            // It may have left before the deadline, or before the replica stopped.
+            // The write may have been sent before the deadline passed or the replica stopped.
             Ok(Err(_)) | Err(_) => Attempt::Lost,
         }
     }
 }
 
 impl ForwardedWritesTask {
-    /// Sends until `stop`; whoever waits for an answer then has none.
+    /// Sends writes until `stop`. Writes that are still waiting then get no response.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         loop {
-            let takes = self.under_way() < WRITE_BATCHES_IN_FLIGHT_MAX;
+            let has_capacity = self.in_flight() < WRITE_BATCHES_IN_FLIGHT_MAX;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
-                heard = hear(&mut self.line) => if let Err(over) = heard {
-                    self.hang_up(over);
+                received = receive(&mut self.stream) => if let Err(reason) = received {
+                    self.close_stream(reason);
                 },
-                queued = self.queue.next_up_to(PROPOSALS_PER_MESSAGE_MAX), if takes => self.send(queued),
+                queued = self.queue.next_up_to(PROPOSALS_PER_MESSAGE_MAX), if has_capacity => self.send(queued),
             }
         }
     }
 
-    fn under_way(&self) -> usize {
-        self.line.as_ref().map_or(0, WriteStream::under_way)
+    fn in_flight(&self) -> usize {
+        self.stream.as_ref().map_or(0, WriteStream::in_flight)
     }
 
     fn send(&mut self, mut queued: Vec<Queued>) {
-        queued.retain(|queued| !queued.said.is_closed());
+        queued.retain(|queued| !queued.sender.is_closed());
         match self.leader() {
             Ok((leader, peer)) => {
-                if self.line.as_ref().is_some_and(|line| !line.leads_to(&peer)) {
-                    self.hang_up(Over::Broken);
+                if self.stream.as_ref().is_some_and(|stream| !stream.is_to(&peer)) {
+                    self.close_stream(StreamEnd::Broken);
                 }
-                self.line
+                self.stream
                     .get_or_insert_with(|| WriteStream::open(leader, peer, self.leadership.clone()))
                     .send(queued);
             }
             Err(not_leader) => {
                 for queued in queued {
-                    queued.tell(Attempt::Failed(not_leader.clone()));
+                    queued.respond(Attempt::Failed(not_leader.clone()));
                 }
             }
         }
     }
 
-    fn hang_up(&mut self, over: Over) {
-        if let Some(line) = self.line.take() {
-            line.end(over);
+    fn close_stream(&mut self, reason: StreamEnd) {
+        if let Some(stream) = self.stream.take() {
+            stream.end(reason);
         }
     }
 
-    /// The connections to whoever else leads now.
+    /// The connections to the leader, if another replica leads.
     fn leader(&self) -> Result<(NodeId, Arc<Peer>), Unavailable> {
         let leadership = self.leadership.borrow();
         let found = leadership.leader.as_ref().filter(|leader| leader.node != self.me);
@@ -147,10 +147,10 @@ impl ForwardedWritesTask {
     }
 }
 
-/// Passes on what the leader says next. Without a line nobody says anything.
-async fn hear(line: &mut Option<WriteStream>) -> Result<(), Over> {
-    match line {
-        Some(line) => line.hear().await,
+/// Delivers the leader's next responses. Waits forever if no stream is open.
+async fn receive(stream: &mut Option<WriteStream>) -> Result<(), StreamEnd> {
+    match stream {
+        Some(stream) => stream.receive().await,
         None => std::future::pending().await,
     }
 }

@@ -15,29 +15,29 @@ use crate::base::unavailable::Unavailable;
 use crate::consensus::{Consensus, Unconfirmed};
 use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
 
-/// While nobody leads, waiting reads look again at least this often.
+/// While there is no leader, waiting reads are retried at least this often.
 const HOLD_RECHECK: Duration = Duration::from_millis(5);
 
-type Passed = oneshot::Sender<Result<ConfirmedIndex, Unavailable>>;
+type Waiter = oneshot::Sender<Result<ConfirmedIndex, Unavailable>>;
 
-/// What a barrier proves.
+/// The result of a read barrier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConfirmedIndex {
     /// The term in which this replica led.
     pub(crate) term: Term,
-    /// A state that has applied this index is new enough for the reads that waited, here or at any other replica.
+    /// Any replica that has applied this index can serve the reads that waited for the barrier.
     pub(crate) index: Index,
 }
 
-/// Asks for barriers; cheap to clone.
+/// The handle for requesting read barriers. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadBarrier {
-    waiting: BatchQueue<Passed>,
+    waiting: BatchQueue<Waiter>,
     leadership: watch::Receiver<Leadership>,
 }
 
 impl ReadBarrier {
-    /// The handle and the task behind it.
+    /// Returns the handle and its background task.
     pub(crate) fn new(
         consensus: Consensus,
         leadership: watch::Receiver<Leadership>,
@@ -57,10 +57,11 @@ impl ReadBarrier {
         )
     }
 
-    /// Waits until this replica is proven to lead at a moment after this call, and has applied what was committed then.
+    /// Waits until a majority has confirmed this replica's leadership at some time after this call, and the
+    /// entries committed by then are applied.
     pub(crate) async fn pass(&self, deadline: Instant) -> Result<ConfirmedIndex, Unavailable> {
-        let (passed, outcome) = oneshot::channel();
-        self.waiting.join(passed)?;
+        let (waiter, outcome) = oneshot::channel();
+        self.waiting.join(waiter)?;
         match timeout_at(deadline, outcome).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(Unavailable::Stopped),
@@ -76,11 +77,11 @@ impl ReadBarrier {
     }
 }
 
-/// The task that runs the rounds.
+/// The task that runs the heartbeat rounds.
 pub(crate) struct ReadBarrierTask {
     consensus: Consensus,
     leadership: watch::Receiver<Leadership>,
-    waiting: Batches<Passed>,
+    waiting: Batches<Waiter>,
 }
 
 impl ReadBarrierTask {
@@ -95,15 +96,15 @@ impl ReadBarrierTask {
                 outcome = self.confirm(&mut round) => outcome,
                 () = stop.cancelled() => Err(Unavailable::Stopped),
             };
-            for passed in round {
+            for waiter in round {
                 // The reader may have given up.
-                let _ = passed.send(outcome.clone());
+                let _ = waiter.send(outcome.clone());
             }
         }
     }
 
     /// One round, repeated through an election. Returns early when all its readers have given up.
-    async fn confirm(&mut self, round: &mut Vec<Passed>) -> Result<ConfirmedIndex, Unavailable> {
+    async fn confirm(&mut self, round: &mut Vec<Waiter>) -> Result<ConfirmedIndex, Unavailable> {
         loop {
             let unconfirmed = match self.consensus.read_index().await {
                 Ok((term, index)) => return Ok(ConfirmedIndex { term, index }),
@@ -116,9 +117,9 @@ impl ReadBarrierTask {
             if (unconfirmed == Unconfirmed::NotLeader && another_leads) || *self.consensus.isolated.borrow() {
                 return Err(Unavailable::not_leader(&leadership));
             }
-            // The next attempt also begins after the reads that have arrived meanwhile.
+            // Reads that arrived meanwhile can join, because the next attempt begins after them.
             self.waiting.add_to(round);
-            round.retain(|passed| !passed.is_closed());
+            round.retain(|waiter| !waiter.is_closed());
             if round.is_empty() {
                 return Err(Unavailable::TimedOut);
             }

@@ -1,4 +1,5 @@
-//! The follower's half of two-node ReadIndex: a response that holds only while the follower's vote is unchanged.
+//! The follower's half of two-node ReadIndex: a response that holds only while the follower's vote is
+//! unchanged.
 
 use quorate_types::{Index, NodeId, Term};
 use tonic::Status;
@@ -12,19 +13,20 @@ use crate::requests::messages::{from_unavailable, to_unavailable};
 /// A leader's response, which the follower may still have to confirm with its own vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Conditional<T> {
-    pub(crate) said: T,
-    /// It holds only if the asker's vote is still for this leader term; `None`: it holds.
+    pub(crate) value: T,
+    /// The value is valid only if the follower's vote is still for this leader term. `None` means always
+    /// valid.
     pub(crate) if_follows: Option<LeaderTerm>,
 }
 
 impl<T> Conditional<T> {
-    /// What was said, if it holds; `voted_for` is what the asker's vote was for after it had heard it.
+    /// Returns the value if it is valid. `voted_for` must be read after the response has arrived.
     pub(crate) fn check(self, voted_for: Option<LeaderTerm>) -> Option<T> {
         let follows = |leader_term: LeaderTerm| {
             quorate_types::sabotage!(VoteNotLookedAt => return true;);
             voted_for == Some(leader_term)
         };
-        self.if_follows.is_none_or(follows).then_some(self.said)
+        self.if_follows.is_none_or(follows).then_some(self.value)
     }
 }
 
@@ -43,15 +45,15 @@ pub(crate) fn from_leader_term(vote: wire::Vote) -> LeaderTerm {
     }
 }
 
-pub(crate) fn to_condition<T>(said: &Result<Conditional<T>, Unavailable>) -> Option<wire::Vote> {
-    said.as_ref().ok()?.if_follows.map(to_leader_term)
+pub(crate) fn to_condition<T>(response: &Result<Conditional<T>, Unavailable>) -> Option<wire::Vote> {
+    response.as_ref().ok()?.if_follows.map(to_leader_term)
 }
 
-pub(crate) fn to_read_index(said: Result<Conditional<Index>, Unavailable>) -> wire::ReadIndexResponse {
+pub(crate) fn to_read_index(response: Result<Conditional<Index>, Unavailable>) -> wire::ReadIndexResponse {
     use wire::read_index_response::Result as Wire;
-    let if_follows = to_condition(&said);
-    let result = match said {
-        Ok(Conditional { said, .. }) => Wire::Index(said.0),
+    let if_follows = to_condition(&response);
+    let result = match response {
+        Ok(Conditional { value, .. }) => Wire::Index(value.0),
         Err(unavailable) => Wire::Unavailable(to_unavailable(&unavailable)),
     };
     wire::ReadIndexResponse {
@@ -67,7 +69,7 @@ pub(crate) fn from_read_index(
     let if_follows = response.if_follows.map(from_leader_term);
     Ok(match required(response.result, "result")? {
         Wire::Index(index) => Ok(Conditional {
-            said: Index(index),
+            value: Index(index),
             if_follows,
         }),
         Wire::Unavailable(unavailable) => Err(from_unavailable(unavailable)?),
@@ -80,15 +82,15 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn a_vote_that_nobody_looks_at_would_be_noticed() {
+        fn skipping_the_vote_check_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let judged = std::panic::catch_unwind(|| with(Bug::VoteNotLookedAt, whose_vote_counts));
-            assert!(judged.is_err());
+            let result = std::panic::catch_unwind(|| with(Bug::VoteNotLookedAt, only_a_vote_for_the_same_leader_term_confirms));
+            assert!(result.is_err());
         }
     }
 
     #[test]
-    fn whose_vote_counts() {
+    fn only_a_vote_for_the_same_leader_term_confirms() {
         let leader_term = |term, node| LeaderTerm {
             term: Term(term),
             leader: NodeId(node),
@@ -105,17 +107,13 @@ mod tests {
             ("none", None, false),
         ];
         for (name, vote, want) in cases {
-            let conditional = |if_follows| Conditional { said: 7, if_follows };
+            let conditional = |if_follows| Conditional { value: 7, if_follows };
             assert_eq!(
                 conditional(Some(leader_term(4, 1))).check(vote),
                 want.then_some(7),
                 "{name}"
             );
-            assert_eq!(
-                conditional(None).check(vote),
-                Some(7),
-                "{name}, and all were asked"
-            );
+            assert_eq!(conditional(None).check(vote), Some(7), "{name}, unconditional");
         }
     }
 }

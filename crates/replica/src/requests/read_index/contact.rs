@@ -1,9 +1,12 @@
 //! Checks that this replica can reach a working leader.
 //!
-//! Raft's state does not show that: a follower that is cut off loses every pre-vote and keeps its last leader, and
-//! heartbeats also arrive from a leader that has no majority or that the follower cannot dial. So a follower
-//! regularly requests a read index, as a linearizable read does. The indexes also show whether it keeps up,
-//! whatever the size of the entries.
+//! Raft's state does not show that: a follower that is cut off loses every pre-vote and keeps its last
+//! leader, and heartbeats also arrive from a leader that has no majority or that the follower cannot dial. So
+//! a follower regularly requests a read index, as a linearizable read does. The indexes also show whether it
+//! keeps up, whatever the size of the entries.
+//!
+//! A busy leader can take seconds to return a read index, so those checks have a long timeout. Missing
+//! heartbeats show a partition sooner, and do not depend on any disk.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -18,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::conditional::from_read_index;
 use super::two_node::voted_for;
-use crate::base::leadership::Leadership;
+use crate::base::leadership::{Contact, Leadership};
 use crate::base::profile::Timing;
 use crate::consensus::failover::observations::Observations;
 use crate::consensus::transport::call_stream::CallStream;
@@ -30,13 +33,17 @@ use crate::requests::messages;
 const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// A failover by timeout takes about two election timeouts, and must not count as a lost leader.
 const ELECTION_TIMEOUTS: u32 = 4;
+/// The shortest silence after which a replica counts as cut off.
+const CUT_OFF_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// The result of the checks. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LeaderContact {
     /// How long a successful check is valid.
     timeout: Duration,
+    timing: Timing,
     lost: watch::Sender<bool>,
+    state: watch::Sender<Contact>,
     /// The recent successful checks, oldest first: when each ended, and its read index.
     checks: watch::Sender<VecDeque<(Instant, Index)>>,
 }
@@ -45,7 +52,9 @@ impl LeaderContact {
     pub(crate) fn new(timing: Timing) -> Self {
         Self {
             timeout: TIMEOUT_MIN.max(timing.election_max * ELECTION_TIMEOUTS),
+            timing,
             lost: watch::Sender::new(false),
+            state: watch::Sender::new(Contact::Good),
             checks: watch::Sender::default(),
         }
     }
@@ -55,8 +64,12 @@ impl LeaderContact {
         self.lost.subscribe()
     }
 
-    /// The index that this replica must have applied to be ready, or `None` if no check is valid. It is that of the
-    /// oldest valid check, so that a follower under load may trail the leader by up to the timeout.
+    pub(crate) fn state(&self) -> watch::Receiver<Contact> {
+        self.state.subscribe()
+    }
+
+    /// The index that this replica must have applied to be ready, or `None` if no check is valid. It is that
+    /// of the oldest valid check, so that a follower under load may trail the leader by up to the timeout.
     pub(crate) fn required_index(&self) -> Option<Index> {
         let checks = self.checks.borrow();
         let oldest = checks.iter().find(|(at, _)| at.elapsed() < self.timeout);
@@ -76,9 +89,47 @@ impl LeaderContact {
         });
         self.lost.send_if_modified(std::mem::take);
     }
+
+    /// Keeps [`Self::state`] up to date.
+    async fn follow_heartbeats(
+        self,
+        observed: Arc<Observations>,
+        mut leadership: watch::Receiver<Leadership>,
+    ) {
+        let step = self.timing.heartbeat;
+        let cut_off_after = CUT_OFF_AFTER_MIN.max(self.timing.election_max * 2);
+        let mut before = leadership.borrow_and_update().clone();
+        // A sum of steps, so that a pause of this process does not count as the leader's silence.
+        let mut silence = Duration::ZERO;
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = leadership.changed() => {}
+                () = sleep(step) => silence += step,
+            }
+            let now = leadership.borrow_and_update().clone();
+            let is_heard = observed.leader_contact().is_some_and(|ago| ago < step * 2);
+            let has_new_leader = now.leader.is_some() && now.leader != before.leader;
+            if now.is_me || is_heard || has_new_leader {
+                silence = Duration::ZERO;
+            } else if before.is_me && now.term == before.term {
+                // No other replica has deposed this leader, so it stepped down after waiting for a majority.
+                silence = cut_off_after;
+            }
+            before = now;
+            let state = match silence {
+                _ if *self.lost.borrow() => Contact::Lost,
+                silence if silence >= cut_off_after => Contact::CutOff,
+                silence if silence >= step * 2 => Contact::Silent,
+                _ => Contact::Good,
+            };
+            self.state
+                .send_if_modified(|old| std::mem::replace(old, state) != state);
+        }
+    }
 }
 
-/// The task that checks.
+/// The background task of [`LeaderContact`].
 pub(crate) struct ContactTask {
     pub(crate) contact: LeaderContact,
     /// The pause between two checks. A leader change ends it early.
@@ -94,8 +145,11 @@ pub(crate) struct ContactTask {
 impl ContactTask {
     /// Checks until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let (observed, leadership) = (Arc::clone(&self.observed), self.leadership.clone());
+        let heartbeats = self.contact.clone().follow_heartbeats(observed, leadership);
         tokio::select! {
             () = self.check_forever() => {}
+            () = heartbeats => {}
             () = stop.cancelled() => {}
         }
     }
@@ -152,7 +206,7 @@ impl ContactTask {
         let peer = self.peers.get(&member).ok()?;
         let limit = self.contact.timeout / 2;
         let request = wire::ReadIndexRequest {
-            patience_ms: messages::to_patience(limit),
+            patience_ms: messages::to_timeout_ms(limit),
             vouches: true,
         };
         let mut leadership = self.leadership.clone();

@@ -1,6 +1,7 @@
 //! Reads at a follower: one request to the leader for the read index of all waiting reads.
 //!
-//! While there is no leader, reads are held until their deadline. If this replica becomes the leader, they use its barrier.
+//! While there is no leader, reads are held until their deadline. If this replica becomes the leader, they
+//! use its barrier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,59 +27,60 @@ use crate::requests::messages;
 use crate::requests::routing::{connection_to, deadline_error, deposed};
 use crate::state::applied::AppliedState;
 
-/// A leader that does not answer for this long is asked again: the readers may have given up meanwhile.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// While nobody leads, waiting reads look again at least this often.
+/// A request to the leader is retried after this time, unless its readers have given up.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// While there is no leader, waiting reads are retried at least this often.
 const HOLD_RECHECK: Duration = Duration::from_millis(5);
-/// Rounds that wait for their index to be applied here; a further question waits for one of them.
+/// The limit on rounds that wait for their index to be applied. At the limit, the next request is delayed.
 const ROUNDS_MAX: usize = 256;
 
-/// What there is too much of when no more can wait.
-const READS: &str = "too many pending reads";
+/// The text of the error when too many reads are waiting.
+const OVERLOADED: &str = "too many pending reads";
 
-type Passed = oneshot::Sender<Index>;
-type Questions = CallStream<wire::ReadIndexRequest, wire::ReadIndexResponse>;
+type Waiter = oneshot::Sender<Index>;
+type ReadIndexStream = CallStream<wire::ReadIndexRequest, wire::ReadIndexResponse>;
 
-/// Lets reads pass; cheap to clone.
+/// The read barrier of a follower. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ForwardedReads {
-    waiting: BatchQueue<Passed>,
-    room: Arc<Semaphore>,
+    waiting: BatchQueue<Waiter>,
+    permits: Arc<Semaphore>,
     leadership: watch::Receiver<Leadership>,
 }
 
-/// The task that asks.
+/// The task that requests read indexes from the leader.
 pub(crate) struct ForwardedReadsTask {
     pub(crate) me: NodeId,
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
     pub(crate) peers: Arc<Peers>,
-    /// Has this replica's vote.
+    /// Holds this replica's vote.
     pub(crate) store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) waiting: Batches<Passed>,
+    pub(crate) waiting: Batches<Waiter>,
 }
 
 impl ForwardedReads {
-    /// The handle, and what its task listens to.
-    pub(crate) fn new(leadership: watch::Receiver<Leadership>) -> (Self, Batches<Passed>) {
-        let (waiting, batch_queue) = batch_queue(READS_WAITING_MAX, READS);
+    /// Returns the handle, and the queue that its task reads.
+    pub(crate) fn new(leadership: watch::Receiver<Leadership>) -> (Self, Batches<Waiter>) {
+        let (waiting, batch_queue) = batch_queue(READS_WAITING_MAX, OVERLOADED);
         let reads = Self {
             waiting,
-            room: Arc::new(Semaphore::new(READS_WAITING_MAX)),
+            permits: Arc::new(Semaphore::new(READS_WAITING_MAX)),
             leadership,
         };
         (reads, batch_queue)
     }
 
-    /// Waits until this replica's state includes everything acknowledged before this call; gives an index that it has reached by then.
+    /// Waits until this replica's state includes every write acknowledged before this call. Returns an index
+    /// that it has applied by then.
     pub(crate) async fn pass(&self, deadline: Instant) -> Result<Index, Unavailable> {
-        let full = |_| Unavailable::Overloaded { what: READS };
-        let _place = self.room.try_acquire().map_err(full)?;
-        let (passed, passes) = oneshot::channel();
-        self.waiting.join(passed)?;
-        match timeout_at(deadline, passes).await {
+        let full = |_| Unavailable::Overloaded { what: OVERLOADED };
+        let _permit = self.permits.try_acquire().map_err(full)?;
+        let (waiter, receiver) = oneshot::channel();
+        self.waiting.join(waiter)?;
+        match timeout_at(deadline, receiver).await {
             Ok(Ok(index)) => Ok(index),
             Ok(Err(_)) => Err(Unavailable::Stopped),
             Err(_) => Err(deadline_error(false, &self.leadership.borrow())),
@@ -87,37 +89,38 @@ impl ForwardedReads {
 }
 
 impl ForwardedReadsTask {
-    /// Asks until `stop`.
+    /// Serves reads until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut settling = JoinSet::new();
-        let mut leader = CallStream::default();
+        let mut applying = JoinSet::new();
+        let mut stream = CallStream::default();
         loop {
             let mut round = tokio::select! {
-                round = self.waiting.next(), if settling.len() < ROUNDS_MAX => round,
-                Some(_) = settling.join_next() => continue,
+                round = self.waiting.next(), if applying.len() < ROUNDS_MAX => round,
+                Some(_) = applying.join_next() => continue,
                 () = stop.cancelled() => break,
             };
             let index = tokio::select! {
-                index = self.confirm(&mut leader, &mut round) => index,
+                index = self.confirm(&mut stream, &mut round) => index,
                 () = stop.cancelled() => break,
             };
             if let Some(index) = index {
-                settling.spawn(settle(self.applied_state.clone(), index, round));
+                applying.spawn(respond_when_applied(self.applied_state.clone(), index, round));
             }
         }
-        settling.shutdown().await;
+        applying.shutdown().await;
     }
 
-    /// One round, repeated until somebody who leads has answered. `None` when all its readers have given up.
-    async fn confirm(&mut self, leader: &mut Questions, round: &mut Vec<Passed>) -> Option<Index> {
+    /// Retries until a leader returns a read index for `round`. Returns `None` if all its readers have given
+    /// up.
+    async fn confirm(&mut self, stream: &mut ReadIndexStream, round: &mut Vec<Waiter>) -> Option<Index> {
         loop {
             let leadership = self.leadership.borrow_and_update().clone();
-            if let Some(index) = self.ask(leader, &leadership).await {
+            if let Some(index) = self.request_index(stream, &leadership).await {
                 return Some(index);
             }
-            // Reads that joined meanwhile may ride along: the next attempt begins after them, too.
+            // Reads that arrived meanwhile can join, because the next attempt begins after them.
             self.waiting.add_to(round);
-            round.retain(|passed| !passed.is_closed());
+            round.retain(|waiter| !waiter.is_closed());
             if round.is_empty() {
                 return None;
             }
@@ -125,29 +128,29 @@ impl ForwardedReadsTask {
         }
     }
 
-    /// One question. `None` when there is no answer to it.
-    async fn ask(&self, questions: &mut Questions, leadership: &Leadership) -> Option<Index> {
+    /// Requests a read index once. Returns `None` on failure.
+    async fn request_index(&self, stream: &mut ReadIndexStream, leadership: &Leadership) -> Option<Index> {
         let leader = leadership.leader.as_ref()?.node;
         if leader == self.me {
-            let confirmed = self.barrier.pass(Instant::now() + ASK_TIMEOUT).await;
+            let confirmed = self.barrier.pass(Instant::now() + REQUEST_TIMEOUT).await;
             return confirmed.ok().map(|confirmed| confirmed.index);
         }
         let (_, peer) = connection_to(leader, &self.members.borrow(), &self.peers)?;
-        let question = wire::ReadIndexRequest {
-            patience_ms: messages::to_patience(ASK_TIMEOUT),
+        let message = wire::ReadIndexRequest {
+            patience_ms: messages::to_timeout_ms(REQUEST_TIMEOUT),
             vouches: true,
         };
         let mut now = self.leadership.clone();
         let mut client = peer.forwarding();
         let call = |request| async move { client.read_index(request).await };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = timeout(ASK_TIMEOUT, questions.ask(&peer, question, call)) => answer.ok()?,
+            response = timeout(REQUEST_TIMEOUT, stream.ask(&peer, message, call)) => response.ok()?,
             () = deposed(&mut now, leader) => return None,
         };
-        let said = answer.and_then(from_read_index);
-        match said {
-            Ok(Ok(said)) => said.check(voted_for(&*self.store)),
+        let result = response.and_then(from_read_index);
+        match result {
+            Ok(Ok(index)) => index.check(voted_for(&*self.store)),
             Ok(Err(why)) => {
                 tracing::debug!(%why, "the leader did not return a read index");
                 None
@@ -160,11 +163,11 @@ impl ForwardedReadsTask {
     }
 }
 
-/// Lets a round pass once its index is applied here.
-async fn settle(applied_state: AppliedState, index: Index, round: Vec<Passed>) {
+/// Releases the reads of `round` once `index` is applied locally.
+async fn respond_when_applied(applied_state: AppliedState, index: Index, round: Vec<Waiter>) {
     applied_state.reached(index).await;
-    for passed in round {
+    for waiter in round {
         // The reader may have given up.
-        let _ = passed.send(index);
+        let _ = waiter.send(index);
     }
 }

@@ -1,11 +1,12 @@
 //! Two-node ReadIndex: a read index that the leader and the reading follower confirm between themselves.
 //!
-//! Where the two are a majority, as in a cluster of three, the leader needs no round of heartbeats. It returns its commit
-//! index ([`TwoNodeReadIndex::read_index`]), and the follower then checks that its own vote is still for that leader ([`Conditional::check`]).
+//! Where the two are a majority, as in a cluster of three, the leader needs no round of heartbeats. It
+//! returns its commit index ([`TwoNodeReadIndex::read_index`]), and the follower then checks that its own
+//! vote is still for that leader ([`Conditional::check`]).
 //!
-//! Neither had voted for another candidate at some point after the read arrived. A new leader needs one of these two
-//! votes, so it had committed nothing before the read. No clock is involved. In larger clusters, and until the leader has
-//! committed an entry of its own term, the leader uses [`super::barrier`] instead.
+//! Neither had voted for another candidate at some point after the read arrived. A new leader needs one of
+//! these two votes, so it had committed nothing before the read. No clock is involved. In larger clusters,
+//! and until the leader has committed an entry of its own term, the leader uses [`super::barrier`] instead.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,7 +17,7 @@ use super::conditional::Conditional;
 use crate::consensus::Consensus;
 use crate::consensus::term::LeaderTerm;
 
-/// What this replica's saved vote is for. A vote is saved before anybody hears of it.
+/// The leader term that this replica's saved vote is for. A vote is saved before it is sent.
 pub(crate) fn voted_for(store: &dyn Store) -> Option<LeaderTerm> {
     store.log_state().vote.map(|vote| LeaderTerm {
         term: vote.term,
@@ -28,51 +29,54 @@ pub(crate) fn voted_for(store: &dyn Store) -> Option<LeaderTerm> {
 pub(crate) struct TwoNodeReadIndex {
     consensus: Consensus,
     store: Arc<dyn Store>,
-    /// What Raft said last, and for whom: asking it wakes its task, and most reads find the log as the one before them did.
-    said: Mutex<Vec<(NodeId, Position)>>,
+    /// The last commit position returned to each follower. Querying Raft wakes its task, and the log is
+    /// usually unchanged since the previous read.
+    cached_commit: Mutex<Vec<(NodeId, Position)>>,
 }
 
 impl TwoNodeReadIndex {
     pub(crate) fn new(consensus: Consensus, store: Arc<dyn Store>) -> Arc<Self> {
-        let said = Mutex::default();
+        let cached_commit = Mutex::default();
         Arc::new(Self {
             consensus,
             store,
-            said,
+            cached_commit,
         })
     }
 
-    /// The index that a state must have applied to be new enough for `asker`, unless others have to be asked, too.
-    pub(crate) async fn read_index(&self, asker: NodeId) -> Option<Conditional<Index>> {
+    /// The read index for `follower`, or `None` if the leader must use a full read barrier.
+    pub(crate) async fn read_index(&self, follower: NodeId) -> Option<Conditional<Index>> {
         let last = last_of_voted_term(self.store.log_state());
-        let Position { term, leader, index } = match last.filter(|last| self.said().contains(&(asker, *last)))
-        {
-            Some(unchanged) => unchanged,
-            None => self.ask_raft(asker).await?,
-        };
+        let Position { term, leader, index } =
+            match last.filter(|last| self.cached_commit().contains(&(follower, *last))) {
+                Some(unchanged) => unchanged,
+                None => self.fetch_commit(follower).await?,
+            };
         Some(Conditional {
-            said: index,
+            value: index,
             if_follows: Some(LeaderTerm { term, leader }),
         })
     }
 
-    /// The last committed entry, if it is of this replica's present leader term, and the two are a majority.
-    async fn ask_raft(&self, asker: NodeId) -> Option<Position> {
-        let committed = self.consensus.committed_with(asker).await?;
-        let mut said = self.said();
-        said.retain(|(whom, what)| *whom != asker && *what == committed);
-        said.push((asker, committed));
+    /// The last committed entry, if it is from this replica's current leader term and the two are a majority.
+    async fn fetch_commit(&self, follower: NodeId) -> Option<Position> {
+        let committed = self.consensus.committed_with(follower).await?;
+        let mut cached_commit = self.cached_commit();
+        cached_commit.retain(|(node, position)| *node != follower && *position == committed);
+        cached_commit.push((follower, committed));
         Some(committed)
     }
 
-    fn said(&self) -> MutexGuard<'_, Vec<(NodeId, Position)>> {
+    fn cached_commit(&self) -> MutexGuard<'_, Vec<(NodeId, Position)>> {
         // Nothing panics while it holds the lock.
-        self.said.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cached_commit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The log's last entry, if the vote is still for who wrote it. When that is what a leader has said to be committed, it can say so again:
-/// entries and votes are in the store before anybody hears of them, so it has committed no more, changed no voters, and voted for nobody else.
+/// The last log entry, if the vote is still for the leader that wrote it.
+///
+/// If that entry is the cached commit position, the cache is valid. Entries and votes are stored before they
+/// are sent, so the leader has committed nothing more, changed no voters, and voted for no other candidate.
 fn last_of_voted_term(log: LogState) -> Option<Position> {
     let vote = log.vote?;
     log.last
@@ -86,14 +90,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_said_again_after_another_vote() {
+    fn another_vote_invalidates_the_cached_commit() {
         let last = Position {
             term: Term(4),
             leader: NodeId(1),
             index: Index(9),
         };
         for (name, vote, want) in [
-            ("for who wrote it", Some((4, 1)), Some(last)),
+            ("for the entry's leader", Some((4, 1)), Some(last)),
             ("for another candidate of its term", Some((4, 2)), None),
             ("for the same in a later term", Some((5, 1)), None),
             ("none", None, None),

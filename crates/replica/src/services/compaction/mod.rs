@@ -1,7 +1,7 @@
 //! Compacts the history of etcd keys automatically.
 //!
-//! Every replica samples the revision, so that a new leader does not start the retention period again. Only the leader
-//! proposes a compaction.
+//! Every replica samples the revision, so that a new leader does not start the retention period again. Only
+//! the leader proposes a compaction.
 
 mod rule;
 
@@ -23,37 +23,37 @@ use rule::Rule;
 /// How long the leader waits for one compaction.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is compacted.
-pub(crate) trait Versions: Send + Sync {
+/// The key history that is compacted. Tests replace it with a fake.
+pub(crate) trait History: Send + Sync {
     /// The newest revision.
     fn revision(&self) -> Revision;
-    /// What is compacted already.
+    /// The revision of the last compaction.
     fn compacted(&self) -> Revision;
-    /// This replica serves as the leader.
-    fn leads(&self) -> bool;
-    /// Compacts; whether it is compacted then, by this or by others.
+    /// Whether this replica is the serving leader.
+    fn is_leader(&self) -> bool;
+    /// Compacts to `revision`. Returns true on success, or if the history was already compacted that far.
     fn compact(&self, revision: Revision) -> impl Future<Output = bool> + Send;
 }
 
-/// Compacts until `stop`, for as long as this replica leads.
-pub(crate) async fn run(setting: AutoCompaction, versions: impl Versions, stop: CancellationToken) {
-    let mut rule = Rule::new(setting, versions.revision());
-    let mut looks = interval_at(Instant::now() + rule.interval(), rule.interval());
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// Samples the revision until `stop`, and compacts while this replica leads.
+pub(crate) async fn run(setting: AutoCompaction, history: impl History, stop: CancellationToken) {
+    let mut rule = Rule::new(setting, history.revision());
+    let mut ticks = interval_at(Instant::now() + rule.interval(), rule.interval());
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = looks.tick() => {}
+            _ = ticks.tick() => {}
             () = stop.cancelled() => return,
         }
-        let Some(target) = rule.look(versions.revision(), versions.leads()) else {
+        let Some(target) = rule.sample(history.revision(), history.is_leader()) else {
             continue;
         };
-        if target <= versions.compacted() {
+        if target <= history.compacted() {
             rule.compacted(target);
             continue;
         }
         tokio::select! {
-            is_compacted = versions.compact(target) => if is_compacted {
+            is_compacted = history.compact(target) => if is_compacted {
                 rule.compacted(target);
             },
             () = stop.cancelled() => return,
@@ -61,14 +61,14 @@ pub(crate) async fn run(setting: AutoCompaction, versions: impl Versions, stop: 
     }
 }
 
-/// Those of a replica.
-pub(crate) struct OfReplica {
+/// The [`History`] of a running replica.
+pub(crate) struct ReplicaHistory {
     pub(crate) applied_state: AppliedState,
     pub(crate) proposer: Proposer,
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
-impl Versions for OfReplica {
+impl History for ReplicaHistory {
     fn revision(&self) -> Revision {
         self.applied_state.image().kv_revision()
     }
@@ -77,7 +77,7 @@ impl Versions for OfReplica {
         self.applied_state.image().kv_compacted()
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.leadership.borrow().serving
     }
 
@@ -96,7 +96,7 @@ impl Versions for OfReplica {
                     false
                 }
             },
-            // The next look sees.
+            // The next sample retries.
             Err(error) => {
                 tracing::debug!(%error, revision = revision.0, "could not compact the etcd key history");
                 false
@@ -114,33 +114,33 @@ mod tests {
 
     use super::*;
 
-    /// A key that is written once a second.
-    struct Written {
+    /// The history of a key that is written once a second.
+    struct FakeHistory {
         began: Instant,
         compacted: AtomicU64,
-        leads: AtomicBool,
+        is_leader: AtomicBool,
         fails: AtomicBool,
-        /// Seconds since the beginning, and what was asked for.
-        asked: Mutex<Vec<(u64, u64)>>,
+        /// Each compaction request: seconds since the start, and the revision.
+        requests: Mutex<Vec<(u64, u64)>>,
     }
 
-    impl Written {
-        fn new(leads: bool) -> Arc<Self> {
+    impl FakeHistory {
+        fn new(is_leader: bool) -> Arc<Self> {
             Arc::new(Self {
                 began: Instant::now(),
                 compacted: AtomicU64::new(0),
-                leads: leads.into(),
+                is_leader: is_leader.into(),
                 fails: false.into(),
-                asked: Mutex::default(),
+                requests: Mutex::default(),
             })
         }
 
-        fn asked(&self) -> Vec<(u64, u64)> {
-            std::mem::take(&mut self.asked.lock().expect("no panic"))
+        fn requests(&self) -> Vec<(u64, u64)> {
+            std::mem::take(&mut self.requests.lock().expect("no panic"))
         }
     }
 
-    impl Versions for Arc<Written> {
+    impl History for Arc<FakeHistory> {
         fn revision(&self) -> Revision {
             Revision(1 + self.began.elapsed().as_secs())
         }
@@ -149,13 +149,13 @@ mod tests {
             Revision(self.compacted.load(Ordering::Relaxed))
         }
 
-        fn leads(&self) -> bool {
-            self.leads.load(Ordering::Relaxed)
+        fn is_leader(&self) -> bool {
+            self.is_leader.load(Ordering::Relaxed)
         }
 
         async fn compact(&self, revision: Revision) -> bool {
-            let asked = (self.began.elapsed().as_secs(), revision.0);
-            self.asked.lock().expect("no panic").push(asked);
+            let request = (self.began.elapsed().as_secs(), revision.0);
+            self.requests.lock().expect("no panic").push(request);
             let fails = self.fails.load(Ordering::Relaxed);
             if !fails {
                 self.compacted.store(revision.0, Ordering::Relaxed);
@@ -166,33 +166,33 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_leader_compacts_what_is_older_than_the_retention() {
-        let (leader, follower) = (Written::new(true), Written::new(false));
+        let (leader, follower) = (FakeHistory::new(true), FakeHistory::new(false));
         let stop = CancellationToken::new();
         let retention = Duration::from_secs(20);
         let setting = AutoCompaction::Periodic { retention };
-        let spawned = [&leader, &follower].map(|written| {
-            let (versions, stop) = (Arc::clone(written), stop.clone());
-            tokio::spawn(run(setting, versions, stop))
+        let spawned = [&leader, &follower].map(|fake| {
+            let (history, stop) = (Arc::clone(fake), stop.clone());
+            tokio::spawn(run(setting, history, stop))
         });
-        // Between two looks, which are two seconds apart.
+        // Stop between two samples, which are two seconds apart.
         sleep(Duration::from_secs(61)).await;
-        assert_eq!(leader.asked(), [(20, 1), (40, 19), (60, 39)]);
-        assert_eq!(follower.asked(), [], "it does not lead");
+        assert_eq!(leader.requests(), [(20, 1), (40, 19), (60, 39)]);
+        assert_eq!(follower.requests(), [], "it does not lead");
 
-        // The leader is lost; the other one has remembered, and what was compacted meanwhile is not compacted again.
-        leader.leads.store(false, Ordering::Relaxed);
-        follower.leads.store(true, Ordering::Relaxed);
+        // The follower takes over with its own samples, and does not repeat the old leader's compaction.
+        leader.is_leader.store(false, Ordering::Relaxed);
+        follower.is_leader.store(true, Ordering::Relaxed);
         follower.compacted.store(39, Ordering::Relaxed);
         sleep(Duration::from_secs(20)).await;
-        assert_eq!(leader.asked(), []);
-        assert_eq!(follower.asked(), [(62, 41)]);
+        assert_eq!(leader.requests(), []);
+        assert_eq!(follower.requests(), [(62, 41)]);
 
-        // What fails is asked for again at the next look, with what is the oldest then.
+        // A failed compaction is retried at the next sample, with the then oldest revision.
         follower.fails.store(true, Ordering::Relaxed);
         sleep(Duration::from_secs(4)).await;
         follower.fails.store(false, Ordering::Relaxed);
         sleep(Duration::from_secs(20)).await;
-        assert_eq!(follower.asked(), [(82, 61), (84, 63), (86, 65)]);
+        assert_eq!(follower.requests(), [(82, 61), (84, 63), (86, 65)]);
         stop.cancel();
         for task in spawned {
             task.await.expect("no panic");
@@ -201,12 +201,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_newest_revisions_are_kept() {
-        let leader = Written::new(true);
+        let leader = FakeHistory::new(true);
         let stop = CancellationToken::new();
         let setting = AutoCompaction::Revisions { keep: 400 };
         let task = tokio::spawn(run(setting, Arc::clone(&leader), stop.clone()));
         sleep(Duration::from_secs(901)).await;
-        assert_eq!(leader.asked(), [(600, 201), (900, 501)]);
+        assert_eq!(leader.requests(), [(600, 201), (900, 501)]);
         stop.cancel();
         task.await.expect("no panic");
     }

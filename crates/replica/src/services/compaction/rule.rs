@@ -1,8 +1,8 @@
 //! Decides what to compact and when, from revisions that are sampled at a fixed interval. No I/O.
 //!
-//! As in etcd, retention by revisions is checked every five minutes. Retention by time takes ten samples per period (the
-//! retention, or an hour if that is shorter), and compacts to the oldest sample once per period. A failed compaction is
-//! decided again at the next sample.
+//! As in etcd, retention by revisions is checked every five minutes. Retention by time takes ten samples per
+//! period (the retention, or an hour if that is shorter), and compacts to the oldest sample once per period.
+//! A failed compaction is decided again at the next sample.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,13 +11,12 @@ use quorate_types::Revision;
 
 use crate::base::config::AutoCompaction;
 
-/// Between two looks after a number of revisions.
+/// The sampling interval for retention by revisions.
 const REVISIONS_EVERY: Duration = Duration::from_secs(5 * 60);
-/// However long the retention is, this often something is compacted.
+/// Compaction runs at least this often, however long the retention is.
 const PERIOD_MAX: Duration = Duration::from_secs(3_600);
-/// Looks in such a period.
-const LOOKS_PER_PERIOD: u32 = 10;
-/// Bounds of a retention: looks do not follow on one another, and what is remembered is below a megabyte.
+const SAMPLES_PER_PERIOD: u32 = 10;
+/// Bounds on the retention, which keep the samples apart in time and below a megabyte in total.
 const RETENTION_MIN: Duration = Duration::from_secs(1);
 const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
@@ -25,40 +24,40 @@ const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 #[derive(Debug)]
 pub(super) struct Rule {
     interval: Duration,
-    kept: Kept,
-    /// What was compacted last.
+    kept: Retention,
+    /// The revision of the last compaction.
     last: Revision,
 }
 
 #[derive(Debug)]
-enum Kept {
+enum Retention {
     Revisions(u64),
     Time {
-        /// What the revision was at the last looks, the oldest first.
-        remembered: VecDeque<Revision>,
-        remembered_max: usize,
-        /// Looks since something was compacted, or since the beginning.
-        looks: usize,
-        /// Looks until something is compacted again.
+        /// The sampled revisions, oldest first.
+        samples: VecDeque<Revision>,
+        samples_max: usize,
+        /// The number of samples since the last compaction, or since the start.
+        ticks: usize,
+        /// The value of `ticks` at which the next compaction is due.
         wait: usize,
     },
 }
 
 impl Rule {
-    /// The first look, at this revision.
+    /// Creates the rule, with `revision` as its first sample.
     pub(super) fn new(setting: AutoCompaction, revision: Revision) -> Self {
         let (interval, kept) = match setting {
-            AutoCompaction::Revisions { keep } => (REVISIONS_EVERY, Kept::Revisions(keep)),
+            AutoCompaction::Revisions { keep } => (REVISIONS_EVERY, Retention::Revisions(keep)),
             AutoCompaction::Periodic { retention } => {
                 let retention = retention.clamp(RETENTION_MIN, RETENTION_MAX);
-                let interval = retention.min(PERIOD_MAX) / LOOKS_PER_PERIOD;
-                let looks = retention.as_nanos() / interval.as_nanos();
-                let looks = usize::try_from(looks).unwrap_or(usize::MAX);
-                let kept = Kept::Time {
-                    remembered: [revision].into(),
-                    remembered_max: looks.saturating_add(1),
-                    looks: 0,
-                    wait: looks,
+                let interval = retention.min(PERIOD_MAX) / SAMPLES_PER_PERIOD;
+                let ticks = retention.as_nanos() / interval.as_nanos();
+                let ticks = usize::try_from(ticks).unwrap_or(usize::MAX);
+                let kept = Retention::Time {
+                    samples: [revision].into(),
+                    samples_max: ticks.saturating_add(1),
+                    ticks: 0,
+                    wait: ticks,
                 };
                 (interval, kept)
             }
@@ -67,27 +66,28 @@ impl Rule {
         Self { interval, kept, last }
     }
 
-    /// Between two looks.
+    /// The time between two samples.
     pub(super) fn interval(&self) -> Duration {
         self.interval
     }
 
-    /// A look: what is to be compacted now. Who does not lead only remembers, so that it knows when it does.
-    pub(super) fn look(&mut self, revision: Revision, leads: bool) -> Option<Revision> {
+    /// Records a sample, and returns the revision to compact to, if any. A follower only records, so that it
+    /// has the samples when it becomes the leader.
+    pub(super) fn sample(&mut self, revision: Revision, is_leader: bool) -> Option<Revision> {
         let target = match &mut self.kept {
-            Kept::Revisions(keep) => Revision(revision.0.saturating_sub(*keep)),
-            Kept::Time {
-                remembered,
-                remembered_max,
-                looks,
+            Retention::Revisions(keep) => Revision(revision.0.saturating_sub(*keep)),
+            Retention::Time {
+                samples,
+                samples_max,
+                ticks,
                 wait,
             } => {
-                *looks = looks.saturating_add(1);
-                let oldest = remembered.front().copied().unwrap_or_default();
-                let is_due = *looks >= *wait;
-                remembered.push_back(revision);
-                if remembered.len() > *remembered_max {
-                    remembered.pop_front();
+                *ticks = ticks.saturating_add(1);
+                let oldest = samples.front().copied().unwrap_or_default();
+                let is_due = *ticks >= *wait;
+                samples.push_back(revision);
+                if samples.len() > *samples_max {
+                    samples.pop_front();
                 }
                 if !is_due {
                     return None;
@@ -95,15 +95,15 @@ impl Rule {
                 oldest
             }
         };
-        (leads && target > Revision(0) && target != self.last).then_some(target)
+        (is_leader && target > Revision(0) && target != self.last).then_some(target)
     }
 
-    /// It is compacted.
+    /// Records a successful compaction.
     pub(super) fn compacted(&mut self, revision: Revision) {
         self.last = revision;
-        if let Kept::Time { looks, wait, .. } = &mut self.kept {
-            *looks = 0;
-            *wait = LOOKS_PER_PERIOD as usize;
+        if let Retention::Time { ticks, wait, .. } = &mut self.kept {
+            *ticks = 0;
+            *wait = SAMPLES_PER_PERIOD as usize;
         }
     }
 }
@@ -120,20 +120,21 @@ mod tests {
         AutoCompaction::Periodic { retention }
     }
 
-    /// Looks at these revisions; what was decided at which look, counted from 1, and done unless it is to fail.
-    fn decided(
+    /// Samples `revisions`, and returns each compaction with the number of its sample, counted from 1. The
+    /// compactions at the samples in `fails` fail.
+    fn compactions(
         setting: AutoCompaction,
         revisions: impl IntoIterator<Item = u64>,
-        leads: impl Fn(usize) -> bool,
+        is_leader: impl Fn(usize) -> bool,
         fails: &[usize],
     ) -> Vec<(usize, u64)> {
         let mut revisions = revisions.into_iter();
         let mut rule = Rule::new(setting, Revision(revisions.next().unwrap_or_default()));
         let mut all = Vec::new();
-        for (look, revision) in (1..).zip(revisions) {
-            if let Some(target) = rule.look(Revision(revision), leads(look)) {
-                all.push((look, target.0));
-                if !fails.contains(&look) {
+        for (sample, revision) in (1..).zip(revisions) {
+            if let Some(target) = rule.sample(Revision(revision), is_leader(sample)) {
+                all.push((sample, target.0));
+                if !fails.contains(&sample) {
                     rule.compacted(target);
                 }
             }
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_revisions_are_kept() {
+    fn the_configured_number_of_revisions_is_kept() {
         let keep = |keep| AutoCompaction::Revisions { keep };
         let cases: [(&str, u64, &[u64], &[usize], &[(usize, u64)]); 5] = [
             ("fewer than that", 100, &[1, 50, 99, 100], &[], &[]),
@@ -180,54 +181,54 @@ mod tests {
             ("none is kept but the present one", 0, &[1, 7, 7], &[], &[(1, 7)]),
         ];
         for (case, kept, revisions, fails, want) in cases {
-            let got = decided(keep(kept), revisions.iter().copied(), |_| true, fails);
+            let got = compactions(keep(kept), revisions.iter().copied(), |_| true, fails);
             assert_eq!(got, want, "{case}");
         }
     }
 
     #[test]
-    fn what_was_overwritten_lately_is_kept() {
+    fn revisions_within_the_retention_time_are_kept() {
         let hour = periodic(seconds(3_600));
         let day = periodic(seconds(24 * 3_600));
-        // A hundred revisions between two looks.
-        let steady = |looks: u64| (0..=looks).map(|look| 1 + 100 * look);
+        // A hundred revisions between two samples.
+        let steady = |ticks: u64| (0..=ticks).map(|sample| 1 + 100 * sample);
         let always = |_| true;
-        assert_eq!(decided(hour, steady(9), always, &[]), []);
-        // The first one after an hour, then each hour what was there an hour before, and a look.
+        assert_eq!(compactions(hour, steady(9), always, &[]), []);
+        // The first compaction is after an hour. Later ones are hourly, and keep an hour and one sample.
         assert_eq!(
-            decided(hour, steady(35), always, &[]),
+            compactions(hour, steady(35), always, &[]),
             [(10, 1), (20, 901), (30, 1_901)]
         );
         // The first one after a day, then hourly.
         assert_eq!(
-            decided(day, steady(265), always, &[]),
+            compactions(day, steady(265), always, &[]),
             [(240, 1), (250, 901), (260, 1_901)]
         );
-        // A failure is tried again at the next look, and moves on.
+        // A failed compaction is retried at the next sample, with the then oldest revision.
         assert_eq!(
-            decided(hour, steady(24), always, &[10, 11]),
+            compactions(hour, steady(24), always, &[10, 11]),
             [(10, 1), (11, 1), (12, 101), (22, 1_101)]
         );
-        // Nothing was written: there is nothing to do, until there is.
-        let idle = (0..30).map(|look| if look < 15 { 5 } else { 6 });
-        assert_eq!(decided(hour, idle, always, &[]), [(10, 5), (26, 6)]);
+        // Nothing is compacted again until there is a new write.
+        let idle = (0..30).map(|sample| if sample < 15 { 5 } else { 6 });
+        assert_eq!(compactions(hour, idle, always, &[]), [(10, 5), (26, 6)]);
         assert_eq!(
-            decided(hour, std::iter::repeat_n(0, 30), always, &[]),
+            compactions(hour, std::iter::repeat_n(0, 30), always, &[]),
             [],
             "no keys yet"
         );
     }
 
     #[test]
-    fn a_new_leader_goes_on_with_what_it_remembers() {
+    fn a_new_leader_uses_the_samples_it_took_as_a_follower() {
         let hour = periodic(seconds(3_600));
-        let steady = (0..=40).map(|look| 1 + 100 * look);
-        let got = decided(hour, steady, |look| look >= 25, &[]);
+        let steady = (0..=40).map(|sample| 1 + 100 * sample);
+        let got = compactions(hour, steady, |sample| sample >= 25, &[]);
         assert_eq!(got, [(25, 1_401), (35, 2_401)]);
-        let got = decided(
+        let got = compactions(
             AutoCompaction::Revisions { keep: 10 },
             [1, 100, 200, 300],
-            |look| look >= 2,
+            |sample| sample >= 2,
             &[],
         );
         assert_eq!(got, [(2, 190), (3, 290)]);

@@ -1,7 +1,7 @@
 //! Sends renewals and other lease requests to the leader in batches, from any replica.
 //!
-//! One call is in flight at a time. Requests are idempotent, so they are repeated until a leader responds or the caller
-//! gives up. A response is confirmed in the same way as a read.
+//! One call is in flight at a time. Requests are idempotent, so they are repeated until a leader responds or
+//! the caller gives up. A response is confirmed in the same way as a read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,83 +25,83 @@ use crate::requests::read_index::conditional::Conditional;
 use crate::requests::read_index::two_node::voted_for;
 use crate::requests::routing::{connection_to, deadline_error, deposed};
 
-/// A leader that does not answer for this long is asked again: the callers may have given up meanwhile.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// While nobody leads, or a lease is about to end, look again at least this often.
+/// A request to the leader is retried after this time, unless its callers have given up.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before a retry, while there is no leader or a lease is expiring.
 const RECHECK: Duration = Duration::from_millis(5);
 
-/// What there is too much of when no more can wait.
-const QUESTIONS: &str = "too many pending lease requests";
+/// The text of the error when too many requests are waiting.
+const OVERLOADED: &str = "too many pending lease requests";
 
-struct Asked {
-    question: LeaseRequest,
-    /// `None`: there is no such lease.
-    said: oneshot::Sender<Option<KvLeaseTime>>,
+struct Queued {
+    request: LeaseRequest,
+    /// Receives `None` if the lease does not exist.
+    sender: oneshot::Sender<Option<KvLeaseTime>>,
 }
 
-/// Takes questions; cheap to clone.
+/// Accepts lease requests on any replica. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ForwardedLeases {
-    waiting: BatchQueue<Asked>,
-    room: Arc<Semaphore>,
+    waiting: BatchQueue<Queued>,
+    permits: Arc<Semaphore>,
     leadership: watch::Receiver<Leadership>,
 }
 
-/// The task that asks.
+/// The task that sends lease requests to the leader.
 pub(crate) struct ForwardedLeasesTask {
     pub(crate) me: NodeId,
-    pub(crate) clocks: KvLeaseService,
+    pub(crate) service: KvLeaseService,
     pub(crate) peers: Arc<Peers>,
-    /// Has this replica's vote.
+    /// Holds this replica's vote.
     store: Arc<dyn Store>,
     pub(crate) members: watch::Receiver<Vec<Member>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    waiting: Batches<Asked>,
-    questions: CallStream<wire::AskLeasesRequest, wire::AskLeasesResponse>,
+    waiting: Batches<Queued>,
+    stream: CallStream<wire::AskLeasesRequest, wire::AskLeasesResponse>,
 }
 
 impl ForwardedLeases {
-    /// The handle, and the task behind it.
+    /// Returns the handle and its background task.
     pub(crate) fn new(
         me: NodeId,
-        clocks: KvLeaseService,
+        service: KvLeaseService,
         peers: Arc<Peers>,
         store: Arc<dyn Store>,
         members: watch::Receiver<Vec<Member>>,
         leadership: watch::Receiver<Leadership>,
     ) -> (Self, ForwardedLeasesTask) {
-        let (waiting, batch_queue) = batch_queue(LEASE_QUESTIONS_MAX, QUESTIONS);
+        let (waiting, batch_queue) = batch_queue(LEASE_QUESTIONS_MAX, OVERLOADED);
         let leases = Self {
             waiting,
-            room: Arc::new(Semaphore::new(LEASE_QUESTIONS_MAX)),
+            permits: Arc::new(Semaphore::new(LEASE_QUESTIONS_MAX)),
             leadership: leadership.clone(),
         };
         let task = ForwardedLeasesTask {
             me,
-            clocks,
+            service,
             peers,
             store,
             members,
             leadership,
             waiting: batch_queue,
-            questions: CallStream::default(),
+            stream: CallStream::default(),
         };
         (leases, task)
     }
 
-    /// Asks; `None` when there is no such lease.
+    /// Sends `request` to the leader. Returns `None` if the lease does not exist.
     pub(crate) async fn ask(
         &self,
-        question: LeaseRequest,
+        request: LeaseRequest,
         deadline: Instant,
     ) -> Result<Option<KvLeaseTime>, Unavailable> {
-        let full = |_| Unavailable::Overloaded { what: QUESTIONS };
-        let _place = self.room.try_acquire().map_err(full)?;
-        let (said, hears) = oneshot::channel();
-        let asked = Asked { question, said };
-        self.waiting.join(asked)?;
-        match timeout_at(deadline, hears).await {
-            Ok(Ok(said)) => Ok(said),
+        let full = |_| Unavailable::Overloaded { what: OVERLOADED };
+        let _permit = self.permits.try_acquire().map_err(full)?;
+        let (sender, receiver) = oneshot::channel();
+        let queued = Queued { request, sender };
+        self.waiting.join(queued)?;
+        match timeout_at(deadline, receiver).await {
+            Ok(Ok(time)) => Ok(time),
             Ok(Err(_)) => Err(Unavailable::Stopped),
             Err(_) => Err(deadline_error(false, &self.leadership.borrow())),
         }
@@ -109,89 +109,92 @@ impl ForwardedLeases {
 }
 
 impl ForwardedLeasesTask {
-    /// Asks until `stop`.
+    /// Sends requests until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let mut round = Vec::new();
+        let mut batch = Vec::new();
         loop {
-            if round.is_empty() {
-                round = tokio::select! {
-                    round = self.waiting.next() => round,
+            if batch.is_empty() {
+                batch = tokio::select! {
+                    batch = self.waiting.next() => batch,
                     () = stop.cancelled() => return,
                 };
             } else {
-                // Questions that came meanwhile ride along.
-                self.waiting.add_to(&mut round);
+                // Requests that arrived meanwhile join the retry.
+                self.waiting.add_to(&mut batch);
             }
-            round.retain(|waiting| !waiting.said.is_closed());
+            batch.retain(|waiting| !waiting.sender.is_closed());
             tokio::select! {
-                () = self.turn(&mut round) => {}
+                () = self.send_batch(&mut batch) => {}
                 () = stop.cancelled() => return,
             }
         }
     }
 
-    /// One call; what it leaves in `round` is to be asked again.
-    async fn turn(&mut self, round: &mut Vec<Asked>) {
-        if round.is_empty() {
+    /// Makes one call, and leaves in `batch` the requests that still need to be sent.
+    async fn send_batch(&mut self, batch: &mut Vec<Queued>) {
+        if batch.is_empty() {
             return;
         }
         let leadership = self.leadership.borrow_and_update().clone();
-        let asked = round.len().min(convert::QUESTIONS_PER_CALL_MAX);
-        let questions: Vec<_> = round[..asked].iter().map(|waiting| waiting.question).collect();
-        let Some(said) = self.ask(&leadership, questions).await else {
+        let count = batch.len().min(convert::REQUESTS_PER_CALL_MAX);
+        let requests: Vec<_> = batch[..count].iter().map(|waiting| waiting.request).collect();
+        let Some(statuses) = self.ask(&leadership, requests).await else {
             let _ = timeout(RECHECK, self.leadership.changed()).await;
             return;
         };
-        let mut again = Vec::new();
-        for (waiting, said) in round.drain(..asked).zip(said) {
-            let said = match said {
+        let mut retry = Vec::new();
+        for (waiting, status) in batch.drain(..count).zip(statuses) {
+            let time = match status {
                 LeaseStatus::Absent => None,
-                LeaseStatus::Lives(time) => Some(time),
+                LeaseStatus::Alive(time) => Some(time),
                 LeaseStatus::Expiring => {
-                    again.push(waiting);
+                    retry.push(waiting);
                     continue;
                 }
             };
             // The caller may have given up.
-            let _ = waiting.said.send(said);
+            let _ = waiting.sender.send(time);
         }
-        let only_expiring = round.is_empty() && !again.is_empty();
-        round.append(&mut again);
+        let only_expiring = batch.is_empty() && !retry.is_empty();
+        batch.append(&mut retry);
         if only_expiring {
             sleep(RECHECK).await;
         }
     }
 
-    /// One call. `None` when there is no answer to it.
+    /// Makes one call. Returns `None` on failure.
     async fn ask(
         &mut self,
         leadership: &Leadership,
-        questions: Vec<LeaseRequest>,
+        requests: Vec<LeaseRequest>,
     ) -> Option<Vec<LeaseStatus>> {
         let leader = leadership.leader.as_ref()?.node;
-        let count = questions.len();
-        let said = if leader == self.me {
-            let said = self.clocks.ask(&questions, Instant::now() + ASK_TIMEOUT).await;
-            let proven = |said| Conditional {
-                said,
+        let count = requests.len();
+        let result = if leader == self.me {
+            let result = self
+                .service
+                .ask(&requests, Instant::now() + REQUEST_TIMEOUT)
+                .await;
+            let confirmed = |value| Conditional {
+                value,
                 if_follows: None,
             };
-            Ok(said.map(proven))
+            Ok(result.map(confirmed))
         } else {
             let (_, peer) = connection_to(leader, &self.members.borrow(), &self.peers)?;
-            let asked = convert::to_questions(&questions, ASK_TIMEOUT);
+            let message = convert::to_requests(&requests, REQUEST_TIMEOUT);
             let mut now = self.leadership.clone();
             let mut client = peer.forwarding();
             let call = |request| async move { client.ask_leases(request).await };
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = timeout(ASK_TIMEOUT, self.questions.ask(&peer, asked, call)) => answer.ok()?,
+                response = timeout(REQUEST_TIMEOUT, self.stream.ask(&peer, message, call)) => response.ok()?,
                 () = deposed(&mut now, leader) => return None,
             };
-            answer.and_then(convert::from_said)
+            response.and_then(convert::from_statuses)
         };
-        match said {
-            Ok(Ok(conditional)) if conditional.said.len() == count => {
+        match result {
+            Ok(Ok(conditional)) if conditional.value.len() == count => {
                 conditional.check(voted_for(&*self.store))
             }
             Ok(Ok(_)) => {

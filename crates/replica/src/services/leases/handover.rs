@@ -1,13 +1,13 @@
 //! Carries lease timers from one leader to the next, so that repeated elections cannot keep a lease alive.
 //!
-//! A new leader starts every timer at its full TTL, because it does not know when the lease was last renewed. It then
-//! asks the previous leader which leases nobody renewed during that whole term, and for how long. It subtracts that idle
-//! time from each lease that it has not renewed itself.
+//! A new leader starts every timer at its full TTL, because it does not know when the lease was last renewed.
+//! It then asks the previous leader which leases were not renewed during that whole term, and for how long.
+//! It subtracts that idle time from each lease that it has not renewed itself.
 //!
-//! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that nobody
-//! else renewed anything between the two. Idle time counts only up to a leader's last read barrier, so it includes no
-//! time after the leader was replaced or lost its majority. If the previous leader has crashed, cannot be reached or is
-//! of an older release, the full TTL stands.
+//! This never ends a lease early. A leader renews only after it has committed an entry, so the log shows that
+//! no other leader renewed anything between the two. Idle time counts only up to a leader's last read
+//! barrier, so it includes no time after the leader was replaced or lost its majority. If the previous leader
+//! has crashed, cannot be reached or is of an older release, the full TTL stands.
 
 use std::time::Duration;
 

@@ -13,36 +13,37 @@ use crate::base::unavailable::Unavailable;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 
-/// What is asked about a lease, or told; how long it has is the answer to either.
+/// A request or report about an etcd lease. The response is the lease's remaining time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaseRequest {
     pub(crate) lease: i64,
-    /// The client's connection that renews it, or that the news is of; 0 when it is not known.
+    /// The client connection that renews the lease or that the report is about; 0 if unknown.
     pub(crate) connection: u64,
-    pub(crate) asked: Asked,
+    pub(crate) action: LeaseAction,
 }
 
-/// What is asked.
+/// The kind of a [`LeaseRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asked {
-    /// How long it has.
-    Time,
-    /// To renew it.
+pub(crate) enum LeaseAction {
+    /// Returns the remaining time.
+    TimeToLive,
+    /// Renews the lease.
     Renew,
-    /// Nothing: it was renewed by this connection at that moment.
+    /// Reports that this connection renewed the lease at `at`.
     Kept { at: Instant },
-    /// Nothing: the connection that kept it broke. Where its client is; 0 when it is not known.
+    /// Reports that the holder's connection broke. `host` identifies the client's host; 0 if unknown.
     Broke { at: Instant, host: u64 },
-    /// Nothing, and of no lease: a client on this host opened a keepalive stream and said nothing on it.
+    /// Reports that a client on `host` opened a keepalive stream and sent nothing on it. It names no lease.
     Back { at: Instant, host: u64 },
 }
 
-/// What a replica knows of the keepers of etcd's leases, for whoever leads. See [`crate::Replica::keeper_news`].
+/// A replica's report to the leader about the connection of a lease holder. See
+/// [`crate::Replica::keeper_news`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeeperNews {
-    /// The client's connection: a number by chance, of its own for each connection; never 0.
+    /// A random id of the client's connection; never 0.
     pub connection: u64,
-    /// Where its client is, as a number; 0 when it is not known.
+    /// A number that identifies the client's host; 0 if unknown.
     pub host: u64,
     /// When it happened.
     pub at: Instant,
@@ -50,54 +51,55 @@ pub struct KeeperNews {
     pub what: KeeperNewsKind,
 }
 
-/// What happened on a connection of a client that keeps leases.
+/// An event on the connection of a lease holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeeperNewsKind {
-    /// It renewed this lease. Told again, because the leader is a new one.
+    /// The connection renewed this lease earlier. Reported again to a new leader.
     Kept(i64),
-    /// It broke, and this lease was kept by it: the leader revokes the lease unless there is a sign of life within its grace.
+    /// The connection that renewed this lease broke. The leader revokes the lease unless the holder returns
+    /// within the grace period.
     Broke(i64),
-    /// A keepalive stream was opened on it and nothing was said: its client may keep whatever lease a connection from the same
-    /// host kept before.
+    /// The client opened a keepalive stream and sent nothing on it. It may hold any lease that was renewed
+    /// from the same host before.
     Back,
 }
 
 impl KeeperNews {
-    pub(crate) fn question(self) -> LeaseRequest {
+    pub(crate) fn into_request(self) -> LeaseRequest {
         let Self {
             connection,
             host,
             at,
             what,
         } = self;
-        let (lease, asked) = match what {
-            KeeperNewsKind::Kept(lease) => (lease, Asked::Kept { at }),
-            KeeperNewsKind::Broke(lease) => (lease, Asked::Broke { at, host }),
-            KeeperNewsKind::Back => (0, Asked::Back { at, host }),
+        let (lease, action) = match what {
+            KeeperNewsKind::Kept(lease) => (lease, LeaseAction::Kept { at }),
+            KeeperNewsKind::Broke(lease) => (lease, LeaseAction::Broke { at, host }),
+            KeeperNewsKind::Back => (0, LeaseAction::Back { at, host }),
         };
         LeaseRequest {
             lease,
             connection,
-            asked,
+            action,
         }
     }
 }
 
-/// What is said.
+/// The leader's response to a [`LeaseRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseStatus {
     Absent,
-    Lives(KvLeaseTime),
-    /// Its expiry is proposed: it is absent in a moment, or can be renewed again.
+    Alive(KvLeaseTime),
+    /// Its expiry has been proposed. It will soon be gone, or be renewable again.
     Expiring,
 }
 
-/// How long a lease lives.
+/// The TTL and remaining time of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KvLeaseTime {
-    /// When it is renewed, seconds.
+    /// The TTL in seconds, which each renewal restores.
     pub ttl_s: u64,
-    /// Unless it is renewed.
+    /// The time until the lease expires, unless it is renewed.
     pub left: Duration,
 }
 
@@ -110,30 +112,30 @@ pub(crate) struct KvLeaseService {
 }
 
 impl KvLeaseService {
-    /// Answers questions that arrived before this call, in their order.
+    /// Passes a read barrier, and then serves `requests` in order.
     pub(crate) async fn ask(
         &self,
-        questions: &[LeaseRequest],
+        requests: &[LeaseRequest],
         deadline: Instant,
     ) -> Result<Vec<LeaseStatus>, Unavailable> {
         let arrived = Instant::now();
         self.barrier.pass(deadline).await?;
-        self.answer(questions, None, arrived)
+        self.serve_confirmed(requests, None, arrived)
     }
 
-    /// The same for those that arrived then, once this replica is proven to have led since, and has applied what was committed by then.
-    /// `via` is the follower that forwarded them.
-    pub(crate) fn answer(
+    /// Serves requests that arrived at `arrived`. The caller must have confirmed this replica's leadership
+    /// since then, and waited for the commit index to be applied. `via` is the follower that forwarded them.
+    pub(crate) fn serve_confirmed(
         &self,
-        questions: &[LeaseRequest],
+        requests: &[LeaseRequest],
         via: Option<NodeId>,
         arrived: Instant,
     ) -> Result<Vec<LeaseStatus>, Unavailable> {
-        let said = self
-            .leases
-            .answer(&self.applied_state.image().kv_leases(), questions, via, arrived);
-        // It leads and has not claimed its duties yet, or does not lead any more.
-        said.ok_or(Unavailable::NotLeader {
+        let statuses =
+            self.leases
+                .serve_confirmed(&self.applied_state.image().kv_leases(), requests, via, arrived);
+        // This replica has not started its lease timers yet, or no longer leads.
+        statuses.ok_or(Unavailable::NotLeader {
             term: Term(0),
             leader: None,
         })

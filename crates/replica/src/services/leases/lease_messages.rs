@@ -7,57 +7,57 @@ use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::kv::{Asked, KvLeaseTime, LeaseRequest, LeaseStatus};
+use super::kv::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
 use super::timers::{Idle, Leased};
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::convert::required;
 use crate::consensus::transport::wire;
-use crate::requests::messages::{from_unavailable, to_patience, to_unavailable};
+use crate::requests::messages::{from_unavailable, to_timeout_ms, to_unavailable};
 use crate::requests::read_index::conditional::{Conditional, from_leader_term, to_condition};
 
-/// Questions in one call at most.
-pub(crate) const QUESTIONS_PER_CALL_MAX: usize = 8_192;
+/// The limit on requests in one call.
+pub(crate) const REQUESTS_PER_CALL_MAX: usize = 8_192;
 /// As many idle leases as always fit in a peer message. Any others keep their full TTL.
 const IDLE_LEASES_MAX: usize = 400_000;
 
-pub(crate) fn to_questions(questions: &[LeaseRequest], patience: Duration) -> wire::AskLeasesRequest {
-    let to_wire = |question: &LeaseRequest| wire::LeaseQuestion {
-        lease: question.lease,
-        renew: question.asked == Asked::Renew,
-        connection: question.connection,
-        news: to_news(question.asked),
+pub(crate) fn to_requests(requests: &[LeaseRequest], timeout: Duration) -> wire::AskLeasesRequest {
+    let to_wire = |lease_request: &LeaseRequest| wire::LeaseQuestion {
+        lease: lease_request.lease,
+        renew: lease_request.action == LeaseAction::Renew,
+        connection: lease_request.connection,
+        news: to_report(lease_request.action),
     };
     wire::AskLeasesRequest {
-        questions: questions.iter().map(to_wire).collect(),
-        patience_ms: to_patience(patience),
+        questions: requests.iter().map(to_wire).collect(),
+        patience_ms: to_timeout_ms(timeout),
         vouches: true,
     }
 }
 
-pub(crate) fn from_questions(request: wire::AskLeasesRequest) -> Result<Vec<LeaseRequest>, Status> {
-    if request.questions.len() > QUESTIONS_PER_CALL_MAX {
+pub(crate) fn from_requests(request: wire::AskLeasesRequest) -> Result<Vec<LeaseRequest>, Status> {
+    if request.questions.len() > REQUESTS_PER_CALL_MAX {
         return Err(Status::invalid_argument(format!(
-            "a call may carry at most {QUESTIONS_PER_CALL_MAX} lease requests"
+            "a call may carry at most {REQUESTS_PER_CALL_MAX} lease requests"
         )));
     }
-    let from_wire = |question: wire::LeaseQuestion| LeaseRequest {
-        lease: question.lease,
-        connection: question.connection,
-        asked: match question.renew {
-            true => Asked::Renew,
-            false => from_news(question.news),
+    let from_wire = |lease_request: wire::LeaseQuestion| LeaseRequest {
+        lease: lease_request.lease,
+        connection: lease_request.connection,
+        action: match lease_request.renew {
+            true => LeaseAction::Renew,
+            false => from_report(lease_request.news),
         },
     };
     Ok(request.questions.into_iter().map(from_wire).collect())
 }
 
-fn to_news(asked: Asked) -> Option<wire::KeeperNews> {
+fn to_report(action: LeaseAction) -> Option<wire::KeeperNews> {
     use wire::keeper_news::What;
-    let (what, at, host) = match asked {
-        Asked::Time | Asked::Renew => return None,
-        Asked::Kept { at } => (What::Kept(wire::Blank {}), at, 0),
-        Asked::Broke { at, host } => (What::Broke(wire::Blank {}), at, host),
-        Asked::Back { at, host } => (What::Back(wire::Blank {}), at, host),
+    let (what, at, host) = match action {
+        LeaseAction::TimeToLive | LeaseAction::Renew => return None,
+        LeaseAction::Kept { at } => (What::Kept(wire::Blank {}), at, 0),
+        LeaseAction::Broke { at, host } => (What::Broke(wire::Blank {}), at, host),
+        LeaseAction::Back { at, host } => (What::Back(wire::Blank {}), at, host),
     };
     Some(wire::KeeperNews {
         what: Some(what),
@@ -66,40 +66,43 @@ fn to_news(asked: Asked) -> Option<wire::KeeperNews> {
     })
 }
 
-/// News of a kind that a later release knows are a question, which harms nothing.
-fn from_news(news: Option<wire::KeeperNews>) -> Asked {
+/// A kind of report that only a later release knows is treated as a TTL query, which is harmless.
+fn from_report(news: Option<wire::KeeperNews>) -> LeaseAction {
     use wire::keeper_news::What;
     let Some(wire::KeeperNews { what, ago_ms, host }) = news else {
-        return Asked::Time;
+        return LeaseAction::TimeToLive;
     };
     let now = Instant::now();
     let at = now.checked_sub(Duration::from_millis(ago_ms));
     match (what, at) {
-        (Some(What::Kept(_)), Some(at)) => Asked::Kept { at },
-        (Some(What::Broke(_)), Some(at)) => Asked::Broke { at, host },
-        (Some(What::Back(_)), Some(at)) => Asked::Back { at, host },
-        // From before this machine was started; whoever it was about has been heard of since, or never will be.
-        (_, None) | (None, _) => Asked::Time,
+        (Some(What::Kept(_)), Some(at)) => LeaseAction::Kept { at },
+        (Some(What::Broke(_)), Some(at)) => LeaseAction::Broke { at, host },
+        (Some(What::Back(_)), Some(at)) => LeaseAction::Back { at, host },
+        // The kind is unknown, or the event is older than this host's clock. So old a report no longer
+        // matters.
+        (_, None) | (None, _) => LeaseAction::TimeToLive,
     }
 }
 
-pub(crate) fn to_said(said: Result<Conditional<Vec<LeaseStatus>>, Unavailable>) -> wire::AskLeasesResponse {
+pub(crate) fn to_statuses(
+    response: Result<Conditional<Vec<LeaseStatus>>, Unavailable>,
+) -> wire::AskLeasesResponse {
     use wire::ask_leases_response::Result as Wire;
     use wire::lease_said::Said;
-    let one = |said: LeaseStatus| wire::LeaseSaid {
-        said: Some(match said {
+    let one = |status: LeaseStatus| wire::LeaseSaid {
+        said: Some(match status {
             LeaseStatus::Absent => Said::Absent(wire::Blank {}),
             LeaseStatus::Expiring => Said::Expiring(wire::Blank {}),
-            LeaseStatus::Lives(KvLeaseTime { ttl_s, left }) => Said::Lives(wire::LeaseLives {
+            LeaseStatus::Alive(KvLeaseTime { ttl_s, left }) => Said::Lives(wire::LeaseLives {
                 ttl_s,
                 left_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
             }),
         }),
     };
-    let if_follows = to_condition(&said);
-    let result = match said {
-        Ok(Conditional { said, .. }) => Wire::Said(wire::LeasesSaid {
-            said: said.into_iter().map(one).collect(),
+    let if_follows = to_condition(&response);
+    let result = match response {
+        Ok(Conditional { value, .. }) => Wire::Said(wire::LeasesSaid {
+            said: value.into_iter().map(one).collect(),
         }),
         Err(unavailable) => Wire::Unavailable(to_unavailable(&unavailable)),
     };
@@ -109,24 +112,28 @@ pub(crate) fn to_said(said: Result<Conditional<Vec<LeaseStatus>>, Unavailable>) 
     }
 }
 
-pub(crate) fn from_said(
+pub(crate) fn from_statuses(
     response: wire::AskLeasesResponse,
 ) -> Result<Result<Conditional<Vec<LeaseStatus>>, Unavailable>, Status> {
     use wire::ask_leases_response::Result as Wire;
     use wire::lease_said::Said;
-    let one = |said: wire::LeaseSaid| {
-        Ok(match required(said.said, "said")? {
+    let one = |status: wire::LeaseSaid| {
+        Ok(match required(status.said, "said")? {
             Said::Absent(_) => LeaseStatus::Absent,
             Said::Expiring(_) => LeaseStatus::Expiring,
-            Said::Lives(wire::LeaseLives { ttl_s, left_ms }) => LeaseStatus::Lives(KvLeaseTime {
+            Said::Lives(wire::LeaseLives { ttl_s, left_ms }) => LeaseStatus::Alive(KvLeaseTime {
                 ttl_s,
                 left: Duration::from_millis(left_ms),
             }),
         })
     };
     Ok(match required(response.result, "result")? {
-        Wire::Said(said) => Ok(Conditional {
-            said: said.said.into_iter().map(one).collect::<Result<_, Status>>()?,
+        Wire::Said(statuses) => Ok(Conditional {
+            value: statuses
+                .said
+                .into_iter()
+                .map(one)
+                .collect::<Result<_, Status>>()?,
             if_follows: response.if_follows.map(from_leader_term),
         }),
         Wire::Unavailable(unavailable) => Err(from_unavailable(unavailable)?),
@@ -175,9 +182,9 @@ mod tests {
     use crate::consensus::term::LeaderTerm;
 
     #[test]
-    fn what_is_said_reads_back() {
+    fn statuses_round_trip() {
         let lives = |left_ms| {
-            LeaseStatus::Lives(KvLeaseTime {
+            LeaseStatus::Alive(KvLeaseTime {
                 ttl_s: 60,
                 left: Duration::from_millis(left_ms),
             })
@@ -193,51 +200,51 @@ mod tests {
                     lives(0),
                 ]),
             ),
-            ("no answer", Err(Unavailable::TimedOut)),
+            ("an error", Err(Unavailable::TimedOut)),
         ];
-        for (name, said) in cases {
+        for (name, response) in cases {
             let leader_term = LeaderTerm {
                 term: Term(4),
                 leader: NodeId(3),
             };
             for if_follows in [None, Some(leader_term)] {
-                let said = said.clone().map(|said| Conditional { said, if_follows });
-                let read = from_said(to_said(said.clone())).expect(name);
-                assert_eq!(read, said, "{name}");
+                let response = response.clone().map(|value| Conditional { value, if_follows });
+                let read = from_statuses(to_statuses(response.clone())).expect(name);
+                assert_eq!(read, response, "{name}");
             }
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn questions_read_back_and_are_bounded() {
+    async fn requests_round_trip_and_are_bounded() {
         let at = Instant::now() - Duration::from_millis(1_500);
         let (connection, host) = (u64::MAX, 1 << 40);
-        let asked = [
-            (7, 0, Asked::Renew),
-            (-7, 0, Asked::Time),
-            (8, connection, Asked::Renew),
-            (9, connection, Asked::Kept { at }),
-            (i64::MIN, connection, Asked::Broke { at, host }),
-            (0, connection, Asked::Back { at, host }),
+        let actions = [
+            (7, 0, LeaseAction::Renew),
+            (-7, 0, LeaseAction::TimeToLive),
+            (8, connection, LeaseAction::Renew),
+            (9, connection, LeaseAction::Kept { at }),
+            (i64::MIN, connection, LeaseAction::Broke { at, host }),
+            (0, connection, LeaseAction::Back { at, host }),
         ];
-        let questions = asked.map(|(lease, connection, asked)| LeaseRequest {
+        let requests = actions.map(|(lease, connection, action)| LeaseRequest {
             lease,
             connection,
-            asked,
+            action,
         });
-        let call = to_questions(&questions, Duration::from_secs(1));
+        let call = to_requests(&requests, Duration::from_secs(1));
         assert_eq!(call.patience_ms, 1_000);
-        assert_eq!(from_questions(call).expect("few"), questions);
+        assert_eq!(from_requests(call).expect("few"), requests);
         let call = |count| wire::AskLeasesRequest {
             questions: vec![wire::LeaseQuestion::default(); count],
             ..wire::AskLeasesRequest::default()
         };
-        assert!(from_questions(call(QUESTIONS_PER_CALL_MAX)).is_ok());
-        assert!(from_questions(call(QUESTIONS_PER_CALL_MAX + 1)).is_err());
+        assert!(from_requests(call(REQUESTS_PER_CALL_MAX)).is_ok());
+        assert!(from_requests(call(REQUESTS_PER_CALL_MAX + 1)).is_err());
     }
 
     #[test]
-    fn idle_leases_read_back_and_fit_in_a_message() {
+    fn idle_leases_round_trip_and_fit_in_a_message() {
         let longest = Duration::from_millis(u64::MAX);
         let widest = Leased::Kv(KvGrant {
             lease: i64::MIN,
@@ -250,29 +257,29 @@ mod tests {
     }
 
     #[test]
-    fn news_that_are_not_known_are_a_question() {
-        let question = wire::LeaseQuestion {
+    fn an_unknown_report_is_a_ttl_query() {
+        let lease_request = wire::LeaseQuestion {
             lease: 7,
             news: Some(wire::KeeperNews::default()),
             ..wire::LeaseQuestion::default()
         };
         let call = wire::AskLeasesRequest {
-            questions: vec![question],
+            questions: vec![lease_request],
             ..wire::AskLeasesRequest::default()
         };
-        let read = from_questions(call).expect("few");
-        assert_eq!(read[0].asked, Asked::Time);
+        let read = from_requests(call).expect("few");
+        assert_eq!(read[0].action, LeaseAction::TimeToLive);
     }
 
     #[test]
-    fn answers_without_their_parts_are_refused() {
+    fn incomplete_responses_are_rejected() {
         use wire::ask_leases_response::Result as Wire;
-        assert!(from_said(wire::AskLeasesResponse::default()).is_err());
+        assert!(from_statuses(wire::AskLeasesResponse::default()).is_err());
         let said = vec![wire::LeaseSaid::default()];
         let response = wire::AskLeasesResponse {
             result: Some(Wire::Said(wire::LeasesSaid { said })),
             if_follows: None,
         };
-        assert!(from_said(response).is_err());
+        assert!(from_statuses(response).is_err());
     }
 }

@@ -1,27 +1,31 @@
-//! Keeping the leases: their clocks run on the leader alone, and what runs out is proposed for expiry.
+//! Runs the timers of sessions and etcd leases on the leader, and proposes their expiry.
 //!
-//! Renewals never enter the log; one is acknowledged only behind a read barrier that began after it arrived,
-//! so that a deposed leader cannot confirm what its successor takes away, and never once the lease's expiry is proposed.
-//! A new leader starts every clock at full time to live after it has applied its first entry, spread, so that sessions
-//! that all lost their leader do not all expire in one moment, and then subtracts the idle time that the previous leader
-//! reports ([`super::handover`]). Sessions are followed by their changes; etcd's leases, which make none, by
-//! comparing what there is with what the clocks know.
+//! Renewals never enter the log. A renewal is acknowledged only after a read barrier that began after it
+//! arrived, so a deposed leader cannot renew a lease that its successor expires. It is never acknowledged
+//! once the expiry has been proposed.
 //!
-//! Where a grace for orphans is set, a lease of etcd's whose keeper's connection broke is expired after it, like any other that
-//! runs out, unless there is a sign of life ([`super::orphans`]). The grace begins no sooner than this replica's leader term.
-//! With that setting, a lease whose holder may be waiting for a silent replica also gets [`SILENT_REPLICA_EXTENSION`].
+//! After applying its first entry, a new leader starts every timer at the full TTL plus jitter, so that
+//! sessions do not all expire at once. It then subtracts the idle time that the previous leader reports
+//! ([`super::handover`]). It tracks sessions through their change events. etcd leases have no events, so it
+//! compares the current set with the set that it knows.
+//!
+//! If an orphan grace period is set, an etcd lease whose holder's connection broke expires after that period,
+//! unless the holder returns ([`super::orphans`]). The period begins no earlier than this leader's term. With
+//! that setting, a lease whose holder may be waiting for a silent replica also gets
+//! [`SILENT_REPLICA_EXTENSION`].
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_host::entropy;
 use quorate_machine::{Command, Image, KvGrant, KvLease, KvLeaseNews, KvLeases, Lease, LeaseId, Resource};
-use quorate_types::{NodeId, Term};
+use quorate_types::{NodeId, Revision, Term};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::kv::{Asked, KvLeaseTime, LeaseRequest, LeaseStatus};
+use super::fenced::is_fenced;
+use super::kv::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
 use super::orphan_guard::OrphanGuard;
 use super::sessions::resume_within;
 use super::timers::{Idle, LeaseTimers, Leased};
@@ -30,71 +34,74 @@ use crate::base::unavailable::Unavailable;
 use crate::services::LeaderServices;
 use crate::state::watch::Cancelled;
 
-/// Leases that one command expires at most; more are due at once only after a disaster, and follow in the next.
+/// The limit on leases that one command expires. Any others follow in the next command.
 const EXPIRIES_PER_COMMAND: usize = 1_024;
 /// How long the leader waits for the outcome of an expiry before it proposes the rest.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A pause after an expiry that was not executed for a passing reason.
+/// The pause after an expiry that failed with a transient error.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// After a change of leader every lease lives longer by up to this part of its time to live.
+/// After a leader change, each lease gets up to this fraction of its TTL as jitter.
 const SPREAD: f64 = 0.1;
-/// After a change of leader all sessions are to come back within some time. For so many times as long, and again after each that comes back, a
-/// stream that breaks or comes late says more of the crowd than of its worker, and no session ends for it. With two busy loops beside 10,000
-/// sessions on two cores they took 23 s to come back, and 684 were lost when only the first such time counted.
-const CROWDED: u32 = 3;
-/// However often leaders change and other sessions return, a session waits at most this much longer than its TTL and one
-/// crowded period.
-const CROWD_WAIT_MAX: Duration = Duration::from_secs(60);
-/// Added to the TTL of a lease that is kept through a silent replica. With common settings a gRPC client needs up to this
-/// long to give up on a connection: it pings after 10 s and waits 20 s.
+/// After a leader change, all sessions should resume within [`resume_within`]. The reconnect period is this
+/// many times as long, and restarts whenever a session returns. During it, a broken or late stream is more
+/// likely due to load than to a dead worker, so no session expires. With 10,000 sessions and two busy loops
+/// on two cores, resuming took 23 s, and 684 sessions were lost if the period did not restart.
+const RECONNECT_PERIODS: u32 = 3;
+/// However often leaders change and other sessions return, a session lasts at most this much longer than its
+/// TTL and one reconnect period.
+const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Added to the TTL of a lease that is kept through a silent replica. With common settings a gRPC client
+/// needs up to this long to give up on a connection: it pings after 10 s and waits 20 s.
 const SILENT_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
-/// Keys of an orphan that are counted for the log.
+/// The log line for a revoked orphan counts at most this many keys.
 const KEYS_COUNTED_MAX: usize = 1_000;
 
-/// The clocks, while this replica leads; shared with the sessions' streams.
+/// The lease timers, which run while this replica leads. Shared with the session streams.
 #[derive(Debug)]
 pub(crate) struct Lessor {
     started: Instant,
     running: Mutex<Option<Running>>,
-    /// The last term that this replica led, and the leases that nobody renewed in it. Locked after `running`.
+    /// The last term that this replica led, and the leases that were not renewed in it. Locked after
+    /// `running`.
     last_term: Mutex<Option<(Term, Vec<Idle>)>>,
-    /// A lease of etcd's whose keeper's connection broke ends after this; `None`: connections do not matter.
+    /// An etcd lease expires this long after its holder's connection broke. With `None`, connections are
+    /// ignored.
     orphan_grace: Option<Duration>,
     counters: OrphanCounters,
-    /// The next moment of expiry may have come closer.
-    sooner: Notify,
+    /// Signalled when the next expiry may have moved earlier.
+    wake: Notify,
 }
 
 #[derive(Debug)]
 struct Running {
     term: Term,
-    /// When the clocks started. `None` if they started before in this term, so that renewals may have been forgotten.
+    /// When the timers started. `None` if they restarted within this term, which may have lost renewals.
     first_started: Option<Duration>,
     /// The latest time at which this replica is known to have led with a majority.
     confirmed: Duration,
-    clocks: LeaseTimers,
-    /// In what time all sessions are to come back.
-    back_within: Duration,
-    /// See [`CROWDED`].
-    crowded_until: Duration,
-    /// Absent when connections do not matter.
+    timers: LeaseTimers,
+    /// The time within which all sessions should resume.
+    resume_time: Duration,
+    /// The end of the reconnect period. See [`RECONNECT_PERIODS`].
+    reconnecting_until: Duration,
+    /// `None` if no orphan grace period is set.
     guard: Option<OrphanGuard>,
-    /// etcd's leases that the clocks know.
+    /// The etcd leases that have timers.
     known: KvLeases,
 }
 
 impl Running {
-    /// Starts the clocks of leases that are new and stops those of leases that are gone.
+    /// Starts timers for new leases, and stops those of leases that have ended.
     fn follow(&mut self, leases: &KvLeases, now: Duration) {
-        // Whoever comes late with an older state changes nothing.
+        // Ignore a caller that arrives late with an older state.
         if leases.revision() <= self.known.revision() {
             return;
         }
-        for news in leases.news(&self.known) {
-            match news {
-                KvLeaseNews::Granted(lease) => self.clocks.start(Leased::Kv(lease.grant), ttl(lease), now),
+        for change in leases.news(&self.known) {
+            match change {
+                KvLeaseNews::Granted(lease) => self.timers.start(Leased::Kv(lease.grant), ttl(lease), now),
                 KvLeaseNews::Ended(grant) => {
-                    self.clocks.stop(Leased::Kv(grant));
+                    self.timers.stop(Leased::Kv(grant));
                     if let Some(guard) = &mut self.guard {
                         guard.ended(grant);
                     }
@@ -104,55 +111,57 @@ impl Running {
         self.known = leases.clone();
     }
 
-    /// Until when a lease that is due lives on, because its holder may be unable to renew it.
+    /// The time to which a due lease is extended, because its holder may be unable to renew it.
     fn extended_until(&self, lease: Leased, silent: &[NodeId]) -> Option<Duration> {
         match lease {
             Leased::Session(_) => {
-                let latest = self.clocks.ttl_ends(lease)? + self.back_within * CROWDED + CROWD_WAIT_MAX;
-                Some(self.crowded_until.min(latest))
+                let latest =
+                    self.timers.ttl_ends(lease)? + self.resume_time * RECONNECT_PERIODS + RECONNECT_WAIT_MAX;
+                Some(self.reconnecting_until.min(latest))
             }
+            Leased::Kv(grant) if is_fenced(grant.lease) => None,
             Leased::Kv(grant) => {
                 let is_orphan = self.guard.as_ref()?.is_orphan(grant);
-                let ttl_ends = self.clocks.ttl_ends_via(lease, silent)?;
+                let ttl_ends = self.timers.ttl_ends_via(lease, silent)?;
                 (!is_orphan).then_some(ttl_ends + SILENT_REPLICA_EXTENSION)
             }
         }
     }
 
-    /// Takes what is told, and answers. Adds to `spared` how many leases are orphans no more.
-    fn say(
+    /// Serves one request. Adds to `spared` the number of leases that are no longer orphans.
+    fn serve(
         &mut self,
-        question: LeaseRequest,
+        request: LeaseRequest,
         via: Option<NodeId>,
         arrived: Duration,
         now: Duration,
         spared: &mut usize,
     ) -> LeaseStatus {
-        if let Asked::Back { at, host } = question.asked {
+        if let LeaseAction::Back { at, host } = request.action {
             if let Some(guard) = &mut self.guard {
-                *spared += guard.back(&mut self.clocks, host, at);
+                *spared += guard.back(&mut self.timers, host, at);
             }
             return LeaseStatus::Absent;
         }
-        let Some(lease) = self.known.get(question.lease) else {
+        let Some(lease) = self.known.get(request.lease) else {
             return LeaseStatus::Absent;
         };
-        let of = Leased::Kv(lease.grant);
-        match &mut self.guard {
+        let timer = Leased::Kv(lease.grant);
+        match self.guard.as_mut().filter(|_| !is_fenced(request.lease)) {
             Some(guard) => {
-                *spared += guard.take(&mut self.clocks, lease.grant, question, arrived);
+                *spared += guard.take(&mut self.timers, lease.grant, request, arrived);
             }
-            None if question.asked == Asked::Renew => {
-                self.clocks.renew(of, arrived);
+            None if request.action == LeaseAction::Renew => {
+                self.timers.renew(timer, arrived);
             }
             None => {}
         }
-        if let (Asked::Renew, Some(follower)) = (question.asked, via) {
-            self.clocks.renewed_via(of, follower);
+        if let (LeaseAction::Renew, Some(follower)) = (request.action, via) {
+            self.timers.renewed_via(timer, follower);
         }
-        match self.clocks.left(of, now) {
+        match self.timers.left(timer, now) {
             None => LeaseStatus::Expiring,
-            Some(left) => LeaseStatus::Lives(KvLeaseTime {
+            Some(left) => LeaseStatus::Alive(KvLeaseTime {
                 ttl_s: lease.ttl_s,
                 left,
             }),
@@ -172,7 +181,7 @@ impl Lessor {
             last_term: Mutex::new(None),
             orphan_grace,
             counters,
-            sooner: Notify::new(),
+            wake: Notify::new(),
         }
     }
 
@@ -188,57 +197,58 @@ impl Lessor {
         self.started.elapsed()
     }
 
-    /// Starts every clock at full time to live, spread. Sessions have the time in which all of them are to come back on top.
+    /// Starts every timer at its full TTL plus jitter. Sessions also get the time that they need to resume.
     pub(crate) fn claim(&self, term: Term, image: &Image) {
         quorate_types::sabotage!(StaleLeaderExpires => if self.running().is_some() {
             return;
         });
         let now = self.now();
-        let mut clocks = LeaseTimers::default();
+        let mut timers = LeaseTimers::new(now);
         let mut start = |lease, ttl: Duration, from| {
             let spread = ttl.mul_f64(SPREAD * entropy::random_fraction());
-            clocks.start_awaited(lease, ttl, from + spread);
+            timers.start_inherited(lease, ttl, from + spread);
         };
-        let back_within = resume_within(image.counts().sessions);
+        let resume_time = resume_within(image.counts().sessions);
         for lease in image.leases() {
             let ttl = Duration::from_millis(lease.ttl_ms);
-            start(Leased::Session(lease.id), ttl, now + back_within);
+            start(Leased::Session(lease.id), ttl, now + resume_time);
         }
         let known = image.kv_leases();
         for lease in known.iter() {
             start(Leased::Kv(lease.grant), ttl(lease), now);
         }
         let mut running = self.running();
-        // The clocks restart within a term after a lost majority, or when the leader has fallen behind its own watch.
+        // The timers restart within a term after a lost majority, or when the leader has fallen behind its
+        // own watch.
         let earlier = match (running.as_ref(), &*self.last_term()) {
-            (Some(running), _) => Some(running.clocks.idle(running.confirmed)),
+            (Some(running), _) => Some(running.timers.idle(running.confirmed)),
             (None, Some((last, idle))) if *last == term => Some(idle.clone()),
             (None, _) => None,
         };
         for (lease, idle) in earlier.iter().flatten() {
-            clocks.inherit(*lease, *idle, now);
+            timers.inherit(*lease, *idle, now);
         }
         *running = Some(Running {
             term,
             first_started: earlier.is_none().then_some(now),
             confirmed: now,
-            clocks,
-            back_within,
-            crowded_until: now + back_within * CROWDED,
+            timers,
+            resume_time,
+            reconnecting_until: now + resume_time * RECONNECT_PERIODS,
             guard: self
                 .orphan_grace
                 .map(|grace| OrphanGuard::new(self.started, now, grace)),
             known,
         });
-        self.sooner.notify_one();
+        self.wake.notify_one();
     }
 
-    /// Stops all clocks: another replica keeps the leases now.
+    /// Stops all timers, because this replica no longer leads.
     pub(crate) fn renounce(&self) {
         quorate_types::sabotage!(StaleLeaderExpires => return;);
         let mut running = self.running();
         if let Some(ended) = running.take() {
-            *self.last_term() = Some((ended.term, ended.clocks.idle(ended.confirmed)));
+            *self.last_term() = Some((ended.term, ended.timers.idle(ended.confirmed)));
         }
     }
 
@@ -246,7 +256,7 @@ impl Lessor {
     pub(crate) fn awaits_renewals(&self) -> bool {
         self.running()
             .as_ref()
-            .is_some_and(|running| running.clocks.awaits_any())
+            .is_some_and(|running| running.timers.awaits_any())
     }
 
     /// A read barrier that began at `began` has passed.
@@ -256,8 +266,8 @@ impl Lessor {
         }
     }
 
-    /// The leases that nobody renewed while this replica led `term`; empty if it does not remember that term. `None` while
-    /// it still keeps the leases in that term.
+    /// The leases that were not renewed while this replica led `term`; empty if it does not remember that
+    /// term. `None` while its timers still run in that term.
     pub(crate) fn idle_in(&self, term: Term) -> Option<Vec<Idle>> {
         let running = self.running();
         if running.as_ref().is_some_and(|running| running.term == term) {
@@ -275,43 +285,44 @@ impl Lessor {
             && let Some(since) = running.first_started
         {
             for (lease, idle) in idle {
-                running.clocks.inherit(*lease, *idle, since);
+                running.timers.inherit(*lease, *idle, since);
             }
         }
-        self.sooner.notify_one();
+        self.wake.notify_one();
     }
 
-    /// A lease was granted.
+    /// Starts the timer of a new session.
     fn granted(&self, lease: Lease) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
             let ttl = Duration::from_millis(lease.ttl_ms);
-            running.clocks.start_new(Leased::Session(lease.id), ttl, now);
+            running.timers.start_new(Leased::Session(lease.id), ttl, now);
         }
-        self.sooner.notify_one();
+        self.wake.notify_one();
     }
 
     fn ended(&self, lease: LeaseId) {
         if let Some(running) = self.running().as_mut() {
-            running.clocks.stop(Leased::Session(lease));
+            running.timers.stop(Leased::Session(lease));
         }
     }
 
-    /// etcd's leases are these now.
+    /// Updates the timers to the current set of etcd leases.
     fn follow(&self, leases: &KvLeases) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
             running.follow(leases, now);
         }
-        self.sooner.notify_one();
+        self.wake.notify_one();
     }
 
-    /// Answers questions about etcd's leases as of `arrived`; the barrier has been passed since, and `leases` are as new
-    /// as that. `via` is the follower that forwarded them. `None` when the clocks do not run here.
-    pub(crate) fn answer(
+    /// Serves requests for etcd leases as of `arrived`. A read barrier must have passed since then, and
+    /// `leases` must be at least as new. `via` is the follower that forwarded them. Returns `None` if the
+    /// timers are not running.
+    pub(crate) fn serve_confirmed(
         &self,
         leases: &KvLeases,
-        questions: &[LeaseRequest],
+        requests: &[LeaseRequest],
         via: Option<NodeId>,
         arrived: Instant,
     ) -> Option<Vec<LeaseStatus>> {
@@ -320,18 +331,18 @@ impl Lessor {
         let mut running = self.running();
         let running = running.as_mut()?;
         running.follow(leases, now);
-        let due = running.clocks.next_due();
+        let due = running.timers.next_due();
         let mut spared = 0;
-        let mut say = |question: &LeaseRequest| running.say(*question, via, arrived, now, &mut spared);
-        let said = questions.iter().map(&mut say).collect();
-        if running.clocks.next_due() < due {
-            self.sooner.notify_one();
+        let mut serve = |request: &LeaseRequest| running.serve(*request, via, arrived, now, &mut spared);
+        let statuses = requests.iter().map(&mut serve).collect();
+        if running.timers.next_due() < due {
+            self.wake.notify_one();
         }
         self.counters.renewed(spared);
-        Some(said)
+        Some(statuses)
     }
 
-    /// Those of `leases` whose keeper is gone.
+    /// Returns the orphans among `leases`.
     fn orphans(&self, leases: &[KvGrant]) -> Vec<KvGrant> {
         let running = self.running();
         let guard = running.as_ref().and_then(|running| running.guard.as_ref());
@@ -339,49 +350,54 @@ impl Lessor {
         leases.iter().filter(is_orphan).copied().collect()
     }
 
-    /// Renews `lease` as of `arrived`; the barrier has been passed since. `None` when it cannot be renewed any more.
+    /// Renews a session as of `arrived`. A read barrier must have passed since then. Returns the TTL, or
+    /// `None` if the session cannot be renewed.
     pub(crate) fn renew(&self, lease: LeaseId, arrived: Instant) -> Option<Duration> {
         let (arrived, now) = (arrived.duration_since(self.started), self.now());
         let mut running = self.running();
         let running = running.as_mut()?;
-        let of = Leased::Session(lease);
-        let returns = running.clocks.is_awaited(of);
-        let ttl = running.clocks.renew(of, arrived)?;
-        if returns {
-            running.crowded_until = running.crowded_until.max(now + running.back_within * CROWDED);
+        let timer = Leased::Session(lease);
+        let is_returning = running.timers.is_awaited(timer);
+        let ttl = running.timers.renew(timer, arrived)?;
+        if is_returning {
+            running.reconnecting_until = running
+                .reconnecting_until
+                .max(now + running.resume_time * RECONNECT_PERIODS);
         }
         Some(ttl)
     }
 
-    /// The holder's stream broke: unless it renews within `grace`, the lease ends. It may be so new that its grant was not heard of here.
+    /// Expires a session whose stream broke after `grace`, unless it is renewed. The session may be so new
+    /// that it has no timer yet.
     pub(crate) fn suspect(&self, lease: Lease, grace: Duration) {
         let now = self.now();
         if let Some(running) = self.running().as_mut() {
-            let grace = grace.max(running.crowded_until.saturating_sub(now));
-            let of = Leased::Session(lease.id);
+            let grace = grace.max(running.reconnecting_until.saturating_sub(now));
+            let timer = Leased::Session(lease.id);
             running
-                .clocks
-                .start_new(of, Duration::from_millis(lease.ttl_ms), now);
-            running.clocks.suspect(of, now, grace);
+                .timers
+                .start_new(timer, Duration::from_millis(lease.ttl_ms), now);
+            running.timers.suspect(timer, now, grace);
         }
-        self.sooner.notify_one();
+        self.wake.notify_one();
     }
 
-    /// Takes the leases that are to expire now. `silent` are the replicas that may have clients and do not respond.
+    /// Takes the leases that are to expire now. `silent` are the replicas that may have clients and do not
+    /// respond.
     fn take_due(&self, silent: &[NodeId]) -> Vec<Leased> {
         let now = self.now();
         let mut running = self.running();
         let Some(running) = running.as_mut() else {
             return Vec::new();
         };
-        let mut due = running.clocks.take_due(now, EXPIRIES_PER_COMMAND);
+        let mut due = running.timers.take_due(now, EXPIRIES_PER_COMMAND);
         due.retain(|lease| {
             let until = running
                 .extended_until(*lease, silent)
                 .filter(|until| *until > now);
             if let Some(until) = until {
-                running.clocks.put_back(&[*lease]);
-                running.clocks.clear(*lease, until);
+                running.timers.put_back(&[*lease]);
+                running.timers.clear(*lease, until);
             }
             until.is_none()
         });
@@ -390,24 +406,21 @@ impl Lessor {
 
     fn put_back(&self, leases: &[Leased]) {
         if let Some(running) = self.running().as_mut() {
-            running.clocks.put_back(leases);
+            running.timers.put_back(leases);
         }
     }
 
     fn next_due(&self) -> Option<Instant> {
-        let due = self.running().as_ref()?.clocks.next_due()?;
+        let due = self.running().as_ref()?.timers.next_due()?;
         Some(self.started + due)
     }
 }
 
-/// Proposes expiries, and follows the sessions that come and go, until `end`.
-pub(crate) async fn run(services: LeaderServices, term: Term, end: CancellationToken) {
-    let keeper = &services.leases;
-    // The clocks were started from an image at least as new as this revision; what comes after is news.
-    let mut watcher = match services
-        .hub
-        .watch(services.applied_state.image().revision().next())
-    {
+/// Proposes expiries, and tracks new and ended leases, until `end`. `claimed` is the revision of the image
+/// that the timers were started from. A watch from any later one would miss the sessions opened in between.
+pub(crate) async fn run(services: LeaderServices, term: Term, claimed: Revision, end: CancellationToken) {
+    let lessor = &services.leases;
+    let mut watcher = match services.hub.watch(claimed.next()) {
         Ok(watcher) => watcher,
         Err(error) => {
             tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
@@ -416,18 +429,19 @@ pub(crate) async fn run(services: LeaderServices, term: Term, end: CancellationT
         }
     };
     let mut kv_leases = services.applied_state.kv_leases();
-    // What was granted between the claim and now.
-    keeper.follow(&services.applied_state.image().kv_leases());
+    // Pick up the leases granted since the timers started.
+    lessor.follow(&services.applied_state.image().kv_leases());
     loop {
-        let due = keeper.next_due();
+        let due = lessor.next_due();
         tokio::select! {
-            news = watcher.next() => match news {
+            next = watcher.next() => match next {
                 Ok(change_set) => follow(&services, &change_set.changes),
                 Err(Cancelled::Stopped) => return,
-                // Too far behind to follow: start over from the present state, at full time to live.
+                // The watch fell too far behind. Restart the timers from the current state.
                 Err(Cancelled::Compacted { .. }) => {
-                    keeper.claim(term, &services.applied_state.image());
-                    match services.hub.watch(services.applied_state.image().revision().next()) {
+                    let image = services.applied_state.image();
+                    lessor.claim(term, &image);
+                    match services.hub.watch(image.revision().next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
                     }
@@ -436,8 +450,8 @@ pub(crate) async fn run(services: LeaderServices, term: Term, end: CancellationT
             () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
                 expire(&services).await;
             }
-            Ok(()) = kv_leases.changed() => keeper.follow(&services.applied_state.image().kv_leases()),
-            () = keeper.sooner.notified() => {}
+            Ok(()) = kv_leases.changed() => lessor.follow(&services.applied_state.image().kv_leases()),
+            () = lessor.wake.notified() => {}
             () = end.cancelled() => return,
         }
     }
@@ -498,14 +512,15 @@ async fn expire(services: &LeaderServices) {
     }
 }
 
-/// Whether it was executed.
+/// Proposes `expiry`, and returns whether it was executed.
 async fn propose(services: &LeaderServices, expiry: Command, leases: &[Leased]) -> bool {
     tracing::info!(leases = leases.len(), "expiring leases");
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     match services.proposer.propose(&expiry, None, deadline).await {
-        // Applied; what has ended loses its clock. A refusal cannot be: unknown leases are skipped.
+        // Applying it stops the timers. It is never rejected, because unknown leases are skipped.
         Ok(_) => true,
-        // It may be applied at any moment: these leases stay beyond renewal. If it is not, the next leader starts anew.
+        // It may still be applied, so these leases must not be renewed. If it is not, the next leader
+        // restarts their timers.
         Err(Unavailable::OutcomeUnknown) => {
             tracing::warn!("the outcome of a lease expiry is unknown");
             false
@@ -520,119 +535,5 @@ async fn propose(services: &LeaderServices, expiry: Command, leases: &[Leased]) 
 }
 
 #[cfg(test)]
-mod tests {
-    use quorate_machine::{Machine, OpenSession, Worker, WorkerKind};
-    use quorate_types::Index;
-    use quorate_types::limits::SESSION_TTL_MS_MIN;
-    use tokio::time::advance;
-
-    use super::*;
-
-    fn with_sessions(count: u64) -> Image {
-        let mut machine = Machine::genesis();
-        for number in 0..count {
-            let open = Command::OpenSession(OpenSession {
-                worker: Worker {
-                    kind: WorkerKind::Proxy,
-                    name: format!("w{number}"),
-                    address: "10.0.0.1:1".to_owned(),
-                    zone: String::new(),
-                    resource_group: String::new(),
-                    capacity: Default::default(),
-                },
-                ttl_ms: SESSION_TTL_MS_MIN,
-            });
-            let applied = machine
-                .apply(Index(number), &open.encode(1, None))
-                .expect("applies");
-            assert!(applied.outcome.is_ok());
-        }
-        machine.image()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn no_session_ends_while_others_still_come_back() {
-        const COUNT: u64 = 500;
-        let image = with_sessions(COUNT);
-        let leases: Vec<_> = image.leases().collect();
-        let keeper = Lessor::new(None, OrphanCounters::default());
-        keeper.claim(Term(1), &image);
-        let crowded = resume_within(COUNT) * CROWDED;
-        // They take far longer than a time to live, one after the other.
-        for lease in &leases[..10] {
-            advance(crowded - Duration::from_millis(1)).await;
-            assert!(keeper.renew(lease.id, Instant::now()).is_some());
-            assert_eq!(keeper.take_due(&[]), []);
-            keeper.suspect(leases[10], Duration::ZERO);
-            assert_eq!(keeper.take_due(&[]), [], "its stream broke in the crowd");
-        }
-        assert!((crowded * 9).as_millis() > 2 * u128::from(SESSION_TTL_MS_MIN));
-        advance(crowded).await;
-        let ended = keeper.take_due(&[]);
-        assert!(ended.contains(&Leased::Session(leases[10].id)), "now it is dead");
-        assert!(
-            !ended.contains(&Leased::Session(leases[9].id)),
-            "it came back last"
-        );
-        assert!(ended.len() as u64 > COUNT - 11);
-
-        assert!(keeper.renew(leases[9].id, Instant::now()).is_some());
-        keeper.suspect(leases[9], Duration::ZERO);
-        assert_eq!(
-            keeper.take_due(&[]),
-            [Leased::Session(leases[9].id)],
-            "who renews again is no crowd"
-        );
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_crowd_after_every_election_does_not_keep_a_session_alive() {
-        const COUNT: u64 = 500;
-        let image = with_sessions(COUNT);
-        let keeper = Lessor::new(None, OrphanCounters::default());
-        let began = Instant::now();
-        let crowded = resume_within(COUNT) * CROWDED;
-        for term in 1.. {
-            keeper.claim(Term(term), &image);
-            keeper.inherit(&keeper.idle_in(Term(term - 1)).expect("an earlier term"));
-            advance(crowded / 2).await;
-            keeper.confirmed(Instant::now());
-            if !keeper.take_due(&[]).is_empty() {
-                break;
-            }
-            assert!(began.elapsed() < CROWD_WAIT_MAX * 2, "no session has expired");
-            keeper.renounce();
-        }
-        assert!(began.elapsed() > CROWD_WAIT_MAX, "the crowd gave no protection");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn idle_time_adds_up_when_a_leader_keeps_losing_its_majority() {
-        let image = with_sessions(1);
-        let keeper = Lessor::new(None, OrphanCounters::default());
-        let mut due = Vec::new();
-        for _ in 0..3 {
-            keeper.claim(Term(2), &image);
-            advance(Duration::from_millis(SESSION_TTL_MS_MIN * 2 / 5)).await;
-            keeper.confirmed(Instant::now());
-            due.push(keeper.take_due(&[]).len());
-            keeper.renounce();
-            advance(Duration::from_secs(60)).await;
-        }
-        assert_eq!(due, [0, 0, 1]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn clocks_that_restart_within_a_term_ignore_the_previous_leader() {
-        let image = with_sessions(1);
-        let session = image.leases().next().expect("a session").id;
-        let keeper = Lessor::new(None, OrphanCounters::default());
-        keeper.claim(Term(2), &image);
-        assert_eq!(keeper.idle_in(Term(2)), None, "it may still renew");
-        let ttl = keeper.renew(session, Instant::now()).expect("it lives");
-        keeper.claim(Term(2), &image);
-        keeper.inherit(&[(Leased::Session(session), ttl)]);
-        advance(ttl / 2).await;
-        assert_eq!(keeper.take_due(&[]), []);
-    }
-}
+#[path = "lessor_tests.rs"]
+mod tests;

@@ -1,5 +1,7 @@
-//! etcd leases and worker sessions. Their timers run on the leader, and only grants and expiries enter the log.
+//! etcd leases and worker sessions. Their timers run on the leader, and only grants and expiries enter the
+//! log.
 
+pub(crate) mod fenced;
 pub(crate) mod forward;
 pub(crate) mod handover;
 pub(crate) mod kv;

@@ -1,19 +1,21 @@
-//! Leases of etcd's whose keeper's connection broke, at the leader. Pure: moments in, decisions out.
+//! Decides which etcd leases are orphaned because their holder's connection broke. Runs on the leader; no
+//! I/O.
 //!
-//! A report that a connection broke counts for a lease only if nobody else has renewed the lease since that
-//! connection did, and if there has been no sign since the break that the program behind it lives. Such a sign spares all
-//! leases that the connection kept, because they are one program's:
+//! A broken connection orphans a lease only if it was the last to renew the lease, and its program has shown
+//! no sign of life since the break. A sign of life spares all leases of that connection, because they belong
+//! to one program. There are two signs:
 //!
-//! - another connection renews one of them, or did so [`MOVED_WITHIN`] before: the program moved, and closed the old one then;
-//! - a keepalive stream opens from the same host and says nothing, or did so [`BACK_BEFORE`] before. So do etcd's clients in Go and Java when their connection was
-//!   cut: they open the stream again after half a second, and renew a lease only when that is due, a third of its time to
-//!   live after the last renewal.
+//! - Another connection renews one of the leases, after the break or up to [`MOVED_WITHIN`] before it. The
+//!   program has moved to that connection and closed the old one.
+//! - The same host opens a keepalive stream and sends nothing, after the break or up to [`BACK_BEFORE`]
+//!   before it. etcd's Go and Java clients do this: they reopen the stream after half a second, but renew a
+//!   lease only a third of its TTL after the last renewal.
 //!
-//! Signs and reports may come in any order, from any replica, with their ages; each pair is judged the same either way. Whatever
-//! is in doubt leaves the lease to its time to live. Not handled here: the clocks ([`super::timers`]); who decides that a
-//! connection broke, which is each replica's business for its own clients.
+//! Signs and reports carry their age, and may arrive in any order from any replica with the same result. In
+//! doubt, a lease keeps its TTL. The timers are in [`super::timers`], and each replica detects the broken
+//! connections of its own clients.
 //!
-//! Moments are durations since any fixed start, so that the tables need no clock.
+//! Times are durations since an arbitrary start, so that the tests need no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,24 +24,25 @@ use quorate_machine::KvGrant;
 
 /// A program that has moved to another connection closes the old one within this.
 const MOVED_WITHIN: Duration = Duration::from_secs(2);
-/// A client may be seen back at one replica before another one notices that its connection broke: a busy machine is late by so
-/// much.
+/// On a busy host, a replica may notice a broken connection this long after another has seen the client
+/// return.
 const BACK_BEFORE: Duration = Duration::from_millis(500);
-/// Signs of life that are remembered. Beyond it the oldest is forgotten, and with it whatever broke before it is not believed.
+/// The limit on stored signs of life. Beyond it the oldest is evicted, and breaks before that sign are
+/// ignored.
 const SIGNS_MAX: usize = 16_384;
 
-/// Who keeps leases, and whose keeper is gone. As many entries as there are leases, at most.
+/// The holder of each lease, and the leases that are orphaned. Each map has at most one entry per lease.
 #[derive(Debug, Default)]
 pub(crate) struct Orphans {
-    keepers: BTreeMap<KvGrant, Kept>,
+    holders: BTreeMap<KvGrant, Renewal>,
     orphans: BTreeMap<KvGrant, Orphan>,
     signs: Signs,
 }
 
-/// Who renewed a lease last, as far as is known in this term.
+/// The last known renewal of a lease in this term.
 #[derive(Debug, Clone, Copy)]
-struct Kept {
-    /// 0: somebody who is not known.
+struct Renewal {
+    /// 0 if unknown.
     connection: u64,
     at: Duration,
 }
@@ -48,7 +51,7 @@ struct Kept {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Break {
     pub(crate) connection: u64,
-    /// Where the client is; 0 when that is not known.
+    /// The client's host; 0 if unknown.
     pub(crate) host: u64,
     pub(crate) at: Duration,
 }
@@ -60,74 +63,74 @@ struct Orphan {
     expires_at: Duration,
 }
 
-/// A lease that is an orphan no more, and when it runs out again.
+/// A lease that is no longer an orphan, and its restored expiry time.
 pub(crate) type Spared = (KvGrant, Duration);
 
 impl Orphans {
-    /// Whether a renewal by this connection comes from before the connection broke.
+    /// Whether this connection has broken, so that its renewal was sent before the break.
     pub(crate) fn is_late(&self, lease: KvGrant, connection: u64) -> bool {
         let orphan = self.orphans.get(&lease);
         connection != 0 && orphan.is_some_and(|orphan| orphan.broke.connection == connection)
     }
 
-    /// A connection has renewed a lease.
+    /// Records a renewal, and returns the leases that it spares.
     pub(crate) fn renewed(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Spared> {
-        let before = self.keepers.insert(lease, Kept { connection, at });
+        let before = self.holders.insert(lease, Renewal { connection, at });
         let mut spared = Vec::new();
         if let Some(orphan) = self.orphans.remove(&lease) {
             spared.push((lease, orphan.expires_at));
-            spared.extend(self.lives(Sign::Connection(orphan.broke.connection), at));
+            spared.extend(self.record_sign(SignOfLife::Connection(orphan.broke.connection), at));
         }
         match before {
             Some(before) if before.connection != connection && before.connection != 0 => {
-                spared.extend(self.lives(Sign::Connection(before.connection), at));
+                spared.extend(self.record_sign(SignOfLife::Connection(before.connection), at));
             }
             _ => {}
         }
         spared
     }
 
-    /// A replica says who keeps a lease there, since it does not know whether this leader does.
+    /// Records an earlier renewal that a replica reports because this leader may not know of it.
     pub(crate) fn kept(&mut self, lease: KvGrant, connection: u64, at: Duration) -> Vec<Spared> {
-        let is_news = self.keepers.get(&lease).is_none_or(|known| known.at < at);
-        match is_news && !self.is_late(lease, connection) {
+        let is_newer = self.holders.get(&lease).is_none_or(|known| known.at < at);
+        match is_newer && !self.is_late(lease, connection) {
             true => self.renewed(lease, connection, at),
             false => Vec::new(),
         }
     }
 
-    /// A silent stream was opened from `host`.
+    /// Records that `host` opened a keepalive stream and sent nothing on it.
     pub(crate) fn back(&mut self, host: u64, at: Duration) -> Vec<Spared> {
-        self.lives(Sign::Host(host), at)
+        self.record_sign(SignOfLife::Host(host), at)
     }
 
-    /// Whether a break makes the lease an orphan; and what it shows to live instead.
-    pub(crate) fn judge(&mut self, lease: KvGrant, broke: Break) -> (bool, Vec<Spared>) {
+    /// Returns whether the break orphans `lease`, and the leases that turn out to have a live holder.
+    pub(crate) fn check_break(&mut self, lease: KvGrant, broke: Break) -> (bool, Vec<Spared>) {
         let Break { connection, host, at } = broke;
         if self.signs.is_unknown(at) {
             return (false, Vec::new());
         }
-        if let Some(known) = self.keepers.get(&lease).copied()
+        if let Some(known) = self.holders.get(&lease).copied()
             && known.connection != connection
         {
-            // Somebody else keeps it. If that came after the break, or hardly before, it is the same program, on another
-            // connection.
+            // Another connection renewed it last. If it did so after the break or shortly before, the program
+            // has moved to that connection.
             let spared = match known.at + MOVED_WITHIN >= at {
-                true => self.lives(Sign::Connection(connection), known.at),
+                true => self.record_sign(SignOfLife::Connection(connection), known.at),
                 false => Vec::new(),
             };
             return (false, spared);
         }
-        let signs = [Sign::Connection(connection), Sign::Host(host)];
-        let lives = signs
+        let signs = [SignOfLife::Connection(connection), SignOfLife::Host(host)];
+        let is_alive = signs
             .iter()
             .any(|sign| self.signs.is_after(*sign, at.saturating_sub(sign.slack())));
-        (!lives, Vec::new())
+        (!is_alive, Vec::new())
     }
 
-    /// A lease is an orphan, which would have run out at `expires_at`.
+    /// Marks `lease` as an orphan. `expires_at` is its expiry time without the grace period.
     pub(crate) fn orphaned(&mut self, lease: KvGrant, broke: Break, expires_at: Duration) {
-        // Told twice: what counts is when it would have run out at first.
+        // A repeated report must not overwrite the original expiry time.
         self.orphans.entry(lease).or_insert(Orphan { broke, expires_at });
     }
 
@@ -135,20 +138,20 @@ impl Orphans {
         self.orphans.contains_key(&lease)
     }
 
-    /// The lease has ended.
+    /// Drops the state of a lease that has ended.
     pub(crate) fn ended(&mut self, lease: KvGrant) {
-        self.keepers.remove(&lease);
+        self.holders.remove(&lease);
         self.orphans.remove(&lease);
     }
 
-    fn lives(&mut self, sign: Sign, at: Duration) -> Vec<Spared> {
+    fn record_sign(&mut self, sign: SignOfLife, at: Duration) -> Vec<Spared> {
         self.signs.note(sign, at);
         let is_spared = |orphan: &Orphan| {
-            let is_of = match sign {
-                Sign::Connection(connection) => orphan.broke.connection == connection,
-                Sign::Host(host) => orphan.broke.host == host,
+            let matches_sign = match sign {
+                SignOfLife::Connection(connection) => orphan.broke.connection == connection,
+                SignOfLife::Host(host) => orphan.broke.host == host,
             };
-            is_of && orphan.broke.at <= at + sign.slack()
+            matches_sign && orphan.broke.at <= at + sign.slack()
         };
         let spared = self.orphans.iter().filter(|(_, orphan)| is_spared(orphan));
         let spared: Vec<Spared> = spared
@@ -161,16 +164,16 @@ impl Orphans {
     }
 }
 
-/// What lives.
+/// What a sign of life refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Sign {
+enum SignOfLife {
     /// The program that had this connection.
     Connection(u64),
     /// A program on this host.
     Host(u64),
 }
 
-impl Sign {
+impl SignOfLife {
     /// How long before a break the sign may come.
     fn slack(self) -> Duration {
         match self {
@@ -182,15 +185,15 @@ impl Sign {
 
 #[derive(Debug, Default)]
 struct Signs {
-    last: BTreeMap<Sign, Duration>,
-    /// The same, by moment.
-    order: BTreeSet<(Duration, Sign)>,
-    /// Signs up to here were forgotten.
-    forgotten: Option<Duration>,
+    last: BTreeMap<SignOfLife, Duration>,
+    /// The entries of `last`, ordered by time.
+    order: BTreeSet<(Duration, SignOfLife)>,
+    /// Signs up to this time have been evicted.
+    evicted_until: Option<Duration>,
 }
 
 impl Signs {
-    fn note(&mut self, sign: Sign, at: Duration) {
+    fn note(&mut self, sign: SignOfLife, at: Duration) {
         let before = self.last.get(&sign).copied();
         if before.is_some_and(|before| before >= at) {
             return;
@@ -204,16 +207,17 @@ impl Signs {
             && let Some((at, oldest)) = self.order.pop_first()
         {
             self.last.remove(&oldest);
-            self.forgotten = Some(at);
+            self.evicted_until = Some(at);
         }
     }
 
-    fn is_after(&self, sign: Sign, at: Duration) -> bool {
+    fn is_after(&self, sign: SignOfLife, at: Duration) -> bool {
         self.last.get(&sign).is_some_and(|last| *last >= at)
     }
 
     fn is_unknown(&self, at: Duration) -> bool {
-        self.forgotten.is_some_and(|forgotten| at <= forgotten)
+        self.evicted_until
+            .is_some_and(|evicted_until| at <= evicted_until)
     }
 }
 
@@ -236,20 +240,20 @@ mod tests {
     }
 
     #[derive(Debug, Clone, Copy)]
-    enum Told {
+    enum Event {
         Renewed(i64, u64, u64),
         Kept(i64, u64, u64),
         /// Lease, connection, when.
         Broke(i64, u64, u64),
         Back(u64, u64),
     }
-    use Told::{Back, Broke, Kept, Renewed};
+    use Event::{Back, Broke, Kept, Renewed};
 
-    /// What is an orphan after all that.
-    fn orphans(told: &[Told]) -> Vec<i64> {
+    /// Applies `events`, and returns the orphaned leases.
+    fn orphans(events: &[Event]) -> Vec<i64> {
         let mut orphans = Orphans::default();
-        for told in told {
-            let spared = match *told {
+        for event in events {
+            let spared = match *event {
                 Renewed(id, by, at) if !orphans.is_late(lease(id), by) => {
                     orphans.renewed(lease(id), by, ms(at))
                 }
@@ -262,7 +266,7 @@ mod tests {
                         host: HOST,
                         at: ms(at),
                     };
-                    let (is_orphan, spared) = orphans.judge(lease(id), broke);
+                    let (is_orphan, spared) = orphans.check_break(lease(id), broke);
                     if is_orphan {
                         orphans.orphaned(lease(id), broke, END);
                     }
@@ -275,17 +279,21 @@ mod tests {
     }
 
     #[test]
-    fn whose_keeper_is_gone() {
-        let cases: &[(&str, &[Told], &[i64])] = &[
+    fn a_break_orphans_a_lease_unless_its_holder_is_alive() {
+        let cases: &[(&str, &[Event], &[i64])] = &[
             ("nothing is known of it", &[Broke(1, 1, 10)], &[1]),
-            ("its keeper broke", &[Renewed(1, 1, 5), Broke(1, 1, 10)], &[1]),
+            (
+                "its holder's connection broke",
+                &[Renewed(1, 1, 5), Broke(1, 1, 10)],
+                &[1],
+            ),
             (
                 "another keeps it",
                 &[Renewed(1, 1, 5), Renewed(1, 2, 6), Broke(1, 1, 10)],
                 &[],
             ),
             (
-                "it was renewed once by another, and then by its keeper",
+                "it was renewed once by another, and then by its holder",
                 &[
                     Renewed(1, 1, 5),
                     Renewed(1, 2, 6),
@@ -300,12 +308,12 @@ mod tests {
                 &[],
             ),
             (
-                "or by nobody known",
+                "or on an unknown connection",
                 &[Renewed(1, 1, 5), Broke(1, 1, 10), Renewed(1, 0, 20)],
                 &[],
             ),
             (
-                "what the broken connection asked for before is late",
+                "a late renewal from the broken connection",
                 &[Renewed(1, 1, 5), Broke(1, 1, 10), Renewed(1, 1, 9)],
                 &[1],
             ),
@@ -323,7 +331,7 @@ mod tests {
                 &[3],
             ),
             (
-                "the same, told the other way round",
+                "the same, reported in the other order",
                 &[
                     Renewed(1, 1, 5),
                     Renewed(2, 1, 5),
@@ -386,18 +394,18 @@ mod tests {
             ),
             ("another host's", &[Broke(1, 1, 10), Back(7, 20)], &[1]),
             (
-                "old news of who keeps it",
+                "an old report of its holder",
                 &[Renewed(1, 2, 8), Kept(1, 1, 5), Broke(1, 1, 10)],
                 &[],
             ),
             (
-                "newer news",
+                "a newer report",
                 &[Kept(1, 1, 5), Kept(1, 2, 8), Broke(1, 1, 10)],
                 &[],
             ),
-            ("told twice", &[Broke(1, 1, 10), Broke(1, 1, 10)], &[1]),
+            ("reported twice", &[Broke(1, 1, 10), Broke(1, 1, 10)], &[1]),
             (
-                "told again after it was renewed elsewhere",
+                "reported again after it was renewed elsewhere",
                 &[Broke(1, 1, 10), Renewed(1, 2, 20), Broke(1, 1, 10)],
                 &[],
             ),
@@ -407,8 +415,8 @@ mod tests {
                 &[1],
             ),
         ];
-        for (name, told, want) in cases {
-            assert_eq!(orphans(told), *want, "{name}");
+        for (name, events, want) in cases {
+            assert_eq!(orphans(events), *want, "{name}");
         }
     }
 
@@ -424,11 +432,11 @@ mod tests {
         orphans.orphaned(lease(1), broke, END);
         orphans.ended(lease(1));
         assert!(!orphans.is_orphan(lease(1)));
-        assert!(orphans.keepers.is_empty());
+        assert!(orphans.holders.is_empty());
     }
 
     #[test]
-    fn what_may_have_been_forgotten_is_not_believed() {
+    fn a_break_older_than_an_evicted_sign_is_ignored() {
         let mut orphans = Orphans::default();
         for host in 0..=u64::try_from(SIGNS_MAX).expect("few") {
             orphans.back(1_000 + host, ms(100 + host));
@@ -438,8 +446,8 @@ mod tests {
             host: HOST,
             at: ms(at),
         };
-        assert!(!orphans.judge(lease(1), broke(100)).0);
-        assert!(orphans.judge(lease(1), broke(101)).0);
+        assert!(!orphans.check_break(lease(1), broke(100)).0);
+        assert!(orphans.check_break(lease(1), broke(101)).0);
         assert_eq!(orphans.signs.last.len(), SIGNS_MAX);
         assert_eq!(orphans.signs.order.len(), SIGNS_MAX);
     }

@@ -1,7 +1,7 @@
 //! Opens, resumes, renews and closes worker sessions.
 //!
-//! A resumed session keeps its id and epoch. A session that is rejected as fenced has ended for good, and its worker must
-//! stop working under that epoch.
+//! A resumed session keeps its id and epoch. A session that is rejected as fenced has ended for good, and its
+//! worker must stop working under that epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,18 +22,18 @@ use crate::state::applied::AppliedState;
 pub struct Grant {
     /// The session.
     pub session: LeaseId,
-    /// Its fencing number.
+    /// Its fencing epoch.
     pub epoch: Epoch,
     /// Renew at least this often.
     pub ttl: Duration,
-    /// In what time all sessions are to come back when another replica leads.
+    /// The time within which all sessions should resume after a leader change.
     pub resume_within: Duration,
 }
 
-/// A new leader takes back so many sessions in a second beside all that it has to do then, on two cores that it shares with all others.
+/// The number of sessions per second that a new leader can resume beside its other work, on two shared cores.
 const RESUMED_PER_S: u64 = 5_000;
 
-/// In what time so many sessions are to come back.
+/// The time within which this many sessions should resume after a leader change.
 pub(crate) fn resume_within(sessions: u64) -> Duration {
     let returning_ms = sessions * 1_000 / RESUMED_PER_S;
     Duration::from_millis(returning_ms.min(OTHERS_FIRST_MS_MAX) + returning_ms)
@@ -50,10 +50,11 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Opens a session; a live one of the same worker is fenced by it.
+    /// Opens a session, and fences any live session of the same worker.
     ///
     /// # Errors
-    /// [`Unavailable`]; after an unknown outcome open again, which fences what may have been opened.
+    /// [`Unavailable`]. After an unknown outcome, open again: that fences the session that may have been
+    /// opened.
     pub async fn open(
         &self,
         worker: Worker,
@@ -70,14 +71,14 @@ impl Sessions {
                 ttl: Duration::from_millis(ttl_ms),
                 resume_within,
             },
-            other => unreachable!("opening a session answers with one, not with {other:?}"),
+            other => unreachable!("opening a session returns one, not {other:?}"),
         }))
     }
 
-    /// Renews a session, or resumes it after its stream broke: the same thing.
+    /// Renews a session. This also resumes it after its stream broke.
     ///
     /// # Errors
-    /// [`Unavailable`]; nothing is known of the session then, ask whoever leads.
+    /// [`Unavailable`]. The session's state is then unknown; retry at the leader.
     pub async fn renew(
         &self,
         session: LeaseId,
@@ -86,7 +87,7 @@ impl Sessions {
     ) -> Result<Result<Grant, Refusal>, Unavailable> {
         let arrived = Instant::now();
         self.barrier.pass(deadline).await?;
-        // The state is as new as the barrier: a session that is not in it is over.
+        // The image is as new as the barrier, so a session that is not in it has ended.
         let image = self.applied_state.image();
         if !image.session_is_live(session, epoch) {
             return Ok(Err(Refusal::SessionFenced { session, epoch }));
@@ -98,8 +99,8 @@ impl Sessions {
                 ttl,
                 resume_within: resume_within(image.counts().sessions),
             })),
-            // Alive, and its clock does not run: its expiry is proposed, or this replica leads and has not claimed its
-            // duties yet. Neither may be answered with a renewal; the next attempt will know more.
+            // The session exists but has no running timer: its expiry is proposed, or this leader has not
+            // started its timers yet. It must not be renewed in either case, so the client retries.
             None => Err(Unavailable::NotLeader {
                 term: quorate_types::Term(0),
                 leader: None,
@@ -107,9 +108,10 @@ impl Sessions {
         }
     }
 
-    /// The session's stream broke: it dies after the grace unless it is renewed. Does nothing on a follower.
+    /// Reports that the session's stream broke. The session expires after the grace period unless it is
+    /// renewed. Does nothing on a follower.
     pub fn suspect(&self, session: LeaseId) {
-        // One that is not there any more has ended.
+        // A session that is not in the image has already ended.
         if let Some(lease) = self.applied_state.image().lease(session) {
             self.leases.suspect(lease, self.grace);
         }

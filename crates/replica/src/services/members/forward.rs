@@ -1,7 +1,7 @@
 //! Changes the membership from any replica, by forwarding the change to the leader.
 //!
-//! A change is sent again after a leader change or a lost connection. That is safe because node ids are never reused, so
-//! a change that has taken effect is recognised.
+//! A change is sent again after a leader change or a lost connection. That is safe because node ids are never
+//! reused, so a change that has taken effect is recognised.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use crate::consensus::transport::client::Peer;
 use crate::requests::forward::Forwarder;
 use crate::requests::routing::{connection_to, deposed, is_rejection};
 
-/// Before a change is asked for again at the same leader.
-const AGAIN_AFTER: Duration = Duration::from_millis(20);
+/// The pause before a change is resent to the same leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The members, and whether each votes.
-type Roster = Vec<(Member, bool)>;
+type MemberList = Vec<(Member, bool)>;
 
 /// Sends membership changes to the leader; cheap to clone.
 #[derive(Clone)]
@@ -34,119 +34,128 @@ pub(crate) struct MemberChanges {
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
-/// What came of one attempt.
+/// The result of one attempt.
 #[derive(Debug, Clone, PartialEq)]
 enum Attempt {
-    /// Whoever was asked has answered.
-    Said(Result<Roster, MemberError>),
-    /// It left, and nobody said what became of it.
+    /// The attempt ended with this result.
+    Response(Result<MemberList, MemberError>),
+    /// The change may have been sent, but no response arrived.
     Lost,
 }
 
 impl MemberChanges {
-    /// Changes, wherever the leader is; see [`crate::Replica::change_members_anywhere`].
+    /// Sends the change to the current leader. See [`crate::Replica::change_members_anywhere`].
     pub(crate) async fn change(
         &self,
         change: &MemberChange,
         deadline: Instant,
-    ) -> Result<Roster, MemberError> {
-        let mut open = false;
+    ) -> Result<MemberList, MemberError> {
+        let mut maybe_executed = false;
         loop {
-            let (leader, is_me) = self.forwarder.leader(open, deadline).await.map_err(no_leader)?;
+            let (leader, is_me) = self
+                .forwarder
+                .leader(maybe_executed, deadline)
+                .await
+                .map_err(no_leader)?;
             let attempt = match is_me {
-                true => self.here(change, deadline).await,
-                false => self.there(leader, change, deadline).await,
+                true => self.change_locally(change, deadline).await,
+                false => self.forward_to(leader, change, deadline).await,
             };
-            if let Some(answer) = judge(attempt, &mut open) {
-                return answer;
+            if let Some(result) = final_result(attempt, &mut maybe_executed) {
+                return result;
             }
             let mut leadership = self.leadership.clone();
-            let _ = timeout(AGAIN_AFTER, deposed(&mut leadership, leader)).await;
+            let _ = timeout(RETRY_PAUSE, deposed(&mut leadership, leader)).await;
         }
     }
 
-    async fn here(&self, change: &MemberChange, deadline: Instant) -> Attempt {
-        let changing = lead_change(&self.local, &self.consensus, change.clone());
+    async fn change_locally(&self, change: &MemberChange, deadline: Instant) -> Attempt {
+        let changing = change_on_leader(&self.local, &self.consensus, change.clone());
         match timeout_at(deadline, changing).await {
-            Ok(said) => Attempt::Said(said),
+            Ok(response) => Attempt::Response(response),
             Err(_) => Attempt::Lost,
         }
     }
 
-    async fn there(&self, leader: NodeId, change: &MemberChange, deadline: Instant) -> Attempt {
+    async fn forward_to(&self, leader: NodeId, change: &MemberChange, deadline: Instant) -> Attempt {
         let Some((_, peer)) = connection_to(leader, &self.members.borrow(), &self.consensus.peers) else {
-            return Attempt::Said(Err(MemberError::NotLeader));
+            return Attempt::Response(Err(MemberError::NotLeader));
         };
         let mut leadership = self.leadership.clone();
         tokio::select! {
             biased;
-            attempt = ask(&peer, change) => attempt,
+            attempt = send(&peer, change) => attempt,
             () = deposed(&mut leadership, leader) => Attempt::Lost,
             () = tokio::time::sleep_until(deadline) => Attempt::Lost,
         }
     }
 }
 
-/// At the leader: changes, and gives the members after it.
-pub(crate) async fn lead_change(
+/// Applies a change on the leader, and returns the members after it.
+pub(crate) async fn change_on_leader(
     local: &MemberManager,
     consensus: &Consensus,
     change: MemberChange,
-) -> Result<Roster, MemberError> {
+) -> Result<MemberList, MemberError> {
     local.change(change).await?;
     consensus.committed_members().await.ok_or(MemberError::Stopped)
 }
 
-async fn ask(peer: &Peer, change: &MemberChange) -> Attempt {
+async fn send(peer: &Peer, change: &MemberChange) -> Attempt {
     let request = peer.request(member_messages::to_change(change));
-    let answer = match peer.forwarding().change_members(request).await {
-        Ok(answer) => member_messages::from_changed(answer.into_inner()),
+    let result = match peer.forwarding().change_members(request).await {
+        Ok(result) => member_messages::from_changed(result.into_inner()),
         Err(status) if is_rejection(&status) => {
             tracing::debug!(%status, "a forwarded membership change was rejected");
-            return Attempt::Said(Err(MemberError::NotLeader));
+            return Attempt::Response(Err(MemberError::NotLeader));
         }
         Err(status) => Err(status),
     };
-    answer.map_or_else(
+    result.map_or_else(
         |status| {
             tracing::debug!(%status, "a forwarded membership change got no response");
             Attempt::Lost
         },
-        |said| Attempt::Said(said.and_then(|roster| understood(change, roster))),
+        |response| Attempt::Response(response.and_then(|members| check_relocated(change, members))),
     )
 }
 
-/// A leader of a version without moves passes over that part of a change, and says that all went well.
-fn understood(change: &MemberChange, roster: Roster) -> Result<Roster, MemberError> {
+/// Checks that a requested address change took effect. A leader of an older release ignores that part of a
+/// change and reports success.
+fn check_relocated(change: &MemberChange, members: MemberList) -> Result<MemberList, MemberError> {
     let is_elsewhere = |(member, _): &(Member, bool)| {
-        let wish = change.relocate.as_ref();
-        wish.is_some_and(|wish| wish.node == member.node && wish.peer_address != member.peer_address)
+        let relocation = change.relocate.as_ref();
+        relocation.is_some_and(|relocation| {
+            relocation.node == member.node && relocation.peer_address != member.peer_address
+        })
     };
-    match roster.iter().any(is_elsewhere) {
+    match members.iter().any(is_elsewhere) {
         true => Err(MemberError::Address(
             "the leader's version cannot change a member's address; upgrade it first".to_owned(),
         )),
-        false => Ok(roster),
+        false => Ok(members),
     }
 }
 
-/// What follows: an answer, or another attempt. `open` says, and is told, whether one of the attempts may have been carried
-/// out without an answer.
-fn judge(attempt: Attempt, open: &mut bool) -> Option<Result<Roster, MemberError>> {
+/// Returns the result for the caller, or `None` to retry. `maybe_executed` is read and updated: it is true
+/// once any attempt may have been executed without a response.
+fn final_result(attempt: Attempt, maybe_executed: &mut bool) -> Option<Result<MemberList, MemberError>> {
     match attempt {
-        Attempt::Said(Err(MemberError::NotLeader)) => None,
-        // The leader gave up waiting; the next attempt finds what became of it.
-        Attempt::Lost | Attempt::Said(Err(MemberError::OutcomeUnknown)) => {
-            *open = true;
+        Attempt::Response(Err(MemberError::NotLeader)) => None,
+        // The next attempt finds out whether the change took effect.
+        Attempt::Lost | Attempt::Response(Err(MemberError::OutcomeUnknown)) => {
+            *maybe_executed = true;
             None
         }
-        Attempt::Said(Err(MemberError::Busy)) if *open => None,
-        Attempt::Said(Err(MemberError::Stopped)) if *open => Some(Err(MemberError::OutcomeUnknown)),
-        Attempt::Said(answer) => Some(answer),
+        Attempt::Response(Err(MemberError::Busy)) if *maybe_executed => None,
+        Attempt::Response(Err(MemberError::Stopped)) if *maybe_executed => {
+            Some(Err(MemberError::OutcomeUnknown))
+        }
+        Attempt::Response(result) => Some(result),
     }
 }
 
-/// Nobody was found to ask in time.
+/// The error for a change that found no leader before its deadline.
 pub(crate) fn no_leader(unavailable: Unavailable) -> MemberError {
     match unavailable {
         Unavailable::OutcomeUnknown => MemberError::OutcomeUnknown,
@@ -160,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_that_the_leader_passed_over_is_no_success() {
+    fn an_address_change_that_the_leader_ignored_is_an_error() {
         let at = |address: &str| {
             let member = Member {
                 node: NodeId(2),
@@ -176,66 +185,71 @@ mod tests {
             }),
             ..MemberChange::default()
         };
-        assert!(understood(&moves, at("new:1")).is_ok());
-        assert!(understood(&moves, at("old:1")).is_err());
-        assert!(understood(&MemberChange::default(), at("old:1")).is_ok());
+        assert!(check_relocated(&moves, at("new:1")).is_ok());
+        assert!(check_relocated(&moves, at("old:1")).is_err());
+        assert!(check_relocated(&MemberChange::default(), at("old:1")).is_ok());
     }
 
     #[test]
-    fn each_answer_has_its_consequence() {
-        let said = Attempt::Said;
-        let answer = |error: MemberError| Some(Err(error));
+    fn each_response_is_returned_or_retried() {
+        let response = Attempt::Response;
+        let result = |error: MemberError| Some(Err(error));
         let behind = || MemberError::Behind {
             node: NodeId(4),
             why: "it is not connected".to_owned(),
         };
-        // What was said; then what follows and whether it may have been done: at first, and after an attempt was lost.
+        // The attempt; the result and `maybe_executed` after it; and the result if an earlier attempt was
+        // lost.
         let cases = [
             (
                 "done",
-                said(Ok(Vec::new())),
+                response(Ok(Vec::new())),
                 (Some(Ok(Vec::new())), false),
                 Some(Ok(Vec::new())),
             ),
             (
                 "another leads",
-                said(Err(MemberError::NotLeader)),
+                response(Err(MemberError::NotLeader)),
                 (None, false),
                 None,
             ),
             ("lost", Attempt::Lost, (None, true), None),
             (
                 "unknown",
-                said(Err(MemberError::OutcomeUnknown)),
+                response(Err(MemberError::OutcomeUnknown)),
                 (None, true),
                 None,
             ),
             (
                 "busy",
-                said(Err(MemberError::Busy)),
-                (answer(MemberError::Busy), false),
+                response(Err(MemberError::Busy)),
+                (result(MemberError::Busy), false),
                 None,
             ),
             (
                 "stopped",
-                said(Err(MemberError::Stopped)),
-                (answer(MemberError::Stopped), false),
-                answer(MemberError::OutcomeUnknown),
+                response(Err(MemberError::Stopped)),
+                (result(MemberError::Stopped), false),
+                result(MemberError::OutcomeUnknown),
             ),
             (
-                "refused",
-                said(Err(behind())),
-                (answer(behind()), false),
-                answer(behind()),
+                "rejected",
+                response(Err(behind())),
+                (result(behind()), false),
+                result(behind()),
             ),
         ];
-        for (name, attempt, (first, open_after), later) in cases {
-            let mut open = false;
-            assert_eq!(judge(attempt.clone(), &mut open), first, "{name}");
-            assert_eq!(open, open_after, "{name}");
-            let mut open = true;
-            assert_eq!(judge(attempt, &mut open), later, "{name}, later");
-            assert!(open, "{name}: what was lost stays lost");
+        for (name, attempt, (first, maybe_executed_after), later) in cases {
+            let mut maybe_executed = false;
+            assert_eq!(
+                final_result(attempt.clone(), &mut maybe_executed),
+                first,
+                "{name}"
+            );
+            assert_eq!(maybe_executed, maybe_executed_after, "{name}");
+            let mut maybe_executed = true;
+            assert_eq!(final_result(attempt, &mut maybe_executed), later, "{name}, later");
+            assert!(maybe_executed, "{name}: the flag is never cleared");
         }
     }
 }

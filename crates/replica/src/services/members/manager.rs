@@ -1,13 +1,14 @@
 //! Applies membership changes on the leader, one at a time.
 //!
-//! It also completes a joint change that an earlier leader began, and replaces a voter with the learner of the same name
-//! once that has caught up. A change that is not committed within [`CHANGE_TIMEOUT`] has an unknown outcome.
+//! It also completes a joint change that an earlier leader began, and replaces a voter with the learner of
+//! the same name once that has caught up. A change that is not committed within [`CHANGE_TIMEOUT`] has an
+//! unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_machine::{AllocId, Command, Image, Reply};
-use quorate_types::NodeId;
+use quorate_types::{BootId, Member, NodeId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -16,42 +17,51 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::membership::pending::{self, Progress};
 use crate::consensus::membership::plan::{self, Admission, Step, View};
-use crate::consensus::membership::{Applicant, JoinError, MemberChange, MemberError, Relocation, relocation};
+use crate::consensus::membership::{
+    Applicant, JoinError, MemberChange, MemberError, Relocation, attributes, relocation,
+};
+use crate::consensus::transport::identify::ask;
 use crate::consensus::{Consensus, MembershipEdit};
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::state::applied::AppliedState;
 
-/// Requests that wait at once; more are told to come again.
+/// The limit on waiting requests. Further ones are rejected as busy.
 const REQUESTS_MAX: usize = 16;
-/// A change that is not committed within this time is given up; it may still come about.
+/// The leader stops waiting for a change after this time. The change may still commit.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two looks at what is left to do.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The interval between checks for unfinished changes.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 type Done<T, E = MemberError> = oneshot::Sender<Result<T, E>>;
 
 enum Request {
     Admit(Applicant, Done<NodeId, JoinError>),
     Change(MemberChange, Done<()>),
+    Publish(Member, BootId, Done<()>),
 }
 
-/// Asks for changes; cheap to clone.
+/// The handle for requesting membership changes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct MemberManager(mpsc::Sender<Request>);
 
 impl MemberManager {
-    /// Makes the applicant a learner and gives its node id, once that is committed.
+    /// Adds the applicant as a learner, and returns its node id once that is committed.
     pub(crate) async fn admit(&self, applicant: Applicant) -> Result<NodeId, JoinError> {
-        self.ask(|done| Request::Admit(applicant, done)).await
+        self.call(|done| Request::Admit(applicant, done)).await
     }
 
-    /// Changes voters and members, and answers once that is committed.
+    /// Changes voters and members, and returns once that is committed.
     pub(crate) async fn change(&self, change: MemberChange) -> Result<(), MemberError> {
-        self.ask(|done| Request::Change(change, done)).await
+        self.call(|done| Request::Change(change, done)).await
     }
 
-    async fn ask<T, E: From<MemberError>>(
+    /// Records the name and addresses that the process `boot` of a member is configured with.
+    pub(crate) async fn publish(&self, member: Member, boot: BootId) -> Result<(), MemberError> {
+        self.call(|done| Request::Publish(member, boot, done)).await
+    }
+
+    async fn call<T, E: From<MemberError>>(
         &self,
         request: impl FnOnce(Done<T, E>) -> Request,
     ) -> Result<T, E> {
@@ -71,6 +81,7 @@ pub(crate) struct MemberManagerTask {
     pub(crate) proposer: Proposer,
     pub(crate) barrier: ReadBarrier,
     pub(crate) applied_state: AppliedState,
+    pub(crate) etcd_membership: bool,
 }
 
 impl MemberManagerTask {
@@ -81,15 +92,15 @@ impl MemberManagerTask {
     }
 
     async fn run(self, mut requests: mpsc::Receiver<Request>, stop: CancellationToken) {
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let request = tokio::select! {
                 Some(request) = requests.recv() => Some(request),
-                _ = looks.tick() => None,
+                _ = ticks.tick() => None,
                 () = stop.cancelled() => return,
             };
-            // A change that is under way when the replica stops is finished by whoever leads then.
+            // If this replica stops during a change, the next leader finishes it.
             tokio::select! {
                 () = self.serve(request) => {}
                 () = stop.cancelled() => return,
@@ -98,20 +109,21 @@ impl MemberManagerTask {
     }
 
     async fn serve(&self, request: Option<Request>) {
-        // Who asked may have given up; the change stands all the same.
+        // The caller may have given up. That does not undo the change.
         match request {
             Some(Request::Admit(applicant, done)) => _ = done.send(self.admit(&applicant).await),
-            Some(Request::Change(wish, done)) => _ = done.send(self.change(&wish).await),
-            None => self.look().await,
+            Some(Request::Change(change, done)) => _ = done.send(self.change(&change).await),
+            Some(Request::Publish(member, boot, done)) => _ = done.send(self.publish(member, boot).await),
+            None => self.check_pending().await,
         }
     }
 
-    fn serves(&self) -> bool {
+    fn is_serving(&self) -> bool {
         self.leadership.borrow().serving
     }
 
     async fn admit(&self, applicant: &Applicant) -> Result<NodeId, JoinError> {
-        self.finish().await?;
+        self.finish_joint_change().await?;
         let view = self.view()?;
         let after = match plan::admit(&view, applicant)? {
             Admission::Member(node) => return Ok(node),
@@ -141,14 +153,14 @@ impl MemberManagerTask {
         Ok(node)
     }
 
-    async fn change(&self, wish: &MemberChange) -> Result<(), MemberError> {
-        self.finish().await?;
-        if let Some(wish) = &wish.relocate {
-            self.relocate(wish).await?;
+    async fn change(&self, change: &MemberChange) -> Result<(), MemberError> {
+        self.finish_joint_change().await?;
+        if let Some(relocation) = &change.relocate {
+            self.relocate(relocation).await?;
         }
         let view = self.view()?;
-        match plan::change(&view, wish)? {
-            Step::Nothing => self.withdraw(&view, &wish.remove).await,
+        match plan::change(&view, change)? {
+            Step::Nothing => self.withdraw(&view, &change.remove).await,
             Step::HandOver { to } => {
                 if !view.voters.contains(&to) {
                     tracing::info!(member = %names(&view, &BTreeSet::from([to])), "promoting the next leader");
@@ -157,15 +169,18 @@ impl MemberManagerTask {
                 }
                 Err(self.hand_over(Some(to)).await)
             }
-            Step::Change { voters, forget } => {
-                self.withdraw(&view, &wish.remove).await?;
+            Step::Change {
+                voters,
+                remove_learners,
+            } => {
+                self.withdraw(&view, &change.remove).await?;
                 tracing::info!(from = %names(&view, &view.voters), to = %names(&view, &voters), "changing the voters");
                 if voters != view.voters {
                     self.write(MembershipEdit::ReplaceAllVoters(voters.clone()))
                         .await?;
                 }
-                if !forget.is_empty() {
-                    self.write(MembershipEdit::RemoveNodes(forget)).await?;
+                if !remove_learners.is_empty() {
+                    self.write(MembershipEdit::RemoveNodes(remove_learners)).await?;
                 }
                 tracing::info!(voters = %names(&view, &voters), "membership changed");
                 Ok(())
@@ -173,7 +188,7 @@ impl MemberManagerTask {
         }
     }
 
-    /// The state behind a read barrier: a deposed leader must not admit a replica by an old one.
+    /// The state after a read barrier, so that a deposed leader cannot admit a replica based on stale state.
     async fn current_state(&self) -> Result<Image, MemberError> {
         let passed = self.barrier.pass(Instant::now() + CHANGE_TIMEOUT).await;
         let confirmed = passed.map_err(|_| MemberError::NotLeader)?;
@@ -202,14 +217,18 @@ impl MemberManagerTask {
         }
     }
 
-    async fn relocate(&self, wish: &Relocation) -> Result<(), MemberError> {
+    async fn relocate(&self, request: &Relocation) -> Result<(), MemberError> {
         let view = self.view()?;
-        let Some(member) = relocation::moved(&view, wish)? else {
+        let Some(member) = relocation::moved(&view, request)? else {
             return Ok(());
         };
-        let answering = relocation::answering(&view, &member, &self.consensus.peers.network()).await;
-        if relocation::step(&view, member.node, &answering)? == relocation::Step::HandOver {
-            return Err(self.hand_over(None).await);
+        // etcd's procedure updates the only member before it restarts at the new address. No peer has to
+        // reach it.
+        if !self.etcd_membership || view.members.len() > 1 {
+            let responding = relocation::responding(&view, &member, &self.consensus.peers.network()).await;
+            if relocation::step(&view, member.node, &responding)? == relocation::Step::HandOver {
+                return Err(self.hand_over(None).await);
+            }
         }
         let nodes = BTreeMap::from([(member.node, member.clone())]);
         self.write(MembershipEdit::SetNodes(nodes)).await?;
@@ -217,7 +236,39 @@ impl MemberManagerTask {
         Ok(())
     }
 
-    /// Lets another lead, and gives what the caller is told: whoever leads then is asked next.
+    async fn publish(&self, member: Member, boot: BootId) -> Result<(), MemberError> {
+        self.finish_joint_change().await?;
+        let view = self.view()?;
+        if !attributes::needs_write(&view, &member)? {
+            return Ok(());
+        }
+        // A copy of a data directory must not draw the member's clients to itself.
+        if view.members.len() > 1 {
+            let found = ask(
+                &member.name,
+                &member.peer_address,
+                &self.consensus.peers.network(),
+            )
+            .await;
+            if !found.is_ok_and(|found| found.boot == Some(boot)) {
+                return Err(MemberError::Address(format!(
+                    "the leader does not reach this process at {}",
+                    member.peer_address
+                )));
+            }
+        }
+        let nodes = BTreeMap::from([(member.node, member.clone())]);
+        self.write(MembershipEdit::SetNodes(nodes)).await?;
+        tracing::info!(
+            %member,
+            clients = member.client_address,
+            liveness = member.liveness_address,
+            "recorded a member's configured name and addresses"
+        );
+        Ok(())
+    }
+
+    /// Transfers leadership. Returns the error for the caller, which then retries at the new leader.
     async fn hand_over(&self, to: Option<NodeId>) -> MemberError {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         match self.consensus.transfers.hand_over(to, deadline).await {
@@ -230,9 +281,9 @@ impl MemberManagerTask {
         }
     }
 
-    /// What no request asks for.
-    async fn look(&self) {
-        if !self.serves() {
+    /// Continues unfinished changes, which no request asks for.
+    async fn check_pending(&self) {
+        if !self.is_serving() {
             return;
         }
         if let Err(error) = self.advance().await {
@@ -241,7 +292,7 @@ impl MemberManagerTask {
     }
 
     async fn advance(&self) -> Result<(), MemberError> {
-        self.finish().await?;
+        self.finish_joint_change().await?;
         let view = self.view()?;
         if let Some(replacement) = plan::successor(&view) {
             return self.change(&replacement).await;
@@ -255,24 +306,26 @@ impl MemberManagerTask {
     }
 
     /// Completes a joint change that was left half-way.
-    async fn finish(&self) -> Result<(), MemberError> {
+    async fn finish_joint_change(&self) -> Result<(), MemberError> {
         if !self.consensus.is_changing_voters() {
             return Ok(());
         }
-        if !self.serves() {
+        if !self.is_serving() {
             return Err(MemberError::NotLeader);
         }
-        // A change to what it leads to already: Raft takes the second step alone.
+        // An empty change makes Raft take the second step, out of the joint configuration.
         self.write(MembershipEdit::AddVoterIds(BTreeSet::new())).await
     }
 
-    /// Writes one change; of voters as a joint change in two steps. Removed voters are forgotten.
+    /// Commits one change. A change of voters takes two steps, through a joint configuration. Removed voters
+    /// do not stay as learners.
     async fn write(&self, change: MembershipEdit) -> Result<(), MemberError> {
         let written = timeout(CHANGE_TIMEOUT, self.consensus.change_membership(change)).await;
         written.unwrap_or(Err(MemberError::OutcomeUnknown))
     }
 
-    /// An id that no replica ever had: the first members have small ones, all others come from the cluster's counter.
+    /// Allocates a node id that was never used. Founders have small ids, and all others come from the
+    /// cluster's id counter.
     async fn new_id(&self, view: &View) -> Result<NodeId, MemberError> {
         let mut count = 1;
         loop {
@@ -293,9 +346,9 @@ impl MemberManagerTask {
         }
     }
 
-    /// The group as this leader sees it.
+    /// The membership as this leader sees it.
     fn view(&self) -> Result<View, MemberError> {
-        if !self.serves() {
+        if !self.is_serving() {
             return Err(MemberError::NotLeader);
         }
         Ok(self.consensus.membership_view())

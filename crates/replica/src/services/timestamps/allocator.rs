@@ -1,45 +1,46 @@
-//! Timestamps out of reserved time. Pure: clocks and counts in, timestamps out.
+//! Issues timestamps from reserved time. No I/O.
 //!
-//! What is given out lies in time that was reserved for this allocator, so nobody else gives it out, and above everything
-//! that it gave out before. The physical part is the time that it is ([`super::time`]) unless more are taken than a millisecond has:
-//! then it runs ahead, at most to the end of what is reserved. Not handled here: who may take them, which a barrier decides.
+//! Every timestamp lies in a range that was reserved for this allocator alone, and is above all that it
+//! issued before. The physical part is the current time ([`super::time`]). If more timestamps are requested
+//! than fit in a millisecond, it runs ahead, at most to the end of the reservation. A read barrier, not this
+//! module, decides whether they may be issued.
 
 use quorate_types::Timestamp;
 
 use super::time::{ClockApart, Clocks, Time};
 
-/// How far ahead of now time is reserved, milliseconds. This is also what a new leader skips at most.
+/// How far ahead time is reserved. This is also the most that a new leader skips.
 const WINDOW_MS: u64 = 3_000;
-/// When less than this is left it is reserved anew, milliseconds: longer than a disk stalls on most days.
+/// More time is reserved when less than this is left. It is longer than most disk stalls.
 const LOW_MS: u64 = 2_000;
-/// Somebody who took timestamps up to this long before a leader term, milliseconds, is about to take more.
+/// If timestamps were in use this recently before a leader change, the new leader reserves time at once.
 const IN_USE_MS: u64 = 10_000;
 
 /// Issues timestamps from the reserved ranges.
 #[derive(Debug)]
 pub(crate) struct Allocator {
     time: Time,
-    /// The next one, unless time has passed it.
+    /// The next timestamp, unless the clock has passed it.
     next: u64,
-    /// The first one that is not reserved.
+    /// The first timestamp that is not reserved.
     end: u64,
-    /// More time is wanted.
+    /// Whether more time should be reserved.
     is_low: bool,
 }
 
-/// What has to be done so that there is enough.
+/// What the allocator needs in order to keep issuing timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Nothing before somebody takes more.
+    /// Nothing, until more timestamps are requested.
     Nothing,
-    /// To reserve time up to here, Unix milliseconds.
+    /// Reserve time up to this Unix millisecond.
     Reserve(u64),
-    /// To look again in a millisecond: more are taken than time has.
+    /// Check again in a millisecond, because requests have used up the whole window.
     Wait,
 }
 
 impl Allocator {
-    /// Begins a leader term. Nothing is reserved yet; everything before `bound_ms` may have been given out.
+    /// Starts a leader term with nothing reserved. Timestamps before `bound_ms` may already have been issued.
     pub(crate) fn begin(bound_ms: u64, clocks: Clocks) -> Self {
         let bound = Timestamp::first_of(bound_ms).0;
         Self {
@@ -50,7 +51,7 @@ impl Allocator {
         }
     }
 
-    /// Takes `count` consecutive ones and gives the first; `None` when they are not all reserved.
+    /// Takes `count` consecutive timestamps and returns the first, or `None` if they are not all reserved.
     pub(crate) fn take(&mut self, count: u32, clocks: Clocks) -> Result<Option<Timestamp>, ClockApart> {
         let now_ms = self.time.advance(clocks)?;
         let first = self.next.max(Timestamp::first_of(now_ms).0);
@@ -64,7 +65,7 @@ impl Allocator {
         Ok(Some(Timestamp(first)))
     }
 
-    /// Whether [`Self::need`] has something to say.
+    /// Whether [`Self::need`] should be called.
     pub(crate) fn is_low(&self) -> bool {
         self.is_low
     }
@@ -74,7 +75,7 @@ impl Allocator {
             return Need::Nothing;
         }
         let Ok(now_ms) = self.time.advance(clocks) else {
-            // Whoever takes one is told.
+            // The next request gets the clock error.
             self.is_low = false;
             return Need::Nothing;
         };
@@ -86,11 +87,11 @@ impl Allocator {
         }
     }
 
-    /// The time from `from_ms` up to `until_ms` is this allocator's; none when they are the same.
+    /// Adds the reserved range from `from_ms` up to `until_ms`, which may be empty.
     pub(crate) fn reserved(&mut self, from_ms: u64, until_ms: u64) {
         let from = Timestamp::first_of(from_ms).0;
         if from > self.end {
-            // Somebody else has what lies between, or it was lost with a proposal of ours.
+            // The gap belongs to another leader, or to a proposal of this one whose result was lost.
             self.next = self.next.max(from);
             self.time.pass(from_ms);
         }
@@ -98,7 +99,7 @@ impl Allocator {
         self.is_low = until_ms == from_ms;
     }
 
-    /// Nothing more can be reserved for now.
+    /// Records that the cluster rejected a reservation.
     pub(crate) fn refused(&mut self) {
         self.is_low = false;
     }
@@ -118,13 +119,13 @@ mod tests {
         }
     }
 
-    /// The moment since the start, and the number in it.
+    /// The milliseconds since the start, and the logical part.
     fn parts(taken: Result<Option<Timestamp>, ClockApart>) -> Option<(u64, u64)> {
         let first = taken.expect("clocks that agree")?;
         Some((first.physical_ms() - START_MS, first.logical()))
     }
 
-    /// One that has reserved its first three seconds.
+    /// An allocator that has reserved its first three seconds.
     fn begun() -> Allocator {
         let mut allocator = Allocator::begin(0, at(0));
         allocator.reserved(0, START_MS + 3_000);
@@ -158,14 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn time_is_reserved_ahead_while_somebody_takes_some() {
+    fn time_is_reserved_ahead_only_while_timestamps_are_in_use() {
         let mut allocator = begun();
         let need = |allocator: &mut Allocator, ms| match allocator.need(at(ms)) {
             Need::Reserve(until_ms) => Some(until_ms - START_MS),
             Need::Nothing => None,
             Need::Wait => Some(0),
         };
-        assert_eq!(need(&mut allocator, 2_900), None, "nobody asked");
+        assert_eq!(need(&mut allocator, 2_900), None, "no timestamp was requested");
         assert!(allocator.take(1, at(1_000)).is_ok());
         assert_eq!(need(&mut allocator, 1_000), None);
         assert!(allocator.take(1, at(1_001)).is_ok());
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_time_has_is_waited_for() {
+    fn an_exhausted_window_waits_for_the_clock() {
         let mut allocator = begun();
         while allocator.take(1 << 18, at(0)).expect("near").is_some() {}
         assert_eq!(allocator.need(at(0)), Need::Wait);
@@ -193,7 +194,7 @@ mod tests {
         let mut new = Allocator::begin(START_MS + 3_000, at(51));
         assert_eq!(parts(new.take(1, at(51))), None, "nothing is its own yet");
         let Need::Reserve(until_ms) = new.need(at(51)) else {
-            panic!("somebody took some just now");
+            panic!("timestamps were in use just now");
         };
         assert_eq!(until_ms, START_MS + 6_000);
         new.reserved(START_MS + 3_000, until_ms);
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_others_reserved_is_passed_over() {
+    fn time_reserved_by_others_is_skipped() {
         let mut allocator = begun();
         allocator.reserved(START_MS + 9_000, START_MS + 9_000);
         assert_eq!(allocator.need(at(1)), Need::Reserve(START_MS + 12_000));
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_time_is_no_overflow() {
+    fn the_maximum_time_does_not_overflow() {
         let end_ms = Timestamp::PHYSICAL_MS_MAX;
         let end = Clocks {
             wall_ms: u64::MAX,

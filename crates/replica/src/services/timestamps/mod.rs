@@ -1,10 +1,12 @@
-//! Issues timestamps that increase across the cluster, from ranges of time that the leader reserves through the log in advance.
+//! Issues timestamps that increase across the cluster, from ranges of time that the leader reserves through
+//! the log in advance.
 //!
 //! - *Unique.* A reservation is a log entry, which gives its range to one proposer.
-//! - *Increasing.* A leader issues only what it reserved in its own term, which lies above all earlier reservations. A
-//!   deposed leader may have time left, but each batch passes a read barrier first, so its successor had issued nothing
-//!   when the request arrived.
-//! - *One term.* Reserved time is dropped when the term ends, and a barrier of another term does not release it.
+//! - *Increasing.* A leader issues only what it reserved in its own term, which lies above all earlier
+//!   reservations. A deposed leader may have time left, but each batch passes a read barrier first, so its
+//!   successor had issued nothing when the request arrived.
+//! - *One term.* Reserved time is dropped when the term ends, and a barrier of another term does not release
+//!   it.
 
 mod allocator;
 mod time;
@@ -29,17 +31,17 @@ use time::Clocks;
 
 /// How long the leader waits for one reservation.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A pause after a reservation that came to nothing.
+/// The pause after a reservation that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// A pause after one that the cluster refused.
-const REFUSED_PAUSE: Duration = Duration::from_millis(50);
-/// When more are taken than time has.
-const TIME_PAUSE: Duration = Duration::from_millis(1);
+/// The pause after a reservation that the cluster rejected.
+const REJECTED_PAUSE: Duration = Duration::from_millis(50);
+/// The pause when requests have used up the whole window.
+const EXHAUSTED_PAUSE: Duration = Duration::from_millis(1);
 
-/// The leader gives out no timestamps, and asking again does not help.
+/// Why the leader issues no timestamps. Retrying does not help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NoTimestamps {
-    /// The cluster reserves no time.
+    /// The cluster rejected the reservation.
     #[error(transparent)]
     Refused(Refusal),
     /// The leader's clock cannot be right.
@@ -48,13 +50,13 @@ pub enum NoTimestamps {
 }
 
 /// The allocator, while this replica leads.
-pub(crate) struct TimestampKeeper {
+pub(crate) struct TimestampOracle {
     clock: Arc<dyn Clock>,
     leader_term: Mutex<Option<Reservations>>,
-    /// The allocator is low.
+    /// Signalled when the allocator needs more reserved time.
     low: Notify,
-    /// Something has happened that those who wait should look at; with the refusal, if it was one.
-    news: watch::Sender<Option<Refusal>>,
+    /// Wakes waiting requests. Holds the rejection, if the last reservation was rejected.
+    updates: watch::Sender<Option<Refusal>>,
 }
 
 struct Reservations {
@@ -62,22 +64,22 @@ struct Reservations {
     allocator: Allocator,
 }
 
-/// Where a request stands that was not served.
+/// Why a request was not served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Held {
-    /// Until there is news.
-    Waits,
-    /// For good: its leader term is over.
-    Over,
+    /// It must wait for the next update.
+    Waiting,
+    /// The term of its barrier has ended.
+    TermEnded,
 }
 
-impl TimestampKeeper {
+impl TimestampOracle {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
             leader_term: Mutex::new(None),
             low: Notify::new(),
-            news: watch::Sender::new(None),
+            updates: watch::Sender::new(None),
         }
     }
 
@@ -92,20 +94,22 @@ impl TimestampKeeper {
         }
     }
 
-    /// Begins a leader term. The first reservation tells where; `image` says where that will be, and whether somebody is waiting for it.
+    /// Starts a leader term. The first reservation sets the actual range. `image` predicts where it starts,
+    /// and shows whether timestamps are in use.
     pub(crate) fn claim(&self, term: Term, image: &Image) {
         let allocator = Allocator::begin(image.timestamp_bound_ms(), self.clocks());
         *self.leader_term() = Some(Reservations { term, allocator });
-        self.news.send_replace(None);
+        self.updates.send_replace(None);
     }
 
-    /// Forgets what is reserved: another replica gives out timestamps now.
+    /// Drops the reserved time, because this replica no longer leads.
     pub(crate) fn renounce(&self) {
         *self.leader_term() = None;
-        self.news.send_replace(None);
+        self.updates.send_replace(None);
     }
 
-    /// Takes as many of `counts` as there is time for, in their order, for requests that arrived before a barrier of `term`.
+    /// Serves `counts` in order, as far as the reserved time allows. The requests must have arrived before a
+    /// read barrier of `term`.
     fn take(
         &self,
         term: Term,
@@ -113,20 +117,20 @@ impl TimestampKeeper {
         firsts: &mut Vec<Timestamp>,
     ) -> Result<Option<Held>, ClockApart> {
         let mut leader_term = self.leader_term();
-        // Under the lock: time must not go back between two takers.
+        // Read the clocks under the lock, so that time cannot go back between two callers.
         let clocks = self.clocks();
         let allocator = match leader_term.as_mut() {
             Some(leader_term) if leader_term.term == term => &mut leader_term.allocator,
-            Some(leader_term) if leader_term.term > term => return Ok(Some(Held::Over)),
-            // It leads, and has not claimed its duties yet.
-            _ => return Ok(Some(Held::Waits)),
+            Some(leader_term) if leader_term.term > term => return Ok(Some(Held::TermEnded)),
+            // This leader has not started its allocator yet.
+            _ => return Ok(Some(Held::Waiting)),
         };
         let mut held = None;
         for count in counts {
             match allocator.take(*count, clocks)? {
                 Some(first) => firsts.push(first),
                 None => {
-                    held = Some(Held::Waits);
+                    held = Some(Held::Waiting);
                     break;
                 }
             }
@@ -145,19 +149,19 @@ impl TimestampKeeper {
             .map(|leader_term| act(&mut leader_term.allocator, clocks))
     }
 
-    /// What became of a reservation.
+    /// Applies the outcome of a reservation, and returns the pause before the next one.
     fn decided(&self, outcome: Result<Reply, Refusal>) -> Duration {
         match outcome {
             Ok(Reply::TimestampsReserved { from_ms, until_ms }) => {
                 self.with_allocator(|allocator, _| allocator.reserved(from_ms, until_ms));
-                self.news.send_replace(None);
+                self.updates.send_replace(None);
                 Duration::ZERO
             }
-            Ok(other) => unreachable!("a reservation answers with one, not with {other:?}"),
+            Ok(other) => unreachable!("a reservation returns a range, not {other:?}"),
             Err(refusal) => {
                 self.with_allocator(|allocator, _| allocator.refused());
-                self.news.send_replace(Some(refusal));
-                REFUSED_PAUSE
+                self.updates.send_replace(Some(refusal));
+                REJECTED_PAUSE
             }
         }
     }
@@ -165,30 +169,30 @@ impl TimestampKeeper {
 
 /// Reserves time until `end`.
 pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
-    let keeper = &services.timestamps;
+    let oracle = &services.timestamps;
     let reserving = async {
         loop {
-            let need = keeper.with_allocator(Allocator::need);
+            let need = oracle.with_allocator(Allocator::need);
             let pause = match need.unwrap_or(Need::Nothing) {
                 Need::Nothing => {
-                    keeper.low.notified().await;
+                    oracle.low.notified().await;
                     continue;
                 }
                 Need::Wait => {
-                    sleep(TIME_PAUSE).await;
-                    keeper.news.send_replace(None);
+                    sleep(EXHAUSTED_PAUSE).await;
+                    oracle.updates.send_replace(None);
                     continue;
                 }
                 Need::Reserve(until_ms) => {
                     quorate_types::sabotage!(WindowNotCommitted => {
                         let from_ms = services.applied_state.image().timestamp_bound_ms();
-                        keeper.decided(Ok(Reply::TimestampsReserved { from_ms, until_ms }));
+                        oracle.decided(Ok(Reply::TimestampsReserved { from_ms, until_ms }));
                         continue;
                     });
                     let command = Command::ReserveTimestamps { until_ms };
                     let deadline = Instant::now() + PROPOSE_TIMEOUT;
                     match services.proposer.propose(&command, None, deadline).await {
-                        Ok(decided) => keeper.decided(decided.outcome),
+                        Ok(decided) => oracle.decided(decided.outcome),
                         Err(error) => {
                             tracing::debug!(%error, "could not reserve a timestamp window");
                             RETRY_PAUSE
@@ -205,36 +209,37 @@ pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
     }
 }
 
-/// Gives out timestamps; cheap to clone.
+/// Issues timestamps. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Timestamps {
     pub(crate) barrier: ReadBarrier,
-    pub(crate) keeper: Arc<TimestampKeeper>,
+    pub(crate) oracle: Arc<TimestampOracle>,
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
 impl Timestamps {
-    /// Takes timestamps for requests that arrived before this call: for each count the first of so many consecutive ones, rising.
+    /// Serves requests that arrived before this call. For each count, returns the first of that many
+    /// consecutive timestamps, in increasing order.
     pub(crate) async fn take(
         &self,
         counts: &[u32],
         deadline: Instant,
     ) -> Result<Result<Vec<Timestamp>, NoTimestamps>, Unavailable> {
         let term = self.barrier.pass(deadline).await?.term;
-        let mut news = self.keeper.news.subscribe();
+        let mut updates = self.oracle.updates.subscribe();
         let mut leadership = self.leadership.clone();
         let mut firsts = Vec::with_capacity(counts.len());
         loop {
-            match self.keeper.take(term, &counts[firsts.len()..], &mut firsts) {
+            match self.oracle.take(term, &counts[firsts.len()..], &mut firsts) {
                 Ok(None) => return Ok(Ok(firsts)),
-                Ok(Some(Held::Waits)) => {}
-                Ok(Some(Held::Over)) => return Err(Unavailable::not_leader(&self.leadership.borrow())),
+                Ok(Some(Held::Waiting)) => {}
+                Ok(Some(Held::TermEnded)) => return Err(Unavailable::not_leader(&self.leadership.borrow())),
                 Err(apart) => return Ok(Err(NoTimestamps::Clock(apart))),
             }
             let waited = async {
                 tokio::select! {
-                    // The keeper lives as long as this handle.
-                    _ = news.changed() => Ok(()),
+                    // The oracle lives as long as this handle.
+                    _ = updates.changed() => Ok(()),
                     _ = leadership.wait_for(|leadership| leadership.term > term) => Err(()),
                 }
             };
@@ -243,7 +248,7 @@ impl Timestamps {
                 Ok(Err(())) => return Err(Unavailable::not_leader(&self.leadership.borrow())),
                 Err(_) => return Err(Unavailable::TimedOut),
             }
-            if let Some(refusal) = news.borrow_and_update().clone() {
+            if let Some(refusal) = updates.borrow_and_update().clone() {
                 return Ok(Err(NoTimestamps::Refused(refusal)));
             }
         }

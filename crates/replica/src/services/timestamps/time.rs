@@ -1,38 +1,40 @@
-//! The time in timestamps: the wall clock's, without its jumps. Pure: clocks in, time out.
+//! The physical time of timestamps: the wall clock with its jumps smoothed out. No I/O.
 //!
-//! The rule. A leader term begins at the wall clock's time, or at the bound of what was given out before when that is later. From then on
-//! time goes with the wall clock, and never back:
+//! A leader term starts at the wall clock time, or at the bound of earlier timestamps if that is later. The
+//! time then follows the wall clock and never goes back:
 //!
-//! - A wall clock that is ahead by up to a second is caught up with at once; one that is further ahead, at twice the monotonic
-//!   clock's pace.
-//! - While the wall clock is behind, time goes on at half the monotonic clock's pace.
-//! - When the two are more than [`APART_MS_MAX`] apart there is no time, and the refusal says what to do.
+//! - If the wall clock is ahead by up to a second, the time catches up at once. If it is further ahead, the
+//!   time runs at twice the speed of the monotonic clock.
+//! - While the wall clock is behind, the time runs at half the speed of the monotonic clock.
+//! - If the two are more than [`APART_MS_MAX`] apart, requests fail with an error that says what to do.
 //!
-//! Why. Timestamps never become smaller, so a jump ahead that is followed cannot be taken back: a clock that was wrong by hours
-//! for a minute would leave them hours ahead. At twice the pace that minute costs a minute. Refusing instead would stop every
-//! write of the database for an error that does no harm, and a new leader, which begins above its predecessor's bound, would have to wait
-//! for its clock. What remains to be refused is a clock that nobody can mean: one that fell back to the year 1970 with its
-//! battery. The limit is more than a year, because a year is what is mistyped: a leader that began with such a clock must not leave
-//! a bound that its successors with right clocks refuse.
+//! Timestamps never decrease, so following a forward jump cannot be undone: a clock that was hours ahead for
+//! a minute would leave them hours ahead. At twice the speed, that minute costs only a minute. Rejecting
+//! requests instead would stop all writes of the database for a harmless error, and a new leader, which
+//! starts above its predecessor's bound, would have to wait for its clock.
+//!
+//! Only an absurd clock is rejected, such as one that a dead battery reset to 1970. The limit is more than a
+//! year because the year is often mistyped, and a leader with such a clock must not leave a bound that
+//! successors with correct clocks reject.
 
 /// How far the wall clock and the time in timestamps may be apart: 400 days.
 const APART_MS_MAX: u64 = 400 * DAY_MS;
-/// A wall clock that is ahead by this much is caught up with at once, milliseconds.
+/// If the wall clock is ahead by at most this much, the time catches up at once.
 const STEP_MS_MAX: u64 = 1_000;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 const NS_PER_MS: u128 = 1_000_000;
 
-/// What the clocks say at one moment.
+/// One reading of both clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Clocks {
     /// Unix milliseconds.
     pub(crate) wall_ms: u64,
-    /// Of a clock that never goes back.
+    /// Nanoseconds of the monotonic clock.
     pub(crate) monotonic_ns: u64,
 }
 
-/// The clock of the leader and the timestamps of the cluster have nothing to do with one another.
+/// The leader's clock is too far from the cluster's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ClockApart {
     /// The clock jumped ahead.
@@ -45,7 +47,7 @@ pub enum ClockApart {
         /// By how much.
         days: u64,
     },
-    /// The clock is behind what was given out.
+    /// The clock is behind the timestamps already issued.
     #[error(
         "this replica's clock is {days} days behind the timestamps already issued, so it issues no more; \
          correct the clock, or transfer leadership to a replica with a correct clock"
@@ -61,12 +63,12 @@ pub enum ClockApart {
 pub(crate) struct Time {
     /// Since the Unix epoch.
     now_ns: u128,
-    /// When that was looked at.
+    /// The monotonic time of the last update.
     monotonic_ns: u64,
 }
 
 impl Time {
-    /// Begins a leader term; everything before `bound_ms` may have been given out.
+    /// Starts a leader term. Timestamps before `bound_ms` may already have been issued.
     pub(crate) fn begin(bound_ms: u64, clocks: Clocks) -> Self {
         Self {
             now_ns: ns(clocks.wall_ms.max(bound_ms)),
@@ -74,7 +76,7 @@ impl Time {
         }
     }
 
-    /// Lets time go on to now; gives it in Unix milliseconds.
+    /// Advances to the given clock readings, and returns the time in Unix milliseconds.
     pub(crate) fn advance(&mut self, clocks: Clocks) -> Result<u64, ClockApart> {
         let elapsed = u128::from(clocks.monotonic_ns.saturating_sub(self.monotonic_ns));
         let (wall, steady) = (ns(clocks.wall_ms), self.now_ns + elapsed);
@@ -96,7 +98,7 @@ impl Time {
         Ok(ms(self.now_ns))
     }
 
-    /// What lies before `bound_ms` turns out to be given out.
+    /// Skips ahead to `bound_ms`, because earlier timestamps may have been issued.
     pub(crate) fn pass(&mut self, bound_ms: u64) {
         self.now_ns = self.now_ns.max(ns(bound_ms));
     }
@@ -130,10 +132,10 @@ mod tests {
 
     #[test]
     fn time_goes_with_the_wall_clock_and_never_back() {
-        // Where the bound stood at the beginning; then moments of the wall clock and of the monotonic one, and the time that it is,
-        // all since the beginning.
-        type Moments = &'static [(i64, u64, i64)];
-        let cases: &[(&str, i64, Moments)] = &[
+        // The initial bound; then readings of the wall clock and the monotonic clock, with the expected time.
+        // All are relative to the start.
+        type Readings = &'static [(i64, u64, i64)];
+        let cases: &[(&str, i64, Readings)] = &[
             (
                 "as it should be",
                 -500,
@@ -172,15 +174,15 @@ mod tests {
                 ],
             ),
             (
-                "a monotonic clock that does not",
+                "a monotonic clock that goes back",
                 0,
                 &[(9, 9, 9), (9, 3, 9), (10, 10, 10)],
             ),
         ];
         let since = |ms: i64| START_MS.checked_add_signed(ms).expect("in range");
-        for (name, bound, moments) in cases {
+        for (name, bound, readings) in cases {
             let mut time = Time::begin(since(*bound), at(START_MS, 0));
-            for (wall, monotonic, want) in *moments {
+            for (wall, monotonic, want) in *readings {
                 let now = time.advance(at(since(*wall), *monotonic));
                 assert_eq!(now, Ok(since(*want)), "{name}, at {monotonic}");
             }
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn it_does_not_matter_how_often_one_looks() {
+    fn the_time_does_not_depend_on_how_often_it_is_read() {
         let mut time = Time::begin(START_MS, at(START_MS, 0));
         for monotonic in 0..=10_000 {
             time.advance(at(START_MS + HOUR_MS, monotonic)).expect("near");
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_nobody_can_mean_are_refused_until_they_are_right() {
+    fn absurd_clocks_are_rejected_until_corrected() {
         let mut time = Time::begin(START_MS, at(START_MS, 0));
         let cases = [
             (START_MS + 400 * DAY_MS + 1, Err(ClockApart::Ahead { days: 400 })),

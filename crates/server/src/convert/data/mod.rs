@@ -1,4 +1,4 @@
-//! Segments and channels as messages.
+//! Converts segments and channels to and from messages.
 
 mod read;
 mod write;
@@ -20,7 +20,7 @@ fn state_to_proto(state: SegmentState) -> v1::SegmentState {
     }
 }
 
-/// `None` when it is unspecified.
+/// Parses a segment state. Returns `None` if it is unspecified.
 fn state(field: &str, number: i32) -> Result<Option<SegmentState>, Malformed> {
     let known = v1::SegmentState::try_from(number).map_err(|_| Malformed::unknown(field, number))?;
     let mut all = SegmentState::ALL.iter().copied();
@@ -43,28 +43,28 @@ fn channel_state(state: ChannelState) -> v1::ChannelState {
     }
 }
 
-/// Where a data node puts a file, below the folder that the cluster has in the object storage. The names are Milvus's, so that its files are found.
-/// `place`: the ids of collection, partition and segment.
-fn path(place: [u64; 3], log: &Binlog, file: BinlogFile) -> String {
+/// The path of a binlog file, relative to the cluster's root in object storage. It follows Milvus's layout,
+/// so that Milvus's files are found. `ids` are those of the collection, partition and segment.
+fn path(ids: [u64; 3], log: &Binlog, file: BinlogFile) -> String {
     let kind = match log.kind {
         BinlogKind::Insert => "insert_log",
         BinlogKind::Delete => "delta_log",
         BinlogKind::Statistics => "stats_log",
     };
-    let [collection, partition, segment] = place;
+    let [collection, partition, segment] = ids;
     let folder = format!("{kind}/{collection}/{partition}/{segment}");
     match (log.kind, file.field) {
-        // Deletes are of whole rows.
+        // A delete applies to whole rows, so its path has no field id.
         (BinlogKind::Delete, 0) => format!("{folder}/{}", log.id),
         (_, field) => format!("{folder}/{field}/{}", log.id),
     }
 }
 
-fn binlog_to_proto(place: [u64; 3], log: &Binlog) -> v1::Binlog {
+fn binlog_to_proto(ids: [u64; 3], log: &Binlog) -> v1::Binlog {
     let file = |file: &BinlogFile| v1::BinlogFile {
         field_id: file.field,
         bytes: file.bytes,
-        path: path(place, log, *file),
+        path: path(ids, log, *file),
     };
     v1::Binlog {
         id: log.id,
@@ -74,7 +74,7 @@ fn binlog_to_proto(place: [u64; 3], log: &Binlog) -> v1::Binlog {
     }
 }
 
-/// How many they may be, and what else may be in them, is the machine's to say.
+/// Converts binlogs. The state machine validates their number and contents.
 fn binlogs(logs: Vec<v1::Binlog>) -> Result<Vec<Binlog>, Malformed> {
     let binlog = |(index, log): (usize, v1::Binlog)| {
         let known = v1::BinlogKind::try_from(log.kind).ok();
@@ -101,10 +101,10 @@ fn segment_ids(field: &str, ids: Vec<u64>) -> Result<Vec<SegmentId>, Malformed> 
     Ok(ids.into_iter().map(SegmentId).collect())
 }
 
-/// A segment with its binlogs.
+/// Converts a segment, including its binlogs.
 fn segment(segment: Segment) -> v1::Segment {
     let deleted_rows = segment.deleted_rows();
-    let place = [segment.collection.0, segment.partition.0, segment.id.0];
+    let ids = [segment.collection.0, segment.partition.0, segment.id.0];
     v1::Segment {
         id: segment.id.0,
         collection_id: segment.collection.0,
@@ -125,7 +125,7 @@ fn segment(segment: Segment) -> v1::Segment {
         binlogs: segment
             .binlogs
             .iter()
-            .map(|log| binlog_to_proto(place, log))
+            .map(|log| binlog_to_proto(ids, log))
             .collect(),
     }
 }

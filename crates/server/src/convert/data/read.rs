@@ -1,4 +1,4 @@
-//! The reads of `Data`.
+//! The reads of the `Data` service.
 
 use quorate_api::v1;
 use quorate_replica::machine::{
@@ -11,7 +11,7 @@ use crate::convert::read::{Read, position};
 use crate::convert::{Malformed, count, page};
 
 impl Read for v1::GetFlushStateRequest {
-    type Answer = v1::GetFlushStateResponse;
+    type Response = v1::GetFlushStateResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX)?;
@@ -30,7 +30,7 @@ impl Read for v1::GetFlushStateRequest {
         Ok(())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let collection = (self.collection_id != 0).then_some(CollectionId(self.collection_id));
         let segments: Vec<_> = self.segment_ids.iter().copied().map(SegmentId).collect();
         let flushed = image.is_flushed(collection, &segments, SegmentId(self.until_segment_id))?;
@@ -42,13 +42,13 @@ impl Read for v1::GetFlushStateRequest {
 }
 
 impl Read for v1::GetSegmentInfoRequest {
-    type Answer = v1::GetSegmentInfoResponse;
+    type Response = v1::GetSegmentInfoResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         count("segment_ids", self.segment_ids.len(), SEGMENTS_PER_COMMAND_MAX)
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let collection = CollectionId(self.collection_id);
         let find = |id: &u64| {
             let id = SegmentId(*id);
@@ -66,7 +66,7 @@ impl Read for v1::GetSegmentInfoRequest {
 }
 
 impl Read for v1::ListSegmentsRequest {
-    type Answer = v1::ListSegmentsResponse;
+    type Response = v1::ListSegmentsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         count("states", self.states.len(), SegmentState::ALL.len())?;
@@ -78,8 +78,8 @@ impl Read for v1::ListSegmentsRequest {
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
-        // Checked before; an unknown state does not get here.
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
+        // `check` has already rejected unknown states.
         let states = self.states.iter();
         let states = states.filter_map(|number| state("states", *number).ok().flatten());
         let filter = SegmentFilter {
@@ -105,13 +105,13 @@ impl Read for v1::ListSegmentsRequest {
 }
 
 impl Read for v1::GetCollectionStatisticsRequest {
-    type Answer = v1::GetCollectionStatisticsResponse;
+    type Response = v1::GetCollectionStatisticsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         Ok(())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let partition = (self.partition_id != 0).then_some(PartitionId(self.partition_id));
         let size = image.data_size(CollectionId(self.collection_id), partition)?;
         Ok(v1::GetCollectionStatisticsResponse {
@@ -124,13 +124,13 @@ impl Read for v1::GetCollectionStatisticsRequest {
 }
 
 impl Read for v1::ListChannelsRequest {
-    type Answer = v1::ListChannelsResponse;
+    type Response = v1::ListChannelsResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let collection = (self.collection_id != 0).then_some(CollectionId(self.collection_id));
         let list = |page: &_| image.list_channels(collection, page);
         let (channels, next_token) = page::read(self.page.as_ref(), list, channel)?;
@@ -143,13 +143,13 @@ impl Read for v1::ListChannelsRequest {
 }
 
 impl Read for v1::GetRecoveryInfoRequest {
-    type Answer = v1::GetRecoveryInfoResponse;
+    type Response = v1::GetRecoveryInfoResponse;
 
     fn check(&self) -> Result<(), Malformed> {
         page::check(self.page.as_ref())
     }
 
-    fn answer(&self, image: &Image) -> Result<Self::Answer, Refusal> {
+    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
         let (collection, shard) = (CollectionId(self.collection_id), self.shard);
         let found = image.channel(collection, shard)?;
         let is_first = self.page.as_ref().is_none_or(|page| page.token.is_empty());

@@ -1,4 +1,4 @@
-//! What is no request names its field; what is one is answered from the state.
+//! Tests the validation of `Data` requests, and their responses.
 
 use quorate_replica::machine::{
     AssignedRows, Command, CreateCollection, DataReply, DataType, Field, Machine, Reply, Schema,
@@ -10,7 +10,7 @@ use crate::convert::read::Read;
 use crate::convert::write::{Write, streamed};
 
 #[test]
-fn what_is_no_write_names_the_field() {
+fn malformed_write_names_the_field() {
     use v1::write_request::Write as Wrapped;
     let saved = |segment| {
         Wrapped::SaveBinlogPaths(v1::SaveBinlogPathsRequest {
@@ -102,7 +102,7 @@ fn what_is_no_write_names_the_field() {
 }
 
 #[test]
-fn what_is_no_question_names_the_field() {
+fn malformed_read_names_the_field() {
     let field = |checked: Result<(), Malformed>| checked.err().map(|malformed| malformed.field);
     let flushed = |collection_id, segment_ids, until_segment_id| {
         let request = v1::GetFlushStateRequest {
@@ -159,7 +159,7 @@ fn what_is_no_question_names_the_field() {
 }
 
 #[test]
-fn replies_become_answers_and_none_that_of_another_write() {
+fn reply_converts_only_to_the_response_of_its_own_write() {
     let assigned = Reply::Data(DataReply::Assigned {
         until: LogTime(9),
         rows: vec![AssignedRows {
@@ -168,22 +168,22 @@ fn replies_become_answers_and_none_that_of_another_write() {
             rows: 3,
         }],
     });
-    let answer = v1::AssignSegmentRequest::answer(assigned.clone()).expect("its answer");
+    let response = v1::AssignSegmentRequest::response(assigned.clone()).expect("a matching reply");
     let want = v1::AssignedRows {
         wanted: 1,
         segment_id: 2,
         rows: 3,
     };
-    assert_eq!((answer.until_ms, answer.assigned), (9, vec![want]));
-    assert!(v1::FlushRequest::answer(assigned).is_none());
+    assert_eq!((response.until_ms, response.assigned), (9, vec![want]));
+    assert!(v1::FlushRequest::response(assigned).is_none());
     let gone = Reply::Data(DataReply::Saved {
         gone: vec![SegmentId(4)],
     });
-    let answer = v1::SaveBinlogPathsRequest::answer(gone).expect("its answer");
-    assert_eq!(answer.gone_segment_ids, [4]);
+    let response = v1::SaveBinlogPathsRequest::response(gone).expect("a matching reply");
+    assert_eq!(response.gone_segment_ids, [4]);
 }
 
-/// A collection with a growing segment, by way of requests.
+/// A state machine with one collection that has a growing segment.
 fn machine() -> Machine {
     let mut id = Field::new("id", DataType::Int64);
     id.primary_key = true;
@@ -216,14 +216,14 @@ fn machine() -> Machine {
 }
 
 #[test]
-fn answers_come_from_the_state() {
+fn reads_reflect_the_state() {
     let image = machine().image();
     let listed = v1::ListSegmentsRequest {
         collection_id: 2,
         states: vec![v1::SegmentState::Growing.into()],
         ..Default::default()
     };
-    let listed = listed.answer(&image).expect("a page");
+    let listed = listed.response(&image).expect("a page");
     assert_eq!(listed.segments.len(), 1);
     let segment = &listed.segments[0];
     assert_eq!(
@@ -238,54 +238,59 @@ fn answers_come_from_the_state() {
         collection_id: 2,
         segment_ids: vec![segment.id],
     };
-    assert_eq!(described.answer(&image).expect("there").segments, listed.segments);
+    assert_eq!(
+        described.response(&image).expect("the segment exists").segments,
+        listed.segments
+    );
     let missing = v1::GetSegmentInfoRequest {
         collection_id: 2,
         segment_ids: vec![segment.id, 99],
     };
-    assert!(missing.answer(&image).is_err());
+    assert!(missing.response(&image).is_err());
 
     let recovery = v1::GetRecoveryInfoRequest {
         collection_id: 2,
         ..Default::default()
     };
-    let recovery = recovery.answer(&image).expect("there");
+    let recovery = recovery.response(&image).expect("the channel exists");
     assert_eq!((recovery.open.len(), recovery.flushed.len()), (1, 0));
     let channel = recovery.channel.expect("a channel");
     assert_eq!(channel.state, i32::from(v1::ChannelState::ToWatch));
-    let channels = v1::ListChannelsRequest::default().answer(&image).expect("a page");
+    let channels = v1::ListChannelsRequest::default()
+        .response(&image)
+        .expect("a page");
     assert_eq!(channels.channels, [channel]);
     let no_shard = v1::GetRecoveryInfoRequest {
         collection_id: 2,
         shard: 1,
         page: None,
     };
-    assert!(no_shard.answer(&image).is_err());
+    assert!(no_shard.response(&image).is_err());
 
     let flushed = v1::GetFlushStateRequest {
         until_segment_id: segment.id,
         ..Default::default()
     };
-    assert!(!flushed.answer(&image).expect("an answer").flushed);
+    assert!(!flushed.response(&image).expect("a response").flushed);
     let size = v1::GetCollectionStatisticsRequest {
         collection_id: 2,
         partition_id: 0,
     };
-    assert_eq!(size.answer(&image).expect("an answer").segments, 1);
+    assert_eq!(size.response(&image).expect("a response").segments, 1);
     for (collection_id, partition_id) in [(0, 0), (2, 99)] {
         let none = v1::GetCollectionStatisticsRequest {
             collection_id,
             partition_id,
         };
-        assert!(none.answer(&image).is_err(), "{none:?}");
+        assert!(none.response(&image).is_err(), "{none:?}");
     }
 }
 
 #[test]
-fn a_file_lies_where_milvus_looks_for_it() {
+fn binlog_paths_follow_the_milvus_layout() {
     let cases = [
         (BinlogKind::Insert, 100, "insert_log/2/3/12/100/50"),
-        // The column of row ids has this number.
+        // Field 0 is the row id column.
         (BinlogKind::Insert, 0, "insert_log/2/3/12/0/50"),
         (BinlogKind::Statistics, 100, "stats_log/2/3/12/100/50"),
         (BinlogKind::Delete, 0, "delta_log/2/3/12/50"),

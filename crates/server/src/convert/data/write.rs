@@ -1,4 +1,4 @@
-//! The writes of `Data`.
+//! The writes of the `Data` service.
 
 use quorate_api::v1;
 use quorate_replica::machine::{
@@ -14,12 +14,13 @@ use super::{binlogs, segment_ids, state};
 use crate::convert::write::{Proposal, Write, request_id};
 use crate::convert::{Malformed, count};
 
-/// One for each write: its command, then its reply and its answer.
+/// Implements `Write`. Each entry gives the command for a request, then the expected reply and the response's
+/// fields.
 macro_rules! writes {
-    ($($request:ident -> $answer:ident($this:ident) $command:block, $reply:pat => $shown:tt;)*) => {
+    ($($request:ident -> $response:ident($this:ident) $command:block, $reply:pat => $response_fields:tt;)*) => {
         $(
             impl Write for v1::$request {
-                type Answer = v1::$answer;
+                type Response = v1::$response;
 
                 fn proposal(self) -> Result<Proposal, Malformed> {
                     let $this = self;
@@ -28,9 +29,9 @@ macro_rules! writes {
                     Ok(Proposal { command, request })
                 }
 
-                fn answer(reply: Reply) -> Option<Self::Answer> {
+                fn response(reply: Reply) -> Option<Self::Response> {
                     match reply {
-                        Reply::Data($reply) => Some(v1::$answer $shown),
+                        Reply::Data($reply) => Some(v1::$response $response_fields),
                         _ => None,
                     }
                 }
@@ -75,7 +76,7 @@ writes! {
     SaveBinlogPathsRequest -> SaveBinlogPathsResponse(this) {
         count("segments", this.segments.len(), SEGMENTS_PER_COMMAND_MAX)?;
         let segments = this.segments.into_iter().enumerate().map(|(index, segment)| {
-            saved(segment).map_err(|malformed| malformed.under(&format!("segments[{index}]")))
+            saved_segment(segment).map_err(|malformed| malformed.under(&format!("segments[{index}]")))
         });
         DataCommand::SaveBinlogPaths(SaveBinlogPaths {
             session: LeaseId(this.session_id),
@@ -91,7 +92,7 @@ writes! {
     UpdateChannelCheckpointRequest -> UpdateChannelCheckpointResponse(this) {
         count("channels", this.channels.len(), CHANNELS_PER_REQUEST_MAX)?;
         let channels = this.channels.into_iter().enumerate().map(|(index, channel)| {
-            moved(channel).map_err(|malformed| malformed.under(&format!("channels[{index}]")))
+            moved_checkpoint(channel).map_err(|malformed| malformed.under(&format!("channels[{index}]")))
         });
         DataCommand::UpdateChannelCheckpoint {
             session: LeaseId(this.session_id),
@@ -125,7 +126,7 @@ writes! {
     }, DataReply::Dropped { count } => { dropped: count };
 }
 
-fn saved(segment: v1::SavedSegment) -> Result<SavedSegment, Malformed> {
+fn saved_segment(segment: v1::SavedSegment) -> Result<SavedSegment, Malformed> {
     Ok(SavedSegment {
         segment: SegmentId(segment.segment_id),
         checkpoint: segment.checkpoint,
@@ -134,7 +135,7 @@ fn saved(segment: v1::SavedSegment) -> Result<SavedSegment, Malformed> {
     })
 }
 
-fn moved(channel: v1::ChannelCheckpoint) -> Result<MovedCheckpoint, Malformed> {
+fn moved_checkpoint(channel: v1::ChannelCheckpoint) -> Result<MovedCheckpoint, Malformed> {
     let checkpoint = channel
         .checkpoint
         .ok_or_else(|| Malformed::missing("checkpoint"))?;

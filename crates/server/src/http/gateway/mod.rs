@@ -5,6 +5,7 @@
 mod paths;
 mod requests;
 mod responses;
+mod spelling;
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -33,7 +34,7 @@ use responses::Responses;
 
 struct Gateway {
     routes: MeteredRoutes,
-    /// By the path below `/v3/`: the gRPC path and its method.
+    /// Maps each path below `/v3/` to its gRPC path and method.
     methods: HashMap<&'static str, (&'static str, MethodDescriptor)>,
     json_bytes_max: usize,
     budget: Arc<Semaphore>,
@@ -88,11 +89,11 @@ impl Gateway {
         }
 
         let mut requests = Requests::new(body, method.input(), self.json_bytes_max);
-        let late = |_| Status::deadline_exceeded("the request body did not arrive in time");
+        let timed_out = |_| Status::deadline_exceeded("the request body did not arrive in time");
         let body = if method.is_client_streaming() {
             let first = timeout(GATEWAY_BODY_TIMEOUT, requests.next())
                 .await
-                .map_err(late)??;
+                .map_err(timed_out)??;
             let rest = stream::try_unfold(requests, |mut requests| async move {
                 let next = requests.next().await?;
                 Ok::<_, Status>(next.map(|frame| (frame, requests)))
@@ -102,7 +103,7 @@ impl Gateway {
             Body::from(
                 timeout(GATEWAY_BODY_TIMEOUT, requests.only())
                     .await
-                    .map_err(late)??,
+                    .map_err(timed_out)??,
             )
         };
 
@@ -141,7 +142,8 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-/// One chunk for each line. As in etcd, the head waits for the first line, so that an early error sets the HTTP status.
+/// Streams one chunk per line. As in etcd, the headers wait for the first line, so that an early error sets
+/// the HTTP status.
 async fn streamed(mut responses: Responses) -> Response {
     let first = match responses.line().await {
         Ok(first) => first,

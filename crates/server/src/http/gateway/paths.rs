@@ -73,7 +73,7 @@ mod tests {
                 methods.extend(service.methods().map(|method| descriptors::path(&method)));
             }
         }
-        // It has none in etcd either.
+        // etcd's gateway has no path for this method either.
         methods.remove("/etcdserverpb.KV/RangeStream");
         let served: BTreeSet<String> = PATHS.iter().map(|(_, method)| (*method).to_owned()).collect();
         assert_eq!(served, methods);

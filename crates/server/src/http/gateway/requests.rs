@@ -7,10 +7,13 @@ use prost::bytes::Buf;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor};
 use tonic::Status;
 
-/// Objects and commas in one request. Parsing takes some 700 bytes for an object of three, and comes before authentication.
+use super::spelling;
+
+/// The maximum number of objects and commas in one request. Parsing allocates about 700 bytes for a 3-byte
+/// object, and happens before authentication.
 const JSON_ITEMS_MAX: usize = 65_536;
 
-/// The requests in one body: JSON objects, one after the other.
+/// Reads a sequence of JSON objects from one body.
 pub(super) struct Requests {
     body: BodyDataStream,
     /// Received and not yet scanned.
@@ -62,7 +65,8 @@ impl Requests {
         encode(&self.descriptor, &json).map(Some)
     }
 
-    /// The request of a call that takes only one. As in etcd, an empty body is an empty message and the rest is ignored.
+    /// Reads the single request of a call that does not stream requests. As in etcd, an empty body is an
+    /// empty message, and anything after the first object is ignored.
     pub(super) async fn only(mut self) -> Result<Bytes, Status> {
         let request = self.next().await?;
         // An HTTP/1 connection can be reused only if the body is read to its end.
@@ -71,13 +75,15 @@ impl Requests {
     }
 
     async fn read(&mut self) -> Result<Option<Bytes>, Status> {
-        // Not `Cancelled`: tonic takes that for the normal end of the requests, and a watch would outlive its client.
+        // Not `Cancelled`: tonic takes that for the normal end of the requests, and a watch would outlive its
+        // client.
         let broken = |error| Status::aborted(format!("cannot read the request: {error}"));
         self.body.next().await.transpose().map_err(broken)
     }
 }
 
-/// Finds the end of a JSON object in one pass, however the text is split into chunks. The parser validates it.
+/// Finds the end of a JSON object in one pass, however the text is split into chunks. The parser validates
+/// it.
 #[derive(Default)]
 struct Scanner {
     depth: usize,
@@ -107,8 +113,14 @@ impl Scanner {
 
 fn encode(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
-    let mut json = serde_json::Deserializer::from_slice(json);
-    let message = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut json, &options)
+    let mut parser = serde_json::Deserializer::from_slice(json);
+    let message = DynamicMessage::deserialize_with_options(descriptor.clone(), &mut parser, &options)
+        // Only a request with an unusual spelling is parsed twice.
+        .or_else(|_| {
+            let mut json = serde_json::from_slice(json)?;
+            spelling::normalize(&mut json, descriptor);
+            DynamicMessage::deserialize_with_options(descriptor.clone(), json, &options)
+        })
         .map_err(|error| Status::invalid_argument(format!("invalid JSON request: {error}")))?;
     let message = message.encode_to_vec();
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();

@@ -26,7 +26,7 @@ pub(super) struct Responses {
     /// Set once the call has ended.
     status: Option<Status>,
     descriptor: MessageDescriptor,
-    /// One permit for each byte of large messages, which the gateway holds whole until they are sent.
+    /// One permit per byte of the large messages that the gateway holds in memory until they are sent.
     budget: Arc<Semaphore>,
 }
 
@@ -116,7 +116,7 @@ impl Responses {
     }
 }
 
-/// `None` for a small message.
+/// Reserves budget for a large message. Returns `None` for a small one, which needs no budget.
 async fn reserve(budget: &Arc<Semaphore>, bytes: u32) -> Result<Option<OwnedSemaphorePermit>, Status> {
     if bytes <= GATEWAY_SMALL_RESPONSE_BYTES {
         return Ok(None);

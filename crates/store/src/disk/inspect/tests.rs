@@ -1,4 +1,4 @@
-//! Sweeps over small logs: every flipped bit, every cut, every missing chunk.
+//! Exhaustive checks on small logs: every flipped bit, every truncation and every missing chunk.
 #![allow(clippy::unwrap_used)]
 
 use raft_log::codeq::Encode;
@@ -13,14 +13,15 @@ use crate::view::sample::{at, entries};
 
 const CHUNK: usize = 700;
 
-/// Waits until `write` is durable. Writes that were flushed together would share the record of how far the log is committed.
+/// Waits until `write` is durable. Writes that were flushed together would share one commit record.
 async fn durable(write: impl FnOnce(crate::Done)) {
-    let (done, told) = tokio::sync::oneshot::channel();
+    let (done, receiver) = tokio::sync::oneshot::channel();
     write(Box::new(|result| done.send(result).unwrap()));
-    told.await.unwrap().unwrap();
+    receiver.await.unwrap().unwrap();
 }
 
-/// A log of three chunks with every kind of record, closed in good order: its directory and the chunks' paths.
+/// A cleanly closed log of three chunks with every kind of record. Returns its directories and the chunks'
+/// paths.
 async fn sample() -> (tempfile::TempDir, PathBuf, Vec<PathBuf>) {
     let dir = tempfile::tempdir().unwrap();
     let options = DiskOptions {
@@ -49,47 +50,47 @@ async fn sample() -> (tempfile::TempDir, PathBuf, Vec<PathBuf>) {
     (dir, log, chunks)
 }
 
-fn held(view: &LogView) -> (LogState, Vec<Entry>) {
-    let Lookup::Here(entries) = view.read(0, u64::MAX, usize::MAX) else {
-        panic!("the tail is endless here");
+fn contents(view: &LogView) -> (LogState, Vec<Entry>) {
+    let Lookup::InMemory(entries) = view.read(0, u64::MAX, usize::MAX) else {
+        panic!("the tail is unbounded here");
     };
     (view.state(), entries)
 }
 
-fn look(log: &Path) -> Result<(LogState, Vec<Entry>), OpenError> {
-    inspect(log, true, usize::MAX).map(|inspected| held(&inspected.view))
+fn read_log(log: &Path) -> Result<(LogState, Vec<Entry>), OpenError> {
+    inspect(log, true, usize::MAX).map(|inspected| contents(&inspected.view))
 }
 
 /// Flips every bit of every chunk, one at a time.
-fn flip_everything(log: &Path) {
-    assert!(look(log).is_ok());
+fn flip_every_bit(log: &Path) {
+    assert!(read_log(log).is_ok());
     for Chunk { path, .. } in list_chunks(log).unwrap() {
-        let sound = fs::read(&path).unwrap();
+        let intact = fs::read(&path).unwrap();
         let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
-        for bit in 0..sound.len() * 8 {
-            let (byte, offset) = (sound[bit / 8], bit as u64 / 8);
+        for bit in 0..intact.len() * 8 {
+            let (byte, offset) = (intact[bit / 8], bit as u64 / 8);
             file.write_all_at(&[byte ^ (1 << (bit % 8))], offset).unwrap();
-            match look(log) {
+            match read_log(log) {
                 Err(OpenError::LogDamaged {
                     path: named,
-                    offset: told,
+                    offset: reported,
                     ..
-                }) => assert!(named == path && told <= offset, "bit {bit}: {told}"),
+                }) => assert!(named == path && reported <= offset, "bit {bit}: {reported}"),
                 other => panic!("bit {bit} of {}: {other:?}", path.display()),
             }
             file.write_all_at(&[byte], offset).unwrap();
         }
-        assert_eq!(fs::read(&path).unwrap(), sound, "looking changes nothing");
+        assert_eq!(fs::read(&path).unwrap(), intact, "inspection modifies nothing");
     }
 }
 
 #[tokio::test]
 async fn no_flipped_bit_goes_unnoticed() {
     let (_dir, log, _) = sample().await;
-    let (state, all) = look(&log).unwrap();
+    let (state, all) = read_log(&log).unwrap();
     assert_eq!(state.last, Some(at(2, 23)));
     assert_eq!(all, [entries(1, 4..10), entries(2, 10..24)].concat());
-    flip_everything(&log);
+    flip_every_bit(&log);
 }
 
 quorate_types::when_sabotage! {
@@ -97,8 +98,8 @@ quorate_types::when_sabotage! {
     async fn an_accepted_torn_tail_would_be_noticed() {
         use quorate_types::sabotage::{Bug, with};
         let (_dir, log, _) = sample().await;
-        let judged = std::panic::catch_unwind(|| with(Bug::TornTailAccepted, || flip_everything(&log)));
-        assert!(judged.is_err());
+        let result = std::panic::catch_unwind(|| with(Bug::TornTailAccepted, || flip_every_bit(&log)));
+        assert!(result.is_err());
     }
 }
 
@@ -126,18 +127,18 @@ async fn no_flipped_bit_makes_any_last_record_look_unfinished() {
         }
         end(&store, Box::new(|result| result.unwrap()));
         store.close().await;
-        flip_everything(&dir.path().join("log"));
+        flip_every_bit(&dir.path().join("log"));
     }
 }
 
 #[tokio::test]
-async fn a_cut_in_the_last_chunk_is_an_unfinished_write_and_nowhere_else() {
+async fn truncation_is_an_unfinished_write_only_in_the_last_chunk() {
     let (_dir, log, chunks) = sample().await;
-    let whole = look(&log).unwrap();
+    let whole = read_log(&log).unwrap();
     for (number, path) in chunks.iter().enumerate() {
-        let sound = fs::read(path).unwrap();
+        let intact = fs::read(path).unwrap();
         let mut whole_records = 0;
-        for bytes in (0..sound.len()).rev() {
+        for bytes in (0..intact.len()).rev() {
             let file = fs::OpenOptions::new().write(true).open(path).unwrap();
             for zeros in [100, 0] {
                 file.set_len(bytes as u64).unwrap();
@@ -152,19 +153,19 @@ async fn a_cut_in_the_last_chunk_is_an_unfinished_write_and_nowhere_else() {
                     assert!(zeros > 0, "cut at {bytes}");
                     continue;
                 };
-                let (state, entries) = held(&found.view);
+                let (state, entries) = contents(&found.view);
                 assert!(whole.1.starts_with(&entries), "cut at {bytes}");
                 assert!(state.last >= Some(at(2, 19)), "cut at {bytes}");
                 let is_whole = found.unfinished.is_none();
                 assert_eq!(
                     is_whole,
-                    zeros == 0 && ends_a_record(&sound, bytes),
+                    zeros == 0 && ends_a_record(&intact, bytes),
                     "cut at {bytes}"
                 );
                 whole_records += usize::from(is_whole);
             }
         }
-        fs::write(path, &sound).unwrap();
+        fs::write(path, &intact).unwrap();
         assert!(number < 2 || whole_records > 3, "{whole_records}");
     }
 }
@@ -192,16 +193,16 @@ async fn blocks_that_a_crash_left_unwritten_are_an_unfinished_write() {
     store.append(vec![large(1)], Box::new(|result| result.unwrap()));
     store.close().await;
     let path = list_chunks(&log).unwrap().remove(0).path;
-    let sound = fs::read(&path).unwrap();
-    let second = sound.len() - 3045;
+    let intact = fs::read(&path).unwrap();
+    let second = intact.len() - 3045;
     let lose = |from: usize, flipped: usize| {
-        let mut bytes = sound.clone();
+        let mut bytes = intact.clone();
         bytes[from..].fill(0);
         bytes[flipped] ^= 1;
         fs::write(&path, bytes).unwrap();
         inspect(&log, true, usize::MAX)
     };
-    for from in (second + 1..sound.len() - 16).filter(|from| from % 512 == 0) {
+    for from in (second + 1..intact.len() - 16).filter(|from| from % 512 == 0) {
         let found = lose(from, from - 1).unwrap();
         assert_eq!(found.view.state().last, Some(at(1, 0)), "from {from}");
         assert_eq!(
@@ -214,19 +215,19 @@ async fn blocks_that_a_crash_left_unwritten_are_an_unfinished_write() {
         "both entries may have been in one flush"
     );
     assert!(
-        lose(sound.len(), second + 100).is_err(),
-        "zeros are what makes the difference"
+        lose(intact.len(), second + 100).is_err(),
+        "without trailing zeros, it is damage"
     );
 
     drop(lose(second / 512 * 512 + 1024, second + 1));
     let store = DiskStore::open(dir.path(), DiskOptions::default()).await.unwrap();
     store.append(vec![large(1)], Box::new(|result| result.unwrap()));
     store.close().await;
-    assert_eq!(look(&log).unwrap().1, [large(0), large(1)]);
+    assert_eq!(read_log(&log).unwrap().1, [large(0), large(1)]);
 }
 
-/// Of a last block that holds a few bytes, nothing is left but zeros, as a power cut left one. Some checksums end with
-/// zeros by themselves, and then no flipped bit may look like that.
+/// A power cut can zero a last block that holds only a few bytes. Some checksums end with zeros anyway, and a
+/// flipped bit must not be mistaken for such a loss.
 #[tokio::test]
 async fn a_last_block_of_a_few_bytes_may_be_lost() {
     let dir = tempfile::tempdir().unwrap();
@@ -261,7 +262,7 @@ async fn a_last_block_of_a_few_bytes_may_be_lost() {
         match ones {
             0 => {
                 assert_eq!(found.unwrap(), None, "{lost}, {number}: it is whole");
-                flip_everything(&log);
+                flip_every_bit(&log);
                 ending_with_zeros += 1;
             }
             1 => {
@@ -283,49 +284,59 @@ async fn missing_and_foreign_chunks_are_damage() {
     ] {
         let aside = dir.path().join("aside");
         fs::rename(&chunks[missing], &aside).unwrap();
-        let error = look(&log).unwrap_err().to_string();
+        let error = read_log(&log).unwrap_err().to_string();
         assert!(error.contains(want), "{error}");
         fs::rename(&aside, &chunks[missing]).unwrap();
     }
     fs::write(log.join("r-1.wal"), b"").unwrap();
-    assert!(look(&log).unwrap_err().to_string().contains("its name is not"));
+    assert!(
+        read_log(&log)
+            .unwrap_err()
+            .to_string()
+            .contains("its name is not")
+    );
     fs::remove_file(log.join("r-1.wal")).unwrap();
     for chunk in &chunks[1..] {
         fs::remove_file(chunk).unwrap();
     }
     fs::write(&chunks[0], b"").unwrap();
-    let error = look(&log).unwrap_err().to_string();
+    let error = read_log(&log).unwrap_err().to_string();
     assert!(error.contains("its beginning is missing"), "{error}");
     assert!(
         inspect(&log, false, 0).is_ok(),
         "unless it was never opened before"
     );
     fs::remove_file(&chunks[0]).unwrap();
-    assert!(look(&log).unwrap_err().to_string().contains("are missing"));
+    assert!(read_log(&log).unwrap_err().to_string().contains("are missing"));
     assert!(inspect(&log, false, 0).is_ok());
 }
 
 #[tokio::test]
-async fn a_last_chunk_that_a_crash_left_empty_excuses_an_unfinished_one_before_it() {
-    /// The record that ends the second chunk: how far the log is committed or purged.
+async fn chunk_may_be_unfinished_if_all_later_chunks_are_empty() {
+    /// The size of the commit or purge record that ends the second chunk.
     const LAST_RECORD_BYTES: usize = 36;
     let (_dir, log, chunks) = sample().await;
-    let sound: Vec<Vec<u8>> = chunks.iter().map(|path| fs::read(path).unwrap()).collect();
+    let intact: Vec<Vec<u8>> = chunks.iter().map(|path| fs::read(path).unwrap()).collect();
     fs::write(&chunks[2], b"").unwrap();
-    assert!(look(&log).is_ok());
-    fs::write(&chunks[1], &sound[1][..sound[1].len() - 3]).unwrap();
+    assert!(read_log(&log).is_ok());
+    fs::write(&chunks[1], &intact[1][..intact[1].len() - 3]).unwrap();
     let unfinished = inspect(&log, true, 0).unwrap().unfinished.unwrap();
     assert_eq!(
         (unfinished.path, unfinished.bytes),
         (chunks[1].clone(), LAST_RECORD_BYTES as u64 - 3)
     );
-    // A byte in the later chunk proves that the earlier one was flushed as a whole.
+    // A byte in the later chunk proves that the earlier one was completely flushed.
     fs::write(&chunks[2], b"x").unwrap();
-    assert!(look(&log).unwrap_err().to_string().contains("continues after it"));
-    // The same when it was cut between two records.
-    let between = &sound[1][..sound[1].len() - LAST_RECORD_BYTES];
+    assert!(
+        read_log(&log)
+            .unwrap_err()
+            .to_string()
+            .contains("continues after it")
+    );
+    // The same holds for a truncation between two records.
+    let between = &intact[1][..intact[1].len() - LAST_RECORD_BYTES];
     fs::write(&chunks[1], between).unwrap();
-    assert!(look(&log).unwrap_err().to_string().contains("is missing"));
+    assert!(read_log(&log).unwrap_err().to_string().contains("is missing"));
     fs::write(&chunks[2], b"").unwrap();
     assert_eq!(inspect(&log, true, 0).unwrap().unfinished, None);
 }

@@ -1,9 +1,9 @@
-//! Snapshot files: found at opening, installed by rename. The handles that write, read and receive them have a file
-//! each.
+//! Finds snapshot files on opening, and installs new ones by renaming. The submodules write, read and receive
+//! them.
 //!
-//! A file has its final name only when it is complete and durable. Whoever reads one keeps it open, so that removing
-//! the old file when a newer one is installed takes nothing away. Files are flushed every few megabytes while they are
-//! written: a flush of the log then never waits for a large pile of somebody else's dirty pages.
+//! A file gets its final name only when it is complete and durable. A reader keeps its file open, so it is
+//! unaffected when a newer snapshot is installed and the old file removed. Files are flushed every few
+//! megabytes while they are written, so that a log flush never waits behind many dirty pages.
 
 mod read;
 mod receive;
@@ -18,7 +18,7 @@ use quorate_types::{Index, NodeId, Position, Term};
 
 use super::directory::sync_directory;
 use super::facts::encode_snapshot;
-use super::files::{Files, Owned};
+use super::files::{Files, FilesState};
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{ReadError, Snapshot, verify};
 
@@ -26,31 +26,31 @@ pub(super) use read::Reader;
 pub(super) use receive::Inbox;
 pub(super) use write::Writer;
 
-/// Written bytes after which a file is flushed.
+/// A file is flushed after this many written bytes.
 const FLUSH_BYTES: u64 = 4 * 1024 * 1024;
 /// For sequential reads of whole files.
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 
-/// The directory of snapshots, as its owner sees it.
+/// The snapshot directory, owned by the files thread.
 pub(super) struct SnapshotFiles {
     directory: PathBuf,
     newest: Option<PathBuf>,
-    /// Numbers temporary files and inbox handles.
+    /// The last handle number issued. It identifies temporary files and inboxes.
     handles: u64,
-    /// The handle that has the inbox.
+    /// The handle of the active inbox.
     inbox: u64,
 }
 
-/// What was found at opening.
+/// The snapshot files found on opening.
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) newest: Option<(Snapshot, PathBuf)>,
     pub(super) damaged: Vec<(PathBuf, SnapshotError)>,
-    /// Left by a crash.
+    /// Temporary files and older snapshots that a crash left behind.
     stale: Vec<PathBuf>,
 }
 
-/// Reads every snapshot in full.
+/// Reads and verifies every snapshot in the directory.
 pub(super) fn survey(directory: &Path) -> io::Result<Survey> {
     let mut survey = Survey::default();
     for file in fs::read_dir(directory)? {
@@ -62,7 +62,7 @@ pub(super) fn survey(directory: &Path) -> io::Result<Survey> {
                 Err(ReadError::Bad(error)) => survey.damaged.push((path, error)),
                 Err(ReadError::Io(error)) => return Err(error),
             },
-            // A partial transfer is looked at when it goes on.
+            // A partial transfer is checked when it resumes.
             _ => {}
         }
     }
@@ -87,8 +87,8 @@ impl Survey {
 }
 
 impl SnapshotFiles {
-    /// Takes over what the survey found: what a crash left is removed, what is damaged is renamed.
-    pub(super) fn take(directory: PathBuf, survey: &Survey) -> io::Result<Self> {
+    /// Removes the stale files that the survey found, and renames the damaged ones.
+    pub(super) fn from_survey(directory: PathBuf, survey: &Survey) -> io::Result<Self> {
         for path in &survey.stale {
             fs::remove_file(path)?;
         }
@@ -114,28 +114,28 @@ impl SnapshotFiles {
 
 /// Makes a complete and durable file the newest snapshot.
 fn install(
-    owned: &mut Owned,
+    files_state: &mut FilesState,
     files: &Files,
     from: &Path,
     snapshot: Snapshot,
 ) -> Result<Snapshot, StoreError> {
-    let newest = owned.shared.newest().map(|newest| newest.id.last);
+    let newest = files_state.shared.newest().map(|newest| newest.id.last);
     if newest.is_some_and(|newest| newest > snapshot.id.last) {
         return Err(SnapshotError::Superseded.into());
     }
-    let directory = owned.snapshots.directory.clone();
+    let directory = files_state.snapshots.directory.clone();
     let to = directory.join(file_name(snapshot.id.last));
-    // From here on a failure leaves it open which snapshot is there after a crash, so it is a fault.
+    // After a failure from here on, it is unknown which snapshot would survive a crash, so it is a fault.
     let installed = fs::rename(from, &to)
         .and_then(|()| sync_directory(&directory))
-        .and_then(|()| owned.sled.write(encode_snapshot(snapshot.id)));
+        .and_then(|()| files_state.sled.write(encode_snapshot(snapshot.id)));
     installed.map_err(|error| files.fail("installing a snapshot", &directory, error))?;
-    let older = owned.snapshots.newest.replace(to.clone());
-    owned.shared.set_newest(Some(snapshot.clone()));
+    let older = files_state.snapshots.newest.replace(to.clone());
+    files_state.shared.set_newest(Some(snapshot.clone()));
     if let Some(older) = older.filter(|older| *older != to)
         && let Err(error) = fs::remove_file(&older)
     {
-        // It costs space until the next opening, nothing else.
+        // The file only wastes space until the next opening.
         tracing::warn!(path = %older.display(), %error, "could not remove an old snapshot");
     }
     Ok(snapshot)
@@ -145,7 +145,7 @@ fn file_name(last: Option<Position>) -> String {
     last.map_or_else(|| "empty.snap".to_owned(), |last| format!("{last}.snap"))
 }
 
-/// The position that a snapshot's file is named after.
+/// Parses the position from a snapshot's file name.
 pub(super) fn position_of(path: &Path) -> Option<Position> {
     let mut numbers = path.file_stem()?.to_str()?.split('-').map(str::parse);
     let mut number = || numbers.next()?.ok();

@@ -14,7 +14,7 @@ use crate::disk::files::Files;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Frame, FrameReader, ReadError, Snapshot, SnapshotReader, damaged};
 
-/// The most that one raw read gives.
+/// The maximum size of one raw read.
 const RANGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The handle of a snapshot that is being read.
@@ -23,30 +23,31 @@ pub(in crate::disk) struct Reader {
     snapshot: Snapshot,
     path: PathBuf,
     file: Arc<File>,
-    place: ReadingPlace,
+    cursor: Cursor,
 }
 
-/// Where a reader of records is.
-enum ReadingPlace {
+/// The progress of reading records.
+enum Cursor {
     Start,
     Frames(FrameReader<BufReader<Arc<File>>>),
     End,
-    /// A call failed or was cancelled. Never taken for the end.
-    Lost,
+    /// A call failed or was cancelled. Later calls fail too, so this is never mistaken for the end.
+    Failed,
 }
 
 impl Reader {
     /// `None` when there is no snapshot.
     pub(in crate::disk) async fn open(files: Files) -> Result<Option<Self>, StoreError> {
-        let for_job = files.clone();
+        let job_files = files.clone();
         let opened = files
-            .run(move |owned| {
-                let (Some(snapshot), Some(path)) = (owned.shared.newest(), owned.snapshots.newest.clone())
+            .run(move |files_state| {
+                let (Some(snapshot), Some(path)) =
+                    (files_state.shared.newest(), files_state.snapshots.newest.clone())
                 else {
                     return Ok(None);
                 };
                 let file =
-                    File::open(&path).map_err(|error| for_job.fail("opening a snapshot", &path, error))?;
+                    File::open(&path).map_err(|error| job_files.fail("opening a snapshot", &path, error))?;
                 Ok(Some((snapshot, path, Arc::new(file))))
             })
             .await?;
@@ -55,16 +56,16 @@ impl Reader {
             snapshot,
             path,
             file,
-            place: ReadingPlace::Start,
+            cursor: Cursor::Start,
         }))
     }
 
     fn damaged(files: &Files, path: &Path, error: &SnapshotError) -> StoreError {
-        let sentence = format!(
+        let message = format!(
             "{}: {error}; restore it, or wipe the data directory and let the replica join again",
             path.display()
         );
-        files.fail_damaged(sentence, None)
+        files.fail_damaged(message, None)
     }
 }
 
@@ -75,14 +76,14 @@ impl SnapshotReader for Reader {
 
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<Bytes>>, StoreError>> {
         Box::pin(async move {
-            let frames = match std::mem::replace(&mut self.place, ReadingPlace::Lost) {
-                ReadingPlace::Start => None,
-                ReadingPlace::Frames(frames) => Some(frames),
-                ReadingPlace::End => {
-                    self.place = ReadingPlace::End;
+            let frames = match std::mem::replace(&mut self.cursor, Cursor::Failed) {
+                Cursor::Start => None,
+                Cursor::Frames(frames) => Some(frames),
+                Cursor::End => {
+                    self.cursor = Cursor::End;
                     return Ok(None);
                 }
-                ReadingPlace::Lost => return Err(SnapshotError::Cancelled.into()),
+                Cursor::Failed => return Err(SnapshotError::Cancelled.into()),
             };
             let (file, path, files) = (Arc::clone(&self.file), self.path.clone(), self.files.clone());
             let (frames, frame) = self
@@ -104,11 +105,11 @@ impl SnapshotReader for Reader {
                 .await?;
             match frame {
                 Frame::Records(records) => {
-                    self.place = ReadingPlace::Frames(frames);
+                    self.cursor = Cursor::Frames(frames);
                     Ok(Some(records))
                 }
                 Frame::End(end) if end == self.snapshot => {
-                    self.place = ReadingPlace::End;
+                    self.cursor = Cursor::End;
                     Ok(None)
                 }
                 Frame::End(_) => {

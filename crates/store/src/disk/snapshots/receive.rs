@@ -1,7 +1,8 @@
-//! Receiving a snapshot: chunks into a partial file that outlives the transfer, checked as a whole at the end.
+//! Receives a snapshot: writes its chunks to a partial file, from which a transfer can resume, and verifies
+//! the whole file at the end.
 //!
-//! A disk that fails here is a fault, as it is when the log is written: whoever needs a snapshot is sent nothing else until it has one, so
-//! the replica would live on for ever without noticing that it cannot keep anything.
+//! A disk error here is a fault, as it is for the log. A replica that needs a snapshot is sent nothing else
+//! until it has one, so it would otherwise run forever without noticing that it cannot store anything.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -25,7 +26,7 @@ struct Receiving {
     unflushed: u64,
 }
 
-/// The handle of a snapshot that arrives.
+/// The handle of a snapshot that is being received.
 pub(in crate::disk) struct Inbox {
     files: Files,
     id: SnapshotId,
@@ -37,14 +38,14 @@ pub(in crate::disk) struct Inbox {
 
 impl Inbox {
     pub(in crate::disk) async fn open(files: Files, id: SnapshotId) -> Result<Self, StoreError> {
-        let failing = files.clone();
+        let job_files = files.clone();
         let (path, handle, receiving) = files
-            .run(move |owned| {
-                let directory = owned.snapshots.directory.clone();
+            .run(move |files_state| {
+                let directory = files_state.snapshots.directory.clone();
                 let path = directory.join(format!("{id}.part"));
-                let handle = owned.snapshots.next_handle();
-                owned.snapshots.inbox = handle;
-                let receiving = resume(&directory, &path).map_err(|error| fault(&failing, &path, error))?;
+                let handle = files_state.snapshots.next_handle();
+                files_state.snapshots.inbox = handle;
+                let receiving = resume(&directory, &path).map_err(|error| fault(&job_files, &path, error))?;
                 Ok((path, handle, receiving))
             })
             .await?;
@@ -59,7 +60,8 @@ impl Inbox {
     }
 }
 
-/// Opens a partial file at the end of its last whole frame: what lies behind may be what a crash made of it.
+/// Removes other partial files, and truncates this one after its last complete frame: a crash may have
+/// damaged the rest.
 fn resume(directory: &Path, path: &Path) -> io::Result<Receiving> {
     for file in fs::read_dir(directory)? {
         let other = file?.path();
@@ -110,8 +112,8 @@ impl SnapshotInbox for Inbox {
             check_chunk(self.id, self.arrived, offset, length(&chunk))?;
             let mut receiving = self.receiving.take().ok_or(SnapshotError::Cancelled)?;
             let (files, path, handle) = (self.files.clone(), self.path.clone(), self.handle);
-            let received = self.files.run(move |owned| {
-                if owned.snapshots.inbox != handle {
+            let received = self.files.run(move |files_state| {
+                if files_state.snapshots.inbox != handle {
                     return Err(SnapshotError::Superseded.into());
                 }
                 let written = receiving.write(&chunk);
@@ -134,18 +136,19 @@ impl SnapshotInbox for Inbox {
             }
             let (files, id, path, handle) = (self.files.clone(), self.id, self.path, self.handle);
             self.files
-                .run(move |owned| {
-                    if owned.snapshots.inbox != handle {
+                .run(move |files_state| {
+                    if files_state.snapshots.inbox != handle {
                         return Err(SnapshotError::Superseded.into());
                     }
                     let checked = receiving.file.sync_all().and_then(|()| File::open(&path));
                     let file = checked.map_err(|error| fault(&files, &path, error))?;
                     match check_received(id, BufReader::with_capacity(READ_BUFFER_BYTES, file)) {
                         Ok(snapshot) => {
-                            owned.snapshots.inbox = 0;
-                            let installed = install(owned, &files, &path, snapshot);
+                            files_state.snapshots.inbox = 0;
+                            let installed = install(files_state, &files, &path, snapshot);
                             if installed.is_err() {
-                                // Of no use any more; otherwise the next transfer removes it.
+                                // The file is useless now. If removing it fails, the next transfer removes
+                                // it.
                                 let _ = fs::remove_file(&path);
                             }
                             installed

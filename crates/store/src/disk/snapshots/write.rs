@@ -1,4 +1,4 @@
-//! Writing a snapshot: records into blocks, blocks into a temporary file.
+//! Writes a snapshot: encodes records into blocks, and writes those to a temporary file.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -12,7 +12,7 @@ use crate::disk::permissions;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, SnapshotWriter};
 
-/// A file that is gone when this is, unless it was renamed.
+/// A file that is removed on drop, unless it has been renamed.
 struct Temporary {
     path: PathBuf,
     file: File,
@@ -35,7 +35,7 @@ impl Temporary {
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // After a rename there is none; otherwise the next opening removes it.
+        // This fails harmlessly after a rename. After any other failure, the next opening removes the file.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -43,7 +43,7 @@ impl Drop for Temporary {
 struct Writing {
     temporary: Temporary,
     encoder: Encoder,
-    /// What comes next in the file; empty between two pieces of work.
+    /// Encoded bytes that have not been written yet. Empty between jobs.
     bytes: Vec<u8>,
 }
 
@@ -64,9 +64,9 @@ pub(in crate::disk) struct Writer {
 impl Writer {
     pub(in crate::disk) async fn create(files: Files, meta: SnapshotMeta) -> Result<Self, StoreError> {
         let writing = files
-            .run(move |owned| {
-                let number = owned.snapshots.next_handle();
-                let path = owned.snapshots.directory.join(format!("{number}.tmp"));
+            .run(move |files_state| {
+                let number = files_state.snapshots.next_handle();
+                let path = files_state.snapshots.directory.join(format!("{number}.tmp"));
                 let file = permissions::create_file(&path).map_err(|error| failed(&path, error))?;
                 let temporary = Temporary {
                     path,
@@ -92,7 +92,7 @@ impl Writer {
 }
 
 impl SnapshotWriter for Writer {
-    /// In many pieces of work, between which the thread has time for others.
+    /// Writes in many small jobs, so that the files thread can run others in between.
     fn write_all(&mut self, records: SnapshotRecords) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             let mut left = Some(records);
@@ -115,7 +115,7 @@ impl SnapshotWriter for Writer {
         Box::pin(async move {
             let writing = self.writing.take().ok_or(SnapshotError::Cancelled)?;
             let files = self.files.clone();
-            let finished = self.files.run(move |owned| {
+            let finished = self.files.run(move |files_state| {
                 let Writing {
                     mut temporary,
                     encoder,
@@ -125,7 +125,7 @@ impl SnapshotWriter for Writer {
                 temporary.write(&bytes)?;
                 let synced = temporary.file.sync_all();
                 synced.map_err(|error| failed(&temporary.path, error))?;
-                install(owned, &files, &temporary.path, snapshot)
+                install(files_state, &files, &temporary.path, snapshot)
             });
             finished.await
         })

@@ -1,6 +1,6 @@
-//! What stood under each key at each revision, as the events tell.
+//! Reconstructs the state of each key at each revision from watch events, which it assumes to be correct.
 //!
-//! Promises: an answer costs a search in the changes of a key, not in all. Left out on purpose: whether the events are right.
+//! A lookup searches only the changes of one key.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -8,14 +8,14 @@ use std::ops::Bound::{Included, Unbounded};
 use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
 
-/// See the module.
+/// Events indexed by revision and by key.
 #[derive(Debug)]
 pub(super) struct History<'a> {
     by_revision: BTreeMap<i64, Vec<&'a KeyValue>>,
     by_key: BTreeMap<&'a [u8], Vec<&'a Event>>,
 }
 
-/// Whether a range of etcd's has this key.
+/// Returns whether the etcd range given by `key` and `range_end` contains `candidate`.
 pub(super) fn covers(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
     match range_end {
         [] => candidate == key,
@@ -24,8 +24,8 @@ pub(super) fn covers(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
     }
 }
 
-/// What an event says that there is now.
-pub(super) fn left_by(event: &Event) -> Option<&KeyValue> {
+/// Returns the key-value pair that an event leaves, or `None` for a deletion.
+pub(super) fn kv_after(event: &Event) -> Option<&KeyValue> {
     event.kv.as_ref().filter(|_| event.r#type() == EventType::Put)
 }
 
@@ -42,40 +42,40 @@ impl<'a> History<'a> {
         Self { by_revision, by_key }
     }
 
-    /// What changed at each revision. Of what was deleted there is the key alone.
+    /// Returns the changes of each revision. A deletion has no value.
     pub(super) fn revisions(&self) -> &BTreeMap<i64, Vec<&'a KeyValue>> {
         &self.by_revision
     }
 
-    /// The key as it stood at a revision.
+    /// Returns a key's state at a revision.
     pub(super) fn at(&self, key: &[u8], revision: i64) -> Option<&'a KeyValue> {
         let events = self.by_key.get(key)?;
-        let behind = events.partition_point(|event| revision_of(event) <= revision);
-        left_by(events[behind.checked_sub(1)?])
+        let end = events.partition_point(|event| revision_of(event) <= revision);
+        kv_after(events[end.checked_sub(1)?])
     }
 
-    /// A range as it stood at a revision, in the order of its keys.
+    /// Returns a range's state at a revision, in key order.
     pub(super) fn range(&self, key: &[u8], range_end: &[u8], revision: i64) -> Vec<&'a KeyValue> {
         let keys = self
             .by_key
             .range::<[u8], _>((Included(key), Unbounded))
             .map(|(key, _)| *key);
-        let ours = keys.take_while(|candidate| covers(key, range_end, candidate));
-        ours.filter_map(|key| self.at(key, revision)).collect()
+        let in_range = keys.take_while(|candidate| covers(key, range_end, candidate));
+        in_range.filter_map(|key| self.at(key, revision)).collect()
     }
 
-    /// The event of a key at a revision.
+    /// Returns the event of a key at exactly this revision.
     pub(super) fn event(&self, key: &[u8], revision: i64) -> Option<&'a Event> {
         let events = self.by_key.get(key)?;
-        let place = events.partition_point(|event| revision_of(event) < revision);
+        let index = events.partition_point(|event| revision_of(event) < revision);
         events
-            .get(place)
+            .get(index)
             .copied()
             .filter(|event| revision_of(event) == revision)
     }
 }
 
-/// When an event happened.
+/// Returns an event's revision.
 pub(super) fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }

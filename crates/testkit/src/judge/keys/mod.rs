@@ -1,11 +1,16 @@
-//! What etcd's clients saw, judged by revisions: transactions, ranges, reads, and watches.
+//! Checks the transactions, reads and watches of etcd clients against the cluster's revisions.
 //!
-//! Every answer names the revision that it was made at, and every change has one, so there is an order already and nothing has to be
-//! searched for. Promises: each answer is what [`model`] says on the state at its revision, each change what it says that the request
-//! does, in every field; no revision has two authors or none; the order of revisions agrees with real time. A call whose
-//! answer was lost is found by the values that it would write. [`watch`] does the same for watches. Pure, O(n log n).
+//! Every response and every change carries a revision, so their order is known and no search is needed. The
+//! checks are:
 //!
-//! Left out on purpose: which of two calls without an answer made a revision that only deletes. One that could have is enough.
+//! - Each response and each change equals, field by field, what a model of etcd computes at that revision.
+//! - Each revision was created by exactly one call.
+//! - The order of revisions agrees with real time.
+//! - Each watch keeps etcd's guarantees; see [`Guarantee`].
+//!
+//! A call whose response was lost is matched to a revision by the unique values that it writes. A revision
+//! that only deletes is accepted if any such call could have created it. The check does no I/O and takes O(n
+//! log n) time.
 
 mod history;
 mod model;
@@ -24,104 +29,104 @@ use quorate_api::mvccpb::KeyValue;
 use super::linear::{Action, Operation};
 use super::order::{Point, too_early};
 use crate::record::keys::{Call, KeysRecord, Told, header};
-use history::{History, left_by, revision_of};
-use model::Draft;
+use history::{History, kv_after, revision_of};
+use model::Execution;
 pub use watch::{Guarantee, WatchViolation};
 
-/// What a cluster must never do.
+/// A violation of the etcd API's guarantees.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeysViolation {
-    /// The history is not in the order of its revisions.
+    /// The history is not in revision order.
     #[error("the history goes back from revision {before} to {revision}")]
     HistoryGoesBack {
-        /// The later place in the history.
+        /// The revision of the later event.
         revision: i64,
-        /// The one before it.
+        /// The revision of the event before it.
         before: i64,
     },
-    /// An answer is not what follows from the state at its revision.
+    /// A response does not follow from the state at its revision.
     #[error("at revision {revision}, `{request}` was answered `{told}`; it should be `{want}`")]
     WrongAnswer {
-        /// Which state.
+        /// The response's revision.
         revision: i64,
-        /// The call.
+        /// The request.
         request: String,
-        /// What was answered.
+        /// The actual response.
         told: String,
-        /// What should have been.
+        /// The expected response.
         want: String,
     },
-    /// A write did not do what it had to do, in full.
+    /// A write's changes differ from the expected ones.
     #[error("at revision {revision}, `{request}` made {made:?}; it should be {want:?}")]
     WrongEffect {
-        /// When.
+        /// The write's revision.
         revision: i64,
-        /// The call.
+        /// The request.
         request: String,
-        /// What the history has.
+        /// The changes in the history.
         made: Vec<String>,
-        /// What it should have.
+        /// The expected changes.
         want: Vec<String>,
     },
     /// An acknowledged write is not in the history.
     #[error("`{request}` was acknowledged at revision {revision}, and is lost")]
     Lost {
-        /// When.
+        /// The revision in the acknowledgement.
         revision: i64,
-        /// The call.
+        /// The request.
         request: String,
     },
     /// A write took effect more than once.
     #[error("the value {value} was written at the revisions {revisions:?}")]
     Doubled {
-        /// What.
+        /// The written value.
         value: String,
-        /// When.
+        /// The revisions at which it was written.
         revisions: Vec<i64>,
     },
-    /// Two calls were told that they made the same revision.
+    /// Two calls created the same revision.
     #[error("revision {revision} was made by `{request}` and by another call")]
     TwoAuthors {
-        /// Which.
+        /// The revision.
         revision: i64,
-        /// One of them.
+        /// One of the two requests.
         request: String,
     },
-    /// A write that was said not to have been executed was.
+    /// A write took effect although the cluster reported that it was not executed.
     #[error("`{request}` took effect at revision {revision}; its client was told: {told}")]
     NotSupposed {
-        /// When.
+        /// The write's revision.
         revision: i64,
-        /// The call.
+        /// The request.
         request: String,
-        /// What the client was told.
+        /// The error that the client received.
         told: String,
     },
-    /// Nothing stands against a request, and it was refused.
+    /// A valid request was rejected.
     #[error("`{request}` was refused: {why}")]
     Refused {
-        /// The call.
+        /// The request.
         request: String,
-        /// The cluster's words.
+        /// The error that the client received.
         why: String,
     },
-    /// A change that nobody asked for.
+    /// The history has a change that no client requested.
     #[error("nobody asked for what happened at revision {revision}: {made:?}")]
     Invented {
-        /// When.
+        /// The change's revision.
         revision: i64,
-        /// What the history has.
+        /// The changes in the history.
         made: Vec<String>,
     },
-    /// A call saw or did something before what was known when it was called.
+    /// A call took effect before a revision that a client had already seen when the call started.
     #[error("`{request}` took place at revision {revision}, although {floor} was known before it was called")]
     TooEarly {
-        /// When.
+        /// The call's revision.
         revision: i64,
-        /// The call.
+        /// The request.
         request: String,
-        /// What was known before.
+        /// The highest revision that a client had seen before the call started.
         floor: i64,
     },
     /// A watch broke one of etcd's guarantees.
@@ -129,13 +134,13 @@ pub enum KeysViolation {
     Watch(#[from] WatchViolation),
 }
 
-/// Judges all of a record.
+/// Checks a whole record, and returns the violations.
 #[must_use]
 pub fn judge(record: &KeysRecord) -> Vec<KeysViolation> {
     let history = History::of(&record.history);
-    let mut judge = Judge {
+    let mut checker = Checker {
         history: &history,
-        authors: BTreeSet::new(),
+        explained: BTreeSet::new(),
         points: Vec::new(),
         lost: Vec::new(),
         violations: Vec::new(),
@@ -144,58 +149,60 @@ pub fn judge(record: &KeysRecord) -> Vec<KeysViolation> {
         let (before, revision) = (revision_of(&pair[0]), revision_of(&pair[1]));
         if revision < before {
             let back = KeysViolation::HistoryGoesBack { revision, before };
-            judge.violations.push(back);
+            checker.violations.push(back);
         }
     }
     let mut written: BTreeMap<&[u8], Vec<i64>> = BTreeMap::new();
-    for kv in record.history.iter().filter_map(left_by) {
+    for kv in record.history.iter().filter_map(kv_after) {
         written.entry(&kv.value).or_default().push(kv.mod_revision);
     }
     for (value, revisions) in written.iter().filter(|(_, revisions)| revisions.len() > 1) {
         let (value, revisions) = (String::from_utf8_lossy(value).into_owned(), revisions.clone());
-        judge.violations.push(KeysViolation::Doubled { value, revisions });
+        checker
+            .violations
+            .push(KeysViolation::Doubled { value, revisions });
     }
     for call in &record.calls {
         match &call.told {
-            Told::Answered(response) => judge.answered(call, response),
+            Told::Answered(response) => checker.answered(call, response),
             Told::NotExecuted(why) | Told::Unknown(why) | Told::Refused(why) => {
-                judge.unanswered(call, why, &written);
+                checker.unanswered(call, why, &written);
             }
         }
     }
-    judge.authorless();
-    judge.order();
-    let mut violations = judge.violations;
+    checker.check_unexplained_revisions();
+    checker.check_order();
+    let mut violations = checker.violations;
     violations.extend(watch::judge(&record.watches, &history, record.end).map(Into::into));
     violations
 }
 
-struct Judge<'a> {
+struct Checker<'a> {
     history: &'a History<'a>,
-    /// Revisions that a call accounts for.
-    authors: BTreeSet<i64>,
+    /// Revisions that have been matched to a call.
+    explained: BTreeSet<i64>,
     points: Vec<(Point, &'a Call)>,
-    /// Calls without an answer, none of whose values was ever written.
+    /// Calls with an unknown outcome, none of whose values appears in the history.
     lost: Vec<&'a Call>,
     violations: Vec<KeysViolation>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> Checker<'a> {
     fn answered(&mut self, call: &'a Call, response: &Response) {
         let revision = header(response).map_or(0, |header| header.revision);
-        let (told, wrote) = (bare(response), wrote(response));
-        let mut draft = Draft::new(self.history, revision - i64::from(wrote), revision);
-        let want = draft.answer(&call.request);
+        let (actual, wrote) = (without_headers(response), wrote(response));
+        let mut execution = Execution::new(self.history, revision - i64::from(wrote), revision);
+        let want = execution.execute(&call.request);
         let request = || words::request(&call.request);
         if wrote {
-            self.author(call, revision);
+            self.claim_revision(call, revision);
         }
-        if told != want {
-            let (told, want) = (words::response(&told), words::response(&want));
+        if actual != want {
+            let (actual, want) = (words::response(&actual), words::response(&want));
             self.violations.push(KeysViolation::WrongAnswer {
                 revision,
                 request: request(),
-                told,
+                told: actual,
                 want,
             });
         } else if wrote {
@@ -207,17 +214,20 @@ impl<'a> Judge<'a> {
                     };
                     self.violations.push(lost);
                 }
-                Some(made) => self.made(call, revision, made, &draft),
+                Some(made) => self.check_effect(call, revision, made, &execution),
             }
         }
-        self.place(call, revision, wrote, true);
+        self.add_point(call, revision, wrote, true);
     }
 
-    /// A write has to have done all that it had to do.
-    fn made(&mut self, call: &Call, revision: i64, made: &[&KeyValue], draft: &Draft<'_>) {
+    /// Checks that the history has exactly the changes that a write should have made.
+    fn check_effect(&mut self, call: &Call, revision: i64, made: &[&KeyValue], execution: &Execution<'_>) {
         let request = || words::request(&call.request);
-        if !is_same(self.history, revision, draft) {
-            let want = draft.written().iter().map(|(key, kv)| change(key, kv.as_ref()));
+        if !is_same(self.history, revision, execution) {
+            let want = execution
+                .written()
+                .iter()
+                .map(|(key, kv)| change(key, kv.as_ref()));
             self.violations.push(KeysViolation::WrongEffect {
                 revision,
                 request: request(),
@@ -227,15 +237,15 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn author(&mut self, call: &Call, revision: i64) {
-        if !self.authors.insert(revision) {
+    fn claim_revision(&mut self, call: &Call, revision: i64) {
+        if !self.explained.insert(revision) {
             let request = words::request(&call.request);
             self.violations
                 .push(KeysViolation::TwoAuthors { revision, request });
         }
     }
 
-    fn place(&mut self, call: &'a Call, revision: i64, wrote: bool, answered: bool) {
+    fn add_point(&mut self, call: &'a Call, revision: i64, wrote: bool, answered: bool) {
         let is_stale = matches!(&call.request, Request::RequestRange(range) if range.serializable);
         let point = Point {
             span: call.span,
@@ -247,7 +257,7 @@ impl<'a> Judge<'a> {
         self.points.push((point, call));
     }
 
-    /// Without an answer, what a call would have written tells whether it did.
+    /// Checks a call that failed. The values that it would write reveal whether it was executed.
     fn unanswered(&mut self, call: &'a Call, why: &str, written: &BTreeMap<&[u8], Vec<i64>>) {
         let request = || words::request(&call.request);
         if let Told::Refused(why) = &call.told {
@@ -270,29 +280,30 @@ impl<'a> Judge<'a> {
                 told: why.to_owned(),
             });
         }
-        self.author(call, revision);
-        let mut draft = Draft::new(self.history, revision - 1, revision);
-        draft.answer(&call.request);
+        self.claim_revision(call, revision);
+        let mut execution = Execution::new(self.history, revision - 1, revision);
+        execution.execute(&call.request);
         if let Some(made) = self.history.revisions().get(&revision) {
-            self.made(call, revision, made, &draft);
+            self.check_effect(call, revision, made, &execution);
         }
-        self.place(call, revision, true, false);
+        self.add_point(call, revision, true, false);
     }
 
-    /// What is left has to be deletions by calls that were not answered: those have no value to know them by.
-    fn authorless(&mut self) {
+    /// Checks the revisions that no call has claimed. Each must be a deletion by a call with an unknown
+    /// outcome, since a deletion has no value to identify it by.
+    fn check_unexplained_revisions(&mut self) {
         for (revision, made) in self.history.revisions() {
-            if self.authors.contains(revision) {
+            if self.explained.contains(revision) {
                 continue;
             }
-            let could = |call: &&Call| {
-                let mut draft = Draft::new(self.history, revision - 1, *revision);
-                draft.answer(&call.request);
-                is_same(self.history, *revision, &draft)
+            let could_explain = |call: &&Call| {
+                let mut execution = Execution::new(self.history, revision - 1, *revision);
+                execution.execute(&call.request);
+                is_same(self.history, *revision, &execution)
             };
-            match self.lost.iter().position(could) {
-                Some(place) => {
-                    self.lost.swap_remove(place);
+            match self.lost.iter().position(could_explain) {
+                Some(index) => {
+                    self.lost.swap_remove(index);
                 }
                 None => self.violations.push(KeysViolation::Invented {
                     revision: *revision,
@@ -302,26 +313,26 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn order(&mut self) {
+    fn check_order(&mut self) {
         let points: Vec<Point> = self.points.iter().map(|(point, _)| *point).collect();
-        for (place, floor) in too_early(&points) {
+        for (index, floor) in too_early(&points) {
             self.violations.push(KeysViolation::TooEarly {
-                revision: i64::try_from(points[place].revision).unwrap_or(i64::MAX),
-                request: words::request(&self.points[place].1.request),
+                revision: i64::try_from(points[index].revision).unwrap_or(i64::MAX),
+                request: words::request(&self.points[index].1.request),
                 floor: i64::try_from(floor).unwrap_or(i64::MAX),
             });
         }
     }
 }
 
-/// Whether a revision of the history is just what a draft has written.
-fn is_same(history: &History<'_>, revision: i64, draft: &Draft<'_>) -> bool {
+/// Returns whether the history's changes at `revision` are exactly those of `execution`.
+fn is_same(history: &History<'_>, revision: i64, execution: &Execution<'_>) -> bool {
     let made = history.revisions().get(&revision).map_or(0, Vec::len);
-    let is_there = |(key, kv): (&Bytes, &Option<KeyValue>)| {
+    let is_in_history = |(key, kv): (&Bytes, &Option<KeyValue>)| {
         let event = history.event(key, revision);
-        event.is_some_and(|event| left_by(event) == kv.as_ref())
+        event.is_some_and(|event| kv_after(event) == kv.as_ref())
     };
-    made == draft.written().len() && draft.written().iter().all(is_there)
+    made == execution.written().len() && execution.written().iter().all(is_in_history)
 }
 
 fn change(key: &[u8], kv: Option<&KeyValue>) -> String {
@@ -334,35 +345,35 @@ fn change(key: &[u8], kv: Option<&KeyValue>) -> String {
 fn changes(history: &History<'_>, made: &[&KeyValue]) -> Vec<String> {
     let each = made.iter().map(|kv| {
         let event = history.event(&kv.key, kv.mod_revision);
-        change(&kv.key, event.and_then(left_by))
+        change(&kv.key, event.and_then(kv_after))
     });
     each.collect()
 }
 
-/// An answer without its head.
-fn bare(response: &Response) -> Response {
-    let mut bare = response.clone();
-    match &mut bare {
-        Response::ResponseRange(answer) => answer.header = None,
-        Response::ResponsePut(answer) => answer.header = None,
-        Response::ResponseDeleteRange(answer) => answer.header = None,
-        Response::ResponseTxn(answer) => {
-            answer.header = None;
-            for op in &mut answer.responses {
-                op.response = op.response.as_ref().map(self::bare);
+/// Returns a copy of a response without its headers.
+fn without_headers(response: &Response) -> Response {
+    let mut copy = response.clone();
+    match &mut copy {
+        Response::ResponseRange(inner) => inner.header = None,
+        Response::ResponsePut(inner) => inner.header = None,
+        Response::ResponseDeleteRange(inner) => inner.header = None,
+        Response::ResponseTxn(inner) => {
+            inner.header = None;
+            for op in &mut inner.responses {
+                op.response = op.response.as_ref().map(self::without_headers);
             }
         }
     }
-    bare
+    copy
 }
 
-/// Whether a call made a revision, as its answer tells.
+/// Returns whether a response shows that its call created a revision.
 fn wrote(response: &Response) -> bool {
     match response {
         Response::ResponseRange(_) => false,
         Response::ResponsePut(_) => true,
-        Response::ResponseDeleteRange(answer) => answer.deleted > 0,
-        Response::ResponseTxn(answer) => answer
+        Response::ResponseDeleteRange(inner) => inner.deleted > 0,
+        Response::ResponseTxn(inner) => inner
             .responses
             .iter()
             .filter_map(|op| op.response.as_ref())
@@ -370,7 +381,7 @@ fn wrote(response: &Response) -> bool {
     }
 }
 
-/// The values that a request may write.
+/// Collects the values that a request may write.
 fn values_of<'a>(request: &'a Request, values: &mut Vec<&'a [u8]>) {
     match request {
         Request::RequestPut(request) => values.push(&request.value),
@@ -383,12 +394,12 @@ fn values_of<'a>(request: &'a Request, values: &mut Vec<&'a [u8]>) {
     }
 }
 
-/// What the calls did to one key, for [`super::linear`]. The key must be touched by calls on it alone, each of which says what it found,
-/// or writes.
+/// Converts the calls on one key to operations for [`super::linear`]. Every call that touches the key must
+/// touch no other, and must either write or return what it found.
 #[must_use]
 pub fn operations_of(calls: &[Call], key: &[u8]) -> Vec<Operation> {
-    let ours = calls.iter().filter(|call| key_of(&call.request) == key);
-    let each = ours.filter_map(|call| {
+    let on_key = calls.iter().filter(|call| key_of(&call.request) == key);
+    let each = on_key.filter_map(|call| {
         let (action, returned_ns) = match &call.told {
             Told::Answered(response) => (action_of(&call.request, response)?, Some(call.span.returned_ns)),
             Told::Unknown(_) => (lost_action_of(&call.request)?, None),
@@ -415,45 +426,45 @@ fn key_of(request: &Request) -> &[u8] {
 fn action_of(request: &Request, response: &Response) -> Option<Action> {
     let value = |kv: Option<&KeyValue>| kv.map(|kv| kv.value.clone());
     match (request, response) {
-        (Request::RequestRange(asked), Response::ResponseRange(told)) => {
-            let is_now = !asked.serializable && asked.revision == 0;
-            is_now.then(|| Action::Read(value(told.kvs.first())))
+        (Request::RequestRange(sent), Response::ResponseRange(received)) => {
+            let is_now = !sent.serializable && sent.revision == 0;
+            is_now.then(|| Action::Read(value(received.kvs.first())))
         }
-        (Request::RequestPut(asked), Response::ResponsePut(told)) => Some(match asked.prev_kv {
-            true => Action::Swap(value(told.prev_kv.as_ref()), Some(asked.value.clone())),
-            false => Action::Write(Some(asked.value.clone())),
+        (Request::RequestPut(sent), Response::ResponsePut(received)) => Some(match sent.prev_kv {
+            true => Action::Swap(value(received.prev_kv.as_ref()), Some(sent.value.clone())),
+            false => Action::Write(Some(sent.value.clone())),
         }),
-        (Request::RequestDeleteRange(asked), Response::ResponseDeleteRange(told)) => {
-            Some(match asked.prev_kv {
-                true => Action::Swap(value(told.prev_kvs.first()), None),
+        (Request::RequestDeleteRange(sent), Response::ResponseDeleteRange(received)) => {
+            Some(match sent.prev_kv {
+                true => Action::Swap(value(received.prev_kvs.first()), None),
                 false => Action::Write(None),
             })
         }
-        (Request::RequestTxn(asked), Response::ResponseTxn(told)) if told.succeeded => {
-            lost_action_of(&Request::RequestTxn(asked.clone()))
+        (Request::RequestTxn(sent), Response::ResponseTxn(received)) if received.succeeded => {
+            lost_action_of(&Request::RequestTxn(sent.clone()))
         }
-        (Request::RequestTxn(asked), Response::ResponseTxn(told)) => {
-            let read = asked.failure.first()?.request.as_ref()?;
-            action_of(read, told.responses.first()?.response.as_ref()?)
+        (Request::RequestTxn(sent), Response::ResponseTxn(received)) => {
+            let read = sent.failure.first()?.request.as_ref()?;
+            action_of(read, received.responses.first()?.response.as_ref()?)
         }
         _ => None,
     }
 }
 
-/// What a call does if it does anything.
+/// Returns a call's action, assuming that it took effect.
 fn lost_action_of(request: &Request) -> Option<Action> {
     use quorate_api::etcdserverpb::compare::TargetUnion;
     match request {
         Request::RequestRange(_) => None,
-        Request::RequestPut(asked) => Some(Action::Write(Some(asked.value.clone()))),
+        Request::RequestPut(sent) => Some(Action::Write(Some(sent.value.clone()))),
         Request::RequestDeleteRange(_) => Some(Action::Write(None)),
-        Request::RequestTxn(asked) => {
-            let from = match &asked.compare.first()?.target_union {
+        Request::RequestTxn(sent) => {
+            let from = match &sent.compare.first()?.target_union {
                 Some(TargetUnion::Value(value)) => Some(value.clone()),
-                // Compared with the revision at which a key was created that is not there.
+                // The comparison is for a create revision of 0, so the key must be absent.
                 _ => None,
             };
-            match asked.success.first()?.request.as_ref()? {
+            match sent.success.first()?.request.as_ref()? {
                 Request::RequestPut(put) => Some(Action::Swap(from, Some(put.value.clone()))),
                 _ => None,
             }

@@ -1,7 +1,8 @@
-//! etcd's transactions as simply as they can be said, on the state that the history had.
+//! A simple model of etcd's key-value requests, which runs on a past state of the history.
 //!
-//! Promises: the whole answer but its head, and all changes. Written from etcd's documentation and not from Quorate's machine, so
-//! that the two can disagree. Left out on purpose: sorting, bounds on revisions, and whether a request is valid.
+//! It computes all changes and the whole response except the header. It is written from etcd's documentation
+//! and not from Quorate's state machine, so that the two can disagree. It does not model sorting, revision
+//! filters or request validation.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +18,19 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::history::{History, covers};
 
-/// One request under way: what it sees, and what it has written so far.
+/// The execution of one request: the state that it reads, and its writes so far.
 #[derive(Debug)]
-pub(super) struct Draft<'a> {
+pub(super) struct Execution<'a> {
     history: &'a History<'a>,
-    /// The state that it began with.
+    /// The revision that the request starts from.
     before: i64,
-    /// What it writes gets this revision.
+    /// The revision of the request's writes.
     revision: i64,
-    /// `None` is deleted.
+    /// `None` marks a deleted key.
     written: BTreeMap<Bytes, Option<KeyValue>>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> Execution<'a> {
     pub(super) fn new(history: &'a History<'a>, before: i64, revision: i64) -> Self {
         Self {
             history,
@@ -39,12 +40,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// What it changed.
+    /// Returns the request's changes.
     pub(super) fn written(&self) -> &BTreeMap<Bytes, Option<KeyValue>> {
         &self.written
     }
 
-    pub(super) fn answer(&mut self, request: &Request) -> Response {
+    pub(super) fn execute(&mut self, request: &Request) -> Response {
         match request {
             Request::RequestRange(request) => Response::ResponseRange(self.read(request)),
             Request::RequestPut(request) => Response::ResponsePut(self.put(request)),
@@ -53,7 +54,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// What is there now.
+    /// Returns a range, including this request's own writes.
     fn range(&self, key: &[u8], range_end: &[u8]) -> Vec<KeyValue> {
         let before = self.history.range(key, range_end, self.before);
         let mut all: BTreeMap<&[u8], &KeyValue> = before.into_iter().map(|kv| (&kv.key[..], kv)).collect();
@@ -128,14 +129,14 @@ impl<'a> Draft<'a> {
             true => &request.success,
             false => &request.failure,
         };
-        let answers = branch.iter().filter_map(|op| op.request.as_ref());
-        let answers = answers.map(|request| ResponseOp {
-            response: Some(self.answer(request)),
+        let responses = branch.iter().filter_map(|op| op.request.as_ref());
+        let responses = responses.map(|request| ResponseOp {
+            response: Some(self.execute(request)),
         });
         TxnResponse {
             header: None,
             succeeded,
-            responses: answers.collect(),
+            responses: responses.collect(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The judge judged: a good story passes, and each planted fault is found by its name.
+//! Tests of the checker: a correct record passes, and each injected fault is reported as the right violation.
 
 use quorate_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
@@ -43,7 +43,7 @@ fn delete(key: &str, end: &str) -> Request {
     })
 }
 
-/// When the key has this value: do the one; else the other.
+/// A transaction that runs `success` if `key` has `value`, and `failure` otherwise.
 fn txn(key: &str, value: &str, success: Vec<Request>, failure: Vec<Request>) -> Request {
     let ops = |requests: Vec<Request>| {
         let ops = requests.into_iter().map(|request| RequestOp {
@@ -64,19 +64,19 @@ fn txn(key: &str, value: &str, success: Vec<Request>, failure: Vec<Request>) -> 
     })
 }
 
-/// Calls one after the other, on an etcd that is right.
+/// Builds the record of sequential calls to a correct etcd.
 #[derive(Default)]
-struct Story {
+struct Scenario {
     record: KeysRecord,
     revision: i64,
 }
 
-impl Story {
+impl Scenario {
     fn call(&mut self, request: Request) -> &mut Self {
         let history = History::of(&self.record.history);
-        let mut draft = Draft::new(&history, self.revision, self.revision + 1);
-        let mut response = draft.answer(&request);
-        let events: Vec<Event> = draft
+        let mut execution = Execution::new(&history, self.revision, self.revision + 1);
+        let mut response = execution.execute(&request);
+        let events: Vec<Event> = execution
             .written()
             .iter()
             .map(|(key, kv)| Event {
@@ -100,15 +100,15 @@ impl Story {
             ..Default::default()
         });
         match &mut response {
-            Response::ResponseRange(answer) => answer.header = header,
-            Response::ResponsePut(answer) => answer.header = header,
-            Response::ResponseDeleteRange(answer) => answer.header = header,
-            Response::ResponseTxn(answer) => answer.header = header,
+            Response::ResponseRange(inner) => inner.header = header,
+            Response::ResponsePut(inner) => inner.header = header,
+            Response::ResponseDeleteRange(inner) => inner.header = header,
+            Response::ResponseTxn(inner) => inner.header = header,
         }
-        self.tell(request, Told::Answered(response))
+        self.record_call(request, Told::Answered(response))
     }
 
-    fn tell(&mut self, request: Request, told: Told) -> &mut Self {
+    fn record_call(&mut self, request: Request, told: Told) -> &mut Self {
         let at = 10 * self.record.calls.len() as u64;
         let span = Span {
             called_ns: at + 1,
@@ -118,7 +118,7 @@ impl Story {
         self
     }
 
-    /// A watch that told everything, in one response for each revision.
+    /// Adds a watch that received every event, with one response for each revision.
     fn watch(&mut self, request: WatchCreateRequest) -> &mut Self {
         let mut watched = Watched {
             request,
@@ -160,9 +160,9 @@ fn progress(revision: i64) -> WatchResponse {
 }
 
 /// Revisions: a=1 (1), b=2! (2), a=3 and c=4 (3), a deleted (4), a=5 (5), b and c deleted (6), d=6 (7).
-fn good() -> Story {
-    let mut story = Story::default();
-    story
+fn good() -> Scenario {
+    let mut scenario = Scenario::default();
+    scenario
         .call(put("a", "1"))
         .call(put("b", "2!"))
         .call(get("a", "z"))
@@ -186,51 +186,51 @@ fn good() -> Story {
         prev_kv: true,
         ..Default::default()
     };
-    story.watch(all(1)).watch(all(4)).watch(WatchCreateRequest {
+    scenario.watch(all(1)).watch(all(4)).watch(WatchCreateRequest {
         filters: vec![FilterType::Noput.into()],
         ..all(1)
     });
-    story
+    scenario
 }
 
-fn verdict(record: &KeysRecord) -> Vec<String> {
+fn violations(record: &KeysRecord) -> Vec<String> {
     judge(record).iter().map(ToString::to_string).collect()
 }
 
 #[test]
-fn a_good_story_passes() {
-    let story = good();
-    assert_eq!(verdict(&story.record), Vec::<String>::new());
-    assert_eq!(story.revision, 7);
+fn correct_record_passes() {
+    let scenario = good();
+    assert_eq!(violations(&scenario.record), Vec::<String>::new());
+    assert_eq!(scenario.revision, 7);
     assert_eq!(
-        story.record.watches[2].responses.len(),
+        scenario.record.watches[2].responses.len(),
         4,
         "created, two deletions, progress"
     );
 }
 
 #[test]
-fn calls_without_an_answer_may_have_been_executed_or_not() {
+fn calls_with_unknown_outcome_may_or_may_not_take_effect() {
     let lost = || Told::Unknown("lost".to_owned());
-    let mut story = good();
-    story.record.watches.clear();
-    story.tell(put("a", "never"), lost());
-    story.tell(delete("q", ""), lost());
-    // These were.
+    let mut scenario = good();
+    scenario.record.watches.clear();
+    scenario.record_call(put("a", "never"), lost());
+    scenario.record_call(delete("q", ""), lost());
+    // These calls were executed.
     for request in [
         put("a", "7"),
         delete("d", ""),
         txn("a", "7", vec![put("a", "8"), put("b", "9")], vec![]),
         txn("a", "7", vec![put("a", "x")], vec![delete("b", "")]),
     ] {
-        story.call(request);
-        story.record.calls.last_mut().expect("it was called").told = lost();
+        scenario.call(request);
+        scenario.record.calls.last_mut().expect("it was called").told = lost();
     }
-    assert_eq!(verdict(&story.record), Vec::<String>::new());
-    assert_eq!(story.revision, 11);
+    assert_eq!(violations(&scenario.record), Vec::<String>::new());
+    assert_eq!(scenario.revision, 11);
 }
 
-/// The answer of a call.
+/// Returns the response of the call at index `call`.
 fn response(record: &mut KeysRecord, call: usize) -> &mut Response {
     match &mut record.calls[call].told {
         Told::Answered(response) => response,
@@ -240,13 +240,13 @@ fn response(record: &mut KeysRecord, call: usize) -> &mut Response {
 
 fn range_of(record: &mut KeysRecord, call: usize) -> &mut quorate_api::etcdserverpb::RangeResponse {
     match response(record, call) {
-        Response::ResponseRange(answer) => answer,
+        Response::ResponseRange(inner) => inner,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn every_broken_story_is_caught() {
+fn each_injected_fault_is_reported() {
     type Break = fn(&mut KeysRecord);
     let cases: &[(&str, Break, &[&str])] = &[
         (
@@ -273,7 +273,7 @@ fn every_broken_story_is_caught() {
         (
             "a condition was judged on an old state",
             |record| match response(record, 4) {
-                Response::ResponseTxn(answer) => answer.succeeded = true,
+                Response::ResponseTxn(inner) => inner.succeeded = true,
                 other => panic!("{other:?}"),
             },
             &["at revision 3, `txn on a (put a=x; else get a)` was answered"],
@@ -344,9 +344,9 @@ fn every_broken_story_is_caught() {
         ),
     ];
     for (name, break_it, want) in cases {
-        let mut story = good();
-        break_it(&mut story.record);
-        let got = verdict(&story.record);
+        let mut scenario = good();
+        break_it(&mut scenario.record);
+        let got = violations(&scenario.record);
         assert_eq!(got.len(), want.len(), "{name}: {got:#?}");
         for (got, want) in got.iter().zip(*want) {
             assert!(got.starts_with(want), "{name}: {got}");
@@ -356,10 +356,10 @@ fn every_broken_story_is_caught() {
 
 #[test]
 fn a_write_that_is_executed_twice_is_caught() {
-    let mut story = good();
-    story.call(put("d", "6"));
-    story.record.calls.pop();
-    let got = verdict(&story.record);
+    let mut scenario = good();
+    scenario.call(put("d", "6"));
+    scenario.record.calls.pop();
+    let got = violations(&scenario.record);
     assert!(
         got[0].starts_with("the value 6 was written at the revisions [7, 8]"),
         "{got:#?}"
@@ -367,7 +367,7 @@ fn a_write_that_is_executed_twice_is_caught() {
 }
 
 #[test]
-fn every_guarantee_of_watches_is_judged() {
+fn each_watch_guarantee_is_checked() {
     use Guarantee::*;
     // Responses of the first watch: created, revisions 1 to 7, progress.
     type Break = fn(&mut Watched);
@@ -448,9 +448,9 @@ fn every_guarantee_of_watches_is_judged() {
         ("silence", |watched| watched.responses.truncate(1), &[Reliable]),
     ];
     for (name, break_it, want) in cases {
-        let mut story = good();
-        break_it(&mut story.record.watches[0]);
-        let got: Vec<Guarantee> = judge(&story.record)
+        let mut scenario = good();
+        break_it(&mut scenario.record.watches[0]);
+        let got: Vec<Guarantee> = judge(&scenario.record)
             .into_iter()
             .map(|violation| match violation {
                 KeysViolation::Watch(broken) => broken.guarantee,
@@ -462,9 +462,9 @@ fn every_guarantee_of_watches_is_judged() {
 }
 
 #[test]
-fn registers_are_judged_by_the_search_as_well() {
-    let mut story = Story::default();
-    story
+fn register_calls_are_checked_for_linearizability() {
+    let mut scenario = Scenario::default();
+    scenario
         .call(put("a", "1"))
         .call(put("a", "2!"))
         .call(txn("a", "2!", vec![put("a", "3")], vec![get("a", "")]))
@@ -472,13 +472,13 @@ fn registers_are_judged_by_the_search_as_well() {
         .call(get("a", ""))
         .call(delete("a", ""))
         .call(get("a", ""));
-    let operations = operations_of(&story.record.calls, b"a");
+    let operations = operations_of(&scenario.record.calls, b"a");
     assert_eq!(operations.len(), 7);
     assert_eq!(check(&operations, 1_000), Verdict::Linearizable);
-    range_of(&mut story.record, 6).kvs.push(KeyValue {
+    range_of(&mut scenario.record, 6).kvs.push(KeyValue {
         value: "3".into(),
         ..Default::default()
     });
-    let operations = operations_of(&story.record.calls, b"a");
+    let operations = operations_of(&scenario.record.calls, b"a");
     assert_eq!(check(&operations, 1_000), Verdict::Violated(6));
 }

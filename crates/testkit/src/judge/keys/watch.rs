@@ -1,7 +1,8 @@
-//! What etcd guarantees of watches, each judged by itself.
+//! Checks each of etcd's watch guarantees separately.
 //!
-//! Promises: a watch that told too little, too much, twice, out of order or in pieces is named with the guarantee that it broke and the
-//! revision. The guarantees are those of etcd's documentation ("KV API guarantees") and of its own validators. Pure.
+//! A watch whose events are missing, unwanted, duplicated, reordered or split is reported with the guarantee
+//! and the revision. The guarantees come from etcd's documentation ("KV API guarantees") and its own
+//! validators.
 
 use std::collections::BTreeSet;
 
@@ -12,26 +13,26 @@ use quorate_api::mvccpb::event::EventType;
 use super::history::{History, covers, revision_of};
 use crate::record::keys::Watched;
 
-/// What etcd guarantees.
+/// A guarantee that etcd gives for watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guarantee {
-    /// Only what was asked for.
+    /// Only events that match the request are delivered.
     Filter,
-    /// By revision.
+    /// Events are delivered in revision order.
     Ordered,
-    /// Nothing twice.
+    /// No event is delivered twice.
     Unique,
-    /// All of a revision at once.
+    /// All events of a revision are delivered in one response.
     Atomic,
-    /// Who says how far it is has told everything up to there.
+    /// A progress notification means that all events up to its revision have been delivered.
     Bookmarkable,
-    /// It begins with the first event from its first revision on.
+    /// The watch begins with the first event at or after its start revision.
     Resumable,
-    /// Nothing is left out between two events, and nothing is invented.
+    /// No event is skipped or invented.
     Reliable,
-    /// An event has the key as it was.
+    /// An event's `prev_kv` is the key's previous state.
     PreviousValue,
-    /// An event says rightly whether the key is new.
+    /// An event shows correctly whether it created the key.
     IsCreate,
 }
 
@@ -39,24 +40,24 @@ pub enum Guarantee {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a watch from revision {from} on is not {guarantee:?} at revision {revision}")]
 pub struct WatchViolation {
-    /// Which.
+    /// The guarantee.
     pub guarantee: Guarantee,
-    /// Where the watch began.
+    /// The watch's start revision.
     pub from: i64,
-    /// Where it broke.
+    /// The revision of the violation.
     pub revision: i64,
 }
 
-/// Judges all watches; each guarantee is told once of each watch.
+/// Checks all watches. Each guarantee is reported at most once for each watch.
 pub(super) fn judge(
     watches: &[Watched],
     history: &History<'_>,
     end: i64,
 ) -> impl Iterator<Item = WatchViolation> {
     watches.iter().flat_map(move |watched| {
-        let mut told = BTreeSet::new();
-        let mut broken = breaches(watched, history, end);
-        broken.retain(|(guarantee, _)| told.insert(*guarantee));
+        let mut reported = BTreeSet::new();
+        let mut broken = violations_of(watched, history, end);
+        broken.retain(|(guarantee, _)| reported.insert(*guarantee));
         let from = watched.request.start_revision;
         broken
             .into_iter()
@@ -68,7 +69,7 @@ pub(super) fn judge(
     })
 }
 
-/// Whether a watch wants an event.
+/// Returns whether an event matches a watch's range and filters.
 pub(super) fn wants(watched: &Watched, event: &Event) -> bool {
     let request = &watched.request;
     let unwanted = match event.r#type() {
@@ -79,17 +80,17 @@ pub(super) fn wants(watched: &Watched, event: &Event) -> bool {
     covers(&request.key, &request.range_end, key) && !request.filters().any(|filter| filter == unwanted)
 }
 
-fn breaches(watched: &Watched, history: &History<'_>, end: i64) -> Vec<(Guarantee, i64)> {
+fn violations_of(watched: &Watched, history: &History<'_>, end: i64) -> Vec<(Guarantee, i64)> {
     let mut broken = Vec::new();
-    // Everything below has been told, as far as the events go.
+    // The highest revision of any event received so far.
     let mut last = 0;
     let mut bookmark = 0;
-    let mut told: BTreeSet<(i64, &[u8])> = BTreeSet::new();
+    let mut received: BTreeSet<(i64, &[u8])> = BTreeSet::new();
     for response in &watched.responses {
         if response.events.is_empty() {
             if !response.created && !response.canceled {
-                let so_far = response.header.as_ref().map_or(0, |header| header.revision);
-                bookmark = bookmark.max(so_far);
+                let progress = response.header.as_ref().map_or(0, |header| header.revision);
+                bookmark = bookmark.max(progress);
             }
             continue;
         }
@@ -109,19 +110,19 @@ fn breaches(watched: &Watched, history: &History<'_>, end: i64) -> Vec<(Guarante
             if revision <= bookmark {
                 broken.push((Guarantee::Bookmarkable, revision));
             }
-            if !told.insert((revision, key)) {
+            if !received.insert((revision, key)) {
                 broken.push((Guarantee::Unique, revision));
             }
             last = last.max(revision);
-            broken.extend(of_event(watched, history, event).map(|guarantee| (guarantee, revision)));
+            broken.extend(check_event(watched, history, event).map(|guarantee| (guarantee, revision)));
         }
     }
-    omissions(watched, history, end, &told, bookmark, &mut broken);
+    check_omissions(watched, history, end, &received, bookmark, &mut broken);
     broken
 }
 
-/// What is wrong with an event by itself.
-fn of_event(watched: &Watched, history: &History<'_>, event: &Event) -> Option<Guarantee> {
+/// Returns the guarantee that a single event violates, if any.
+fn check_event(watched: &Watched, history: &History<'_>, event: &Event) -> Option<Guarantee> {
     let kv = event.kv.as_ref()?;
     let before = history.at(&kv.key, kv.mod_revision - 1);
     let Some(happened) = history.event(&kv.key, kv.mod_revision) else {
@@ -138,28 +139,28 @@ fn of_event(watched: &Watched, history: &History<'_>, event: &Event) -> Option<G
     (!is_same).then_some(Guarantee::Reliable)
 }
 
-/// What a watch did not tell: before its first event, between events, below a bookmark, or at its end.
-fn omissions(
+/// Finds missing events: before the first one, between two, below a progress notification, or at the end.
+fn check_omissions(
     watched: &Watched,
     history: &History<'_>,
     end: i64,
-    told: &BTreeSet<(i64, &[u8])>,
+    received: &BTreeSet<(i64, &[u8])>,
     bookmark: i64,
     broken: &mut Vec<(Guarantee, i64)>,
 ) {
     let from = watched.request.start_revision;
-    let first = told.first().map(|(revision, _)| *revision);
-    let last = told.last().map_or(0, |(revision, _)| *revision);
+    let first = received.first().map(|(revision, _)| *revision);
+    let last = received.last().map_or(0, |(revision, _)| *revision);
     let until = if watched.complete { end } else { last.max(bookmark) };
     if until < from {
         return;
     }
     for (revision, kvs) in history.revisions().range(from..=until) {
-        let untold = kvs.iter().any(|kv| {
+        let is_missing = kvs.iter().any(|kv| {
             let event = history.event(&kv.key, *revision);
-            event.is_some_and(|event| wants(watched, event)) && !told.contains(&(*revision, &kv.key[..]))
+            event.is_some_and(|event| wants(watched, event)) && !received.contains(&(*revision, &kv.key[..]))
         });
-        if untold {
+        if is_missing {
             broken.push(match first {
                 Some(first) if *revision < first => (Guarantee::Resumable, *revision),
                 _ if *revision > last && *revision <= bookmark => (Guarantee::Bookmarkable, *revision),

@@ -1,4 +1,4 @@
-//! Requests and answers in a few words, for whoever reads a violation.
+//! Formats requests and responses briefly, for violation messages.
 
 use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::response_op::Response;
@@ -31,15 +31,15 @@ fn all(kvs: &[KeyValue]) -> String {
     format!("[{}]", each.join(", "))
 }
 
-pub(super) fn request(asked: &Request) -> String {
-    match asked {
-        Request::RequestRange(asked) => match asked.revision {
-            0 => format!("get {}", range(&asked.key, &asked.range_end)),
-            old => format!("get {} at {old}", range(&asked.key, &asked.range_end)),
+pub(super) fn request(sent: &Request) -> String {
+    match sent {
+        Request::RequestRange(sent) => match sent.revision {
+            0 => format!("get {}", range(&sent.key, &sent.range_end)),
+            old => format!("get {} at {old}", range(&sent.key, &sent.range_end)),
         },
-        Request::RequestPut(asked) => format!("put {}={}", text(&asked.key), text(&asked.value)),
-        Request::RequestDeleteRange(asked) => format!("delete {}", range(&asked.key, &asked.range_end)),
-        Request::RequestTxn(asked) => {
+        Request::RequestPut(sent) => format!("put {}={}", text(&sent.key), text(&sent.value)),
+        Request::RequestDeleteRange(sent) => format!("delete {}", range(&sent.key, &sent.range_end)),
+        Request::RequestTxn(sent) => {
             let branch = |ops: &[quorate_api::etcdserverpb::RequestOp]| {
                 let ops: Vec<String> = ops
                     .iter()
@@ -48,30 +48,32 @@ pub(super) fn request(asked: &Request) -> String {
                     .collect();
                 ops.join(", ")
             };
-            let compares: Vec<String> = asked.compare.iter().map(|one| text(&one.key)).collect();
+            let compares: Vec<String> = sent.compare.iter().map(|one| text(&one.key)).collect();
             format!(
                 "txn on {} ({}; else {})",
                 compares.join(", "),
-                branch(&asked.success),
-                branch(&asked.failure)
+                branch(&sent.success),
+                branch(&sent.failure)
             )
         }
     }
 }
 
-pub(super) fn response(told: &Response) -> String {
-    match told {
-        Response::ResponseRange(told) => format!("{} of {}", all(&told.kvs), told.count),
-        Response::ResponsePut(told) => told.prev_kv.as_ref().map_or("done".to_owned(), key_value),
-        Response::ResponseDeleteRange(told) => format!("{} deleted {}", told.deleted, all(&told.prev_kvs)),
-        Response::ResponseTxn(told) => {
-            let each: Vec<String> = told
+pub(super) fn response(received: &Response) -> String {
+    match received {
+        Response::ResponseRange(received) => format!("{} of {}", all(&received.kvs), received.count),
+        Response::ResponsePut(received) => received.prev_kv.as_ref().map_or("done".to_owned(), key_value),
+        Response::ResponseDeleteRange(received) => {
+            format!("{} deleted {}", received.deleted, all(&received.prev_kvs))
+        }
+        Response::ResponseTxn(received) => {
+            let each: Vec<String> = received
                 .responses
                 .iter()
                 .filter_map(|op| op.response.as_ref())
                 .map(response)
                 .collect();
-            format!("{}: {}", told.succeeded, each.join(", "))
+            format!("{}: {}", received.succeeded, each.join(", "))
         }
     }
 }

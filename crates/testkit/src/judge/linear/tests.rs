@@ -1,4 +1,4 @@
-//! The search against all orders there are, on small histories; and planted faults in large ones.
+//! Compares the search with brute force on small histories, and injects faults into large ones.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -11,7 +11,7 @@ fn value(number: u64) -> Value {
     (number > 0).then(|| number.to_string().into())
 }
 
-/// An operation; returned at 0 is never.
+/// Creates an operation. A `returned_ns` of 0 means that it never returned.
 fn operation(action: Action, called_ns: u64, returned_ns: u64) -> Operation {
     let returned_ns = (returned_ns > 0).then_some(returned_ns);
     Operation {
@@ -34,7 +34,7 @@ fn swap(found: u64, left: u64, called_ns: u64, returned_ns: u64) -> Operation {
 }
 
 #[test]
-fn what_a_register_can_do_and_what_not() {
+fn known_histories_get_the_expected_result() {
     use Verdict::{Linearizable, Violated};
     let cases = [
         ("nothing", vec![], Linearizable),
@@ -110,7 +110,7 @@ fn what_a_register_can_do_and_what_not() {
     }
 }
 
-/// Tries all orders.
+/// Checks linearizability by trying every order.
 fn has_order(left: &[&Operation], state: &Value) -> bool {
     let certain = |one: &&&Operation| one.returned_ns.is_some();
     if !left.iter().any(|one| certain(&one)) {
@@ -121,21 +121,21 @@ fn has_order(left: &[&Operation], state: &Value) -> bool {
         .filter_map(|one| one.returned_ns)
         .min()
         .unwrap_or(u64::MAX);
-    (0..left.len()).any(|place| {
-        let one = left[place];
+    (0..left.len()).any(|index| {
+        let one = left[index];
         let next = match &one.action {
             Action::Read(seen) if seen == state => state,
             Action::Write(to) => to,
             Action::Swap(from, to) if from == state => to,
             Action::Read(_) | Action::Swap(..) => return false,
         };
-        let rest = [&left[..place], &left[place + 1..]].concat();
+        let rest = [&left[..index], &left[index + 1..]].concat();
         one.called_ns <= first_return && has_order(&rest, next)
     })
 }
 
 #[test]
-fn it_agrees_with_all_orders_on_small_histories() {
+fn search_agrees_with_brute_force_on_small_histories() {
     let mut rng = StdRng::seed_from_u64(7);
     let mut verdicts = [0, 0];
     for round in 0..4_000 {
@@ -167,15 +167,15 @@ fn it_agrees_with_all_orders_on_small_histories() {
     assert!(verdicts.iter().all(|count| *count > 500), "{verdicts:?}");
 }
 
-/// What clients saw of a register that is one, in ten times `count` calls of which some five are under way at once; one write in a
-/// hundred is lost.
+/// Generates a linearizable history of `10 * count` calls, about five of them in flight at a time. One write
+/// in a hundred has an unknown outcome.
 fn large(count: u64) -> Vec<Operation> {
     let mut rng = StdRng::seed_from_u64(count);
     let (mut state, mut last) = (0, 0);
     let mut operations = Vec::new();
-    for turn in 0..count * 10 {
-        // Each takes place at its own moment, and spans those of others.
-        let at = 1_000 + turn * 10;
+    for step in 0..count * 10 {
+        // Each call takes effect at its own instant, and overlaps the instants of others.
+        let at = 1_000 + step * 10;
         let (called, mut returned) = (at - rng.random_range(0..50), at + rng.random_range(0..50));
         operations.push(if rng.random_range(0..2) == 0 {
             read(state, called, returned)
@@ -199,17 +199,17 @@ fn large(count: u64) -> Vec<Operation> {
 }
 
 #[test]
-fn planted_faults_in_ten_thousand_calls_are_found() {
+fn stale_read_among_ten_thousand_calls_is_found() {
     let good = large(1_000);
     assert_eq!(check(&good, STEPS), Verdict::Linearizable);
-    let place = good
+    let index = good
         .iter()
         .enumerate()
-        .position(|(place, one)| place > 9_000 && matches!(one.action, Action::Read(_)))
+        .position(|(index, one)| index > 9_000 && matches!(one.action, Action::Read(_)))
         .expect("there are reads");
     let mut stale = good.clone();
-    // What was there a hundred calls earlier.
-    stale[place].action = good[..place - 100]
+    // Make the read return a value from a hundred calls earlier.
+    stale[index].action = good[..index - 100]
         .iter()
         .rev()
         .find_map(|one| match &one.action {
@@ -222,7 +222,7 @@ fn planted_faults_in_ten_thousand_calls_are_found() {
 }
 
 #[test]
-fn too_much_at_once_is_undecided() {
+fn too_many_concurrent_calls_are_undecided() {
     let all: Vec<Operation> = (1..200).map(|number| write(number, 1, 9)).collect();
     assert_eq!(check(&all, STEPS), Verdict::Undecided);
 }

@@ -1,4 +1,4 @@
-//! Segments and channels, as tables and as stories.
+//! Helpers for the tests of segments and channels.
 
 mod stories;
 mod tables;
@@ -10,20 +10,20 @@ use quorate_types::{Epoch, LogTime};
 use super::*;
 use crate::command::{Command, DropCollection, DropPartition, OpenSession};
 use crate::domain::session::WorkerKind;
-use crate::fixture::{Log, check, create_partition, create_with, drop as drop_named, words, worker};
+use crate::fixture::{Log, check, create_partition, create_with, drop as drop_named, format_outcome, worker};
 use crate::object_id::{LeaseId, SegmentId, WorkerId};
 use crate::page::PageRequest;
 use crate::work::{Chore, WorkCommand, WorkMove};
 
-/// The collection, its partition and the worker that [`world`] makes.
+/// The collection, its partition and the worker's session that [`setup`] creates.
 const BOOKS: CollectionId = CollectionId(2);
 const PARTITION: PartitionId = PartitionId(3);
 const SESSION: LeaseId = LeaseId(4);
 const EPOCH: Epoch = Epoch(1);
-/// The id of the first segment, and those after it.
+/// The ids of the first two segments.
 const A: SegmentId = SegmentId(5);
 const B: SegmentId = SegmentId(6);
-/// When no promise of the first entries holds any more.
+/// A log time at which the reservations of the first entries have expired.
 const LATER: u64 = 5_000;
 
 fn data_node(name: &str) -> Command {
@@ -35,7 +35,7 @@ fn data_node(name: &str) -> Command {
     })
 }
 
-fn give(shard: u32, to: u64) -> Command {
+fn assign_channel(shard: u32, to: u64) -> Command {
     let collection = BOOKS;
     let work = Work::DataChannel { collection, shard };
     let (from, to) = (None, WorkerId(to));
@@ -43,8 +43,9 @@ fn give(shard: u32, to: u64) -> Command {
     Command::Work(WorkCommand::Assign { moves })
 }
 
-/// A collection of rows so large that a segment takes 8192, and a data node that has the first of its two channels.
-fn world() -> Vec<Command> {
+/// Creates a collection whose segments hold 8,192 rows, and a data node that is assigned the first of its two
+/// channels.
+fn setup() -> Vec<Command> {
     let books = create_with("books", |create| {
         create.shards = 2;
         create.schema.fields[1].dimension = 32_768;
@@ -53,15 +54,15 @@ fn world() -> Vec<Command> {
         Command::RaiseFeatureLevel { level: feature::WORK },
         books,
         data_node("d"),
-        give(0, SESSION.0),
+        assign_channel(0, SESSION.0),
     ]
 }
 
 fn after(commands: impl IntoIterator<Item = Command>) -> Vec<Command> {
-    world().into_iter().chain(commands).collect()
+    setup().into_iter().chain(commands).collect()
 }
 
-fn want(shard: u32, rows: u64) -> WantedRows {
+fn wanted_rows(shard: u32, rows: u64) -> WantedRows {
     WantedRows {
         collection: BOOKS,
         partition: PARTITION,
@@ -147,7 +148,7 @@ fn allocate(count: u64) -> Command {
     Command::AllocId(crate::AllocId { count })
 }
 
-/// A log in which `commands` were accepted.
+/// A log in which the setup and `commands` were accepted.
 fn log(commands: impl IntoIterator<Item = Command>) -> Log {
     let mut log = Log::new();
     for command in after(commands) {
@@ -156,14 +157,14 @@ fn log(commands: impl IntoIterator<Item = Command>) -> Log {
     log
 }
 
-/// The same with two flushed segments of ten rows each, and two ids to spare.
+/// A log with two flushed segments of ten rows each, and two allocated but unused ids.
 fn flushed_log() -> Log {
     let mut log = log([allocate(2)]);
-    // The ids of the segments follow those.
+    // The segments get the ids after the unused ones.
     for (id, log_id) in [(SegmentId(7), 70), (SegmentId(8), 80)] {
         let written = saved(id, 9, &[binlog(log_id, 10)], Some(SegmentState::Flushed));
         for (stamp, command) in [
-            (0, assign([want(0, 10)])),
+            (0, assign([wanted_rows(0, 10)])),
             (0, flush(&[])),
             (LATER * id.0, save(written)),
         ] {
@@ -173,8 +174,8 @@ fn flushed_log() -> Log {
     log
 }
 
-/// Does all that chores have left to do.
-fn do_chores(log: &mut Log) {
+/// Runs all background jobs to completion.
+fn run_jobs(log: &mut Log) {
     for _ in 0..100 {
         let chores: Vec<Chore> = log.machine.image().chores().collect();
         if chores.is_empty() {
@@ -185,10 +186,10 @@ fn do_chores(log: &mut Log) {
                 .expect("a step");
         }
     }
-    panic!("chores do not end");
+    panic!("the background jobs do not finish");
 }
 
-/// The segments of the collection: id, state, rows.
+/// The id, state and row count of each segment of the collection.
 fn segments(log: &Log) -> Vec<String> {
     let image = log.machine.image();
     let page = image.list_segments(BOOKS, &SegmentFilter::default(), &PageRequest::default());

@@ -1,10 +1,10 @@
-//! Commands after one another.
+//! Tests of sequences of commands.
 
 use super::*;
 
 #[test]
 fn rows_are_counted_once_however_often_they_are_reported() {
-    let mut log = log([assign([want(0, 30)])]);
+    let mut log = log([assign([wanted_rows(0, 30)])]);
     let first = save(saved(A, 9, &[binlog(50, 10)], None));
     let second = save(saved(A, 12, &[binlog(51, 5)], None));
     for command in [&first, &first, &second, &first, &second] {
@@ -27,7 +27,7 @@ fn rows_are_counted_once_however_often_they_are_reported() {
         .expect("a size");
     assert_eq!((size.segments, size.rows, size.bytes), (1, 16, 320));
 
-    // Deletes may still come, and are a change for whoever compacts it.
+    // Deletes may still arrive. They raise the version, which a compaction checks.
     let mut deletes = binlog(53, 3);
     deletes.kind = BinlogKind::Delete;
     log.apply(&save(saved(A, 30, &[deletes], None))).expect("taken");
@@ -41,14 +41,14 @@ fn rows_are_counted_once_however_often_they_are_reported() {
 }
 
 #[test]
-fn sealing_tells_the_data_node() {
-    let mut log = log([assign([want(0, 8_191), want(1, 1)])]);
+fn sealing_notifies_the_data_node() {
+    let mut log = log([assign([wanted_rows(0, 8_191), wanted_rows(1, 1)])]);
     let generation = |log: &Log| {
         let assigned = log.machine.image().assignments(WorkerId(SESSION.0)).next();
         assigned.expect("the channel").generation
     };
     assert_eq!(generation(&log), 0);
-    log.apply(&assign([want(0, 1)])).expect("the last row");
+    log.apply(&assign([wanted_rows(0, 1)])).expect("the last row");
     assert_eq!(generation(&log), 1);
     assert_eq!(segments(&log), ["5 sealed 0", "6 growing 0"]);
     log.apply(&flush(&[])).expect("of another channel");
@@ -56,8 +56,8 @@ fn sealing_tells_the_data_node() {
 }
 
 #[test]
-fn a_segment_that_stayed_empty_is_no_more_when_it_is_flushed() {
-    let mut log = log([assign([want(0, 30)]), flush(&[])]);
+fn empty_segment_is_dropped_when_it_is_flushed() {
+    let mut log = log([assign([wanted_rows(0, 30)]), flush(&[])]);
     let done = save(saved(A, 9, &[], Some(SegmentState::Flushed)));
     log.apply_at(LATER, None, &done).outcome.expect("flushed");
     assert_eq!(segments(&log), ["5 dropped 0"]);
@@ -65,18 +65,18 @@ fn a_segment_that_stayed_empty_is_no_more_when_it_is_flushed() {
 
 #[test]
 fn old_segments_are_sealed_and_young_ones_skipped() {
-    let mut log = log([assign([want(0, 1), want(1, 1)])]);
+    let mut log = log([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]);
     let seal = Command::Data(DataCommand::SealSegments {
         segments: vec![(BOOKS, A), (BOOKS, B), (BOOKS, SegmentId(99))],
     });
-    assert_eq!(words(log.apply(&seal)), "Data(Sealed { count: 0 })");
+    assert_eq!(format_outcome(log.apply(&seal)), "Data(Sealed { count: 0 })");
     let due = LogTime(SEGMENT_AGE_MS_MAX + 10);
     let image = log.machine.image();
     assert_eq!(image.segments_to_seal(LogTime(10)).count(), 0);
     let found: Vec<_> = image.segments_to_seal(due).collect();
     assert_eq!(found, [(BOOKS, A), (BOOKS, B)]);
     let sealed = log.apply_at(due.0, None, &seal).outcome;
-    assert_eq!(words(sealed), "Data(Sealed { count: 2 })");
+    assert_eq!(format_outcome(sealed), "Data(Sealed { count: 2 })");
 }
 
 #[test]
@@ -95,18 +95,18 @@ fn checkpoints_only_move_forward() {
         })
     };
     let mut log = log([]);
-    let mut answers = Vec::new();
+    let mut outcomes = Vec::new();
     for channels in [
         vec![moved(0, 5, "a"), moved(1, 5, "a")],
         vec![moved(0, 4, "b")],
         vec![moved(0, 5, "c")],
         vec![moved(0, 8, "d"), moved(0, 7, "e")],
     ] {
-        answers.push(words(log.apply(&update(channels))));
+        outcomes.push(format_outcome(log.apply(&update(channels))));
     }
     let moved_all = "Data(Moved { stale: [] })";
     assert_eq!(
-        answers,
+        outcomes,
         ["Data(Moved { stale: [1] })", moved_all, moved_all, moved_all]
     );
     let image = log.machine.image();
@@ -119,22 +119,22 @@ fn checkpoints_only_move_forward() {
         message_id: Bytes::from(vec![0; 256]),
         ..moved(0, 9, "")
     };
-    let refused = words(log.apply(&update(vec![long])));
+    let rejection = format_outcome(log.apply(&update(vec![long])));
     assert_eq!(
-        refused,
+        rejection,
         "the parameter channels.message_id is longer than 255 bytes"
     );
-    let refused = words(log.apply(&update(vec![moved(0, 9, ""); 257])));
-    assert_eq!(refused, "the parameter channels has more than 256 entries");
+    let rejection = format_outcome(log.apply(&update(vec![moved(0, 9, ""); 257])));
+    assert_eq!(rejection, "the parameter channels has more than 256 entries");
     log.apply(&drop_named("books")).expect("dropped");
 }
 
 #[test]
-fn dropped_segments_are_forgotten_after_a_while() {
+fn dropped_segments_are_purged_after_their_retention_time() {
     let mut log = flushed_log();
     let dropped = drop_segments(&[SegmentId(7)]);
-    assert_eq!(words(log.apply(&dropped)), "Data(Dropped { count: 1 })");
-    assert_eq!(words(log.apply(&dropped)), "Data(Dropped { count: 0 })");
+    assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 1 })");
+    assert_eq!(format_outcome(log.apply(&dropped)), "Data(Dropped { count: 0 })");
     assert!(log.apply(&drop_segments(&[A])).is_err(), "it is not there");
     let forget = Command::Data(DataCommand::ForgetSegments);
     let now = log.machine.image().log_time().0;
@@ -142,21 +142,24 @@ fn dropped_segments_are_forgotten_after_a_while() {
         let has_any = log.machine.image().has_segments_to_forget(LogTime(at));
         assert_eq!(has_any, want == 1);
         let outcome = log.apply_at(at, None, &forget).outcome;
-        assert_eq!(words(outcome), format!("Data(Forgotten {{ count: {want} }})"));
+        assert_eq!(
+            format_outcome(outcome),
+            format!("Data(Forgotten {{ count: {want} }})")
+        );
     }
     assert_eq!(segments(&log), ["8 flushed 10"]);
 }
 
 #[test]
-fn what_belongs_to_a_dropped_partition_or_collection_goes_in_steps() {
+fn segments_of_a_dropped_partition_or_collection_are_dropped_in_steps() {
     let mut log = flushed_log();
     log.apply(&create_partition("books", "p")).expect("created");
     let partition = PartitionId(9);
     let rows = WantedRows {
         partition,
-        ..want(0, 5)
+        ..wanted_rows(0, 5)
     };
-    log.apply(&assign([rows])).expect("room");
+    log.apply(&assign([rows])).expect("a reservation");
     let dropped = Command::DropPartition(DropPartition {
         collection: "books".into(),
         name: "p".into(),
@@ -164,21 +167,21 @@ fn what_belongs_to_a_dropped_partition_or_collection_goes_in_steps() {
     });
     log.apply(&dropped).expect("dropped");
     let nothing = "Data(Assigned { until: LogTime(42000), rows: [] })";
-    assert_eq!(words(log.apply(&assign([rows]))), nothing);
-    do_chores(&mut log);
+    assert_eq!(format_outcome(log.apply(&assign([rows]))), nothing);
+    run_jobs(&mut log);
     assert_eq!(segments(&log), ["7 flushed 10", "8 flushed 10", "10 dropped 0"]);
 
-    log.apply(&assign([want(0, 5)])).expect("room");
+    log.apply(&assign([wanted_rows(0, 5)])).expect("a reservation");
     log.apply(&drop_named("books")).expect("dropped");
-    do_chores(&mut log);
+    run_jobs(&mut log);
     let image = log.machine.image();
     for id in [7, 8, 10, 11] {
         let segment = image.segment(BOOKS, SegmentId(id)).expect("a segment");
         assert_eq!(segment.state, SegmentState::Dropped, "{id}");
     }
     let page = image.list_segments(BOOKS, &SegmentFilter::default(), &PageRequest::default());
-    assert!(page.is_err(), "nobody sees them");
-    // A second collection of the name begins with nothing, and dropping it leaves no chore.
+    assert!(page.is_err(), "a dropped collection cannot be listed");
+    // A new collection with the same name starts empty, so dropping it starts no background job.
     log.apply(&create_with("books", |_| ())).expect("created");
     let again = Command::DropCollection(DropCollection {
         name: "books".into(),
@@ -189,20 +192,20 @@ fn what_belongs_to_a_dropped_partition_or_collection_goes_in_steps() {
 }
 
 #[test]
-fn a_flush_of_many_goes_in_steps_and_says_when_it_is_done() {
+fn large_flush_seals_its_segments_in_steps() {
     let mut log = log([]);
     let mut wanted = Vec::new();
     for number in 0..130 {
-        let created = words(log.apply(&create_partition("books", &format!("p{number}"))));
+        let created = format_outcome(log.apply(&create_partition("books", &format!("p{number}"))));
         let id = created.trim_matches(|letter: char| !letter.is_ascii_digit());
         let partition = PartitionId(id.parse().expect("an id"));
         wanted.extend([0, 1].map(|shard| WantedRows {
             partition,
-            ..want(shard, 1)
+            ..wanted_rows(shard, 1)
         }));
     }
     for wanted in wanted.chunks(100) {
-        log.apply(&assign(wanted.to_vec())).expect("room");
+        log.apply(&assign(wanted.to_vec())).expect("a reservation");
     }
     let growing = |log: &Log| {
         let filter = SegmentFilter {
@@ -221,21 +224,21 @@ fn a_flush_of_many_goes_in_steps_and_says_when_it_is_done() {
         let Ok(crate::Reply::Data(DataReply::Flushing { until })) = log.apply(&command) else {
             panic!("accepted");
         };
-        do_chores(&mut log);
+        run_jobs(&mut log);
         assert_eq!(growing(&log), 0);
         let image = log.machine.image();
         assert_eq!(image.is_flushed(Some(BOOKS), &[], until), Ok(false));
         assert_eq!(image.is_flushed(None, &[], until), Ok(false));
         assert_eq!(image.is_flushed(None, &[], SegmentId(10)), Ok(true));
         for wanted in wanted.chunks(100) {
-            log.apply(&assign(wanted.to_vec())).expect("room");
+            log.apply(&assign(wanted.to_vec())).expect("a reservation");
         }
     }
 }
 
 #[test]
 fn readers_see_channels_and_segments() {
-    let mut log = log([assign([want(0, 1), want(1, 1)])]);
+    let mut log = log([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]);
     log.apply(&create_with("more", |_| ())).expect("created");
     let image = log.machine.image();
     let mut request = PageRequest {
@@ -270,8 +273,8 @@ fn readers_see_channels_and_segments() {
 
     let open: Vec<_> = image.open_segments(BOOKS, 1).map(|segment| segment.id).collect();
     assert_eq!(open, [B]);
-    let refused = image.channel(BOOKS, 2).expect_err("no such shard");
-    assert_eq!(refused.to_string(), "collection 2 has no shard 2");
+    let rejection = image.channel(BOOKS, 2).expect_err("no such shard");
+    assert_eq!(rejection.to_string(), "collection 2 has no shard 2");
     let list = |filter: SegmentFilter| {
         let page = image.list_segments(BOOKS, &filter, &PageRequest::default());
         page.expect("a page").items.len()
@@ -307,7 +310,7 @@ fn readers_see_channels_and_segments() {
     );
 }
 
-/// A million of them are to fit into memory.
+/// A million segments must fit in memory.
 #[test]
 fn a_flushed_segments_row_is_small() {
     use crate::table::Value;
@@ -331,7 +334,7 @@ fn a_flushed_segments_row_is_small() {
         rows: 1_000_000,
         files: files.clone(),
     };
-    segment.take(&[
+    segment.add_binlogs(&[
         log(1 << 31, BinlogKind::Insert),
         log(1 << 32, BinlogKind::Statistics),
     ]);

@@ -1,21 +1,21 @@
-//! Each command by itself: what stands already, what is asked, what is answered.
+//! Table tests of single commands: the setup, the command, and the expected outcome.
 
 use super::*;
 
 #[test]
-fn rows_are_promised_room() {
+fn space_is_reserved_for_rows() {
     let elsewhere = |collection, partition, shard| WantedRows {
         collection: CollectionId(collection),
         partition: PartitionId(partition),
         shard,
         rows: 1,
     };
-    let many = |count| vec![want(0, 1); count];
+    let many = |count| vec![wanted_rows(0, 1); count];
     check(vec![
         (
             "the first ones open a segment, those of another shard another one",
-            world(),
-            assign([want(0, 10), want(1, 5), want(0, 1)]),
+            setup(),
+            assign([wanted_rows(0, 10), wanted_rows(1, 5), wanted_rows(0, 1)]),
             "Data(Assigned { until: LogTime(2004), rows: [\
              AssignedRows { wanted: 0, segment: SegmentId(5), rows: 10 }, \
              AssignedRows { wanted: 1, segment: SegmentId(6), rows: 5 }, \
@@ -23,69 +23,69 @@ fn rows_are_promised_room() {
         ),
         (
             "what does not fit goes into the next one",
-            after([assign([want(0, 8_000)])]),
-            assign([want(0, 200)]),
+            after([assign([wanted_rows(0, 8_000)])]),
+            assign([wanted_rows(0, 200)]),
             "Data(Assigned { until: LogTime(2005), rows: [\
              AssignedRows { wanted: 0, segment: SegmentId(5), rows: 192 }, \
              AssignedRows { wanted: 0, segment: SegmentId(6), rows: 8 }] })",
         ),
         (
-            "places that do not exist get nothing",
-            world(),
+            "unknown collections, partitions and shards get nothing",
+            setup(),
             assign([
                 elsewhere(9, 3, 0),
                 elsewhere(2, 9, 0),
                 elsewhere(2, 3, 2),
-                want(0, 1),
+                wanted_rows(0, 1),
             ]),
             "Data(Assigned { until: LogTime(2004), rows: [\
              AssignedRows { wanted: 3, segment: SegmentId(5), rows: 1 }] })",
         ),
         (
             "no rows",
-            world(),
-            assign([want(0, 0)]),
+            setup(),
+            assign([wanted_rows(0, 0)]),
             "the parameter wanted.rows must be from 1 to 65536",
         ),
         (
             "too many rows",
-            world(),
-            assign([want(0, 65_537)]),
+            setup(),
+            assign([wanted_rows(0, 65_537)]),
             "the parameter wanted.rows must be from 1 to 65536",
         ),
         (
-            "too many wishes",
-            world(),
+            "too many requests",
+            setup(),
             assign(many(257)),
             "the parameter wanted has more than 256 entries",
         ),
         (
             "below the feature level",
             vec![],
-            assign([want(0, 1)]),
+            assign([wanted_rows(0, 1)]),
             "this request needs feature level 5, but the cluster is at 1",
         ),
     ]);
 }
 
 #[test]
-fn segments_are_sealed_by_hand() {
+fn flush_seals_segments() {
     check(vec![
         (
             "all of a collection",
-            after([assign([want(0, 1), want(1, 1)])]),
+            after([assign([wanted_rows(0, 1), wanted_rows(1, 1)])]),
             flush(&[]),
             "Data(Flushing { until: SegmentId(6) })",
         ),
         (
             "one that is sealed already",
-            after([assign([want(0, 1)]), flush(&[A])]),
+            after([assign([wanted_rows(0, 1)]), flush(&[A])]),
             flush(&[A]),
             "Data(Flushing { until: SegmentId(5) })",
         ),
         (
             "one that is not there",
-            world(),
+            setup(),
             flush(&[A]),
             "there is no segment 5 in collection 2; it may have been dropped and purged",
         ),
@@ -97,13 +97,13 @@ fn segments_are_sealed_by_hand() {
         ),
         (
             "too many",
-            world(),
+            setup(),
             flush(&[A; 257]),
             "the parameter segments has more than 256 entries",
         ),
         (
             "everything",
-            world(),
+            setup(),
             Command::Data(DataCommand::FlushAll),
             "Data(Flushing { until: SegmentId(4) })",
         ),
@@ -111,9 +111,9 @@ fn segments_are_sealed_by_hand() {
 }
 
 #[test]
-fn only_who_consumes_a_channel_reports_on_its_segments() {
+fn only_the_channel_holder_can_report_on_its_segments() {
     let rows = || saved(A, 9, &[binlog(50, 10)], None);
-    let grown = || after([assign([want(0, 10), want(1, 10)])]);
+    let grown = || after([assign([wanted_rows(0, 10), wanted_rows(1, 10)])]);
     let and = |mut commands: Vec<Command>, more: Vec<Command>| {
         commands.extend(more);
         commands
@@ -123,15 +123,20 @@ fn only_who_consumes_a_channel_reports_on_its_segments() {
     let mut wide = rows();
     wide.binlogs[0].files = vec![wide.binlogs[0].files[0]; 73];
     check(vec![
-        ("it does", grown(), save(rows()), "Data(Saved { gone: [] })"),
         (
-            "it does not consume the other one",
+            "the channel's holder",
+            grown(),
+            save(rows()),
+            "Data(Saved { gone: [] })",
+        ),
+        (
+            "a channel that it does not hold",
             grown(),
             save_as(SESSION, EPOCH, 1, saved(B, 9, &[binlog(50, 10)], None)),
             "the worker is not assigned the channel of shard 1 of collection 2; stop consuming it",
         ),
         (
-            "a segment of another shard is none of this one",
+            "a segment of another shard",
             grown(),
             save(saved(B, 9, &[binlog(50, 10)], None)),
             "Data(Saved { gone: [SegmentId(6)] })",
@@ -218,7 +223,7 @@ fn only_who_consumes_a_channel_reports_on_its_segments() {
 }
 
 #[test]
-fn compaction_puts_segments_in_the_place_of_others() {
+fn compaction_replaces_inputs_with_outputs() {
     let (x, y) = (SegmentId(7), SegmentId(8));
     let cases: Vec<(&str, Command, &str)> = vec![
         (
@@ -242,7 +247,7 @@ fn compaction_puts_segments_in_the_place_of_others() {
             "there is no segment 6 in collection 2; it may have been dropped and purged",
         ),
         (
-            "rows out of nowhere",
+            "more rows than the inputs",
             compact(&[(x, 1)], &[(A, 11)]),
             "the parameter outputs have more rows than the inputs",
         ),
@@ -270,16 +275,16 @@ fn compaction_puts_segments_in_the_place_of_others() {
     ];
     for (name, command, want) in cases {
         let mut log = flushed_log();
-        assert_eq!(words(log.apply(&command)), want, "{name}");
+        assert_eq!(format_outcome(log.apply(&command)), want, "{name}");
     }
 
     let mut log = flushed_log();
     let command = compact(&[(x, 1), (y, 1)], &[(A, 12), (B, 8)]);
     for _ in 0..2 {
         assert_eq!(
-            words(log.apply(&command)),
+            format_outcome(log.apply(&command)),
             "Data(Compacted)",
-            "also when it comes again"
+            "also on a retry"
         );
     }
     assert_eq!(

@@ -1,10 +1,10 @@
-//! What may be created, altered and dropped, and what is answered.
+//! Table tests of creating, altering and dropping indexes.
 
 use super::*;
 use crate::fixture::{check, create_alias};
 
 #[test]
-fn a_field_has_one_index_and_a_retry_stays_a_retry() {
+fn field_has_one_index_and_create_is_idempotent() {
     let books = || vec![raise(), create("books")];
     let indexed = || vec![raise(), create("books"), create_index("", |_| ())];
     let altered = || {

@@ -1,11 +1,11 @@
-//! Random lives of segments and indexes: whatever happens, everything is indexed in the end.
+//! A property test: after any sequence of events, every segment is eventually indexed.
 
 use proptest::prelude::*;
 
 use super::*;
 use crate::page::PageRequest;
 
-/// One thing that happens; the number says to which of those that it can happen to.
+/// A random event. A `usize` selects one of the objects that it can apply to.
 #[derive(Debug, Clone, Copy)]
 enum Event {
     Flush(u64),
@@ -15,8 +15,8 @@ enum Event {
     AlterIndex,
     DropIndex,
     Step(usize),
-    Give(usize),
-    Say(usize, u8),
+    Assign(usize),
+    Report(usize, u8),
     WorkerDies,
 }
 
@@ -29,41 +29,41 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Event::AlterIndex),
         1 => Just(Event::DropIndex),
         4 => any::<usize>().prop_map(Event::Step),
-        5 => any::<usize>().prop_map(Event::Give),
-        6 => (any::<usize>(), any::<u8>()).prop_map(|(at, said)| Event::Say(at, said)),
+        5 => any::<usize>().prop_map(Event::Assign),
+        6 => (any::<usize>(), any::<u8>()).prop_map(|(at, status)| Event::Report(at, status)),
         1 => Just(Event::WorkerDies),
     ]
 }
 
-impl Story {
+impl Scenario {
     fn flushed(&self) -> Vec<Segment> {
         let image = self.log.machine.image();
         let page = PageRequest::default();
         let all = image.list_segment_indexes(("", "books", "vector"), &[], &page);
         let all = all.map_or_else(|_| Vec::new(), |page| page.items);
-        let segment = |of: &SegmentIndex| new_segment(self.collection, of.segment, of.rows);
+        let segment = |entry: &SegmentIndex| new_segment(self.collection, entry.segment, entry.rows);
         all.iter().map(segment).collect()
     }
 
-    /// Replaces a segment by another one, or by none.
+    /// Replaces a segment with another, or drops it.
     fn replace(&mut self, mut gone: Segment, by: Option<u64>) {
         gone.state = SegmentState::Dropped;
         let collection = self.collection;
         self.log.machine.change(|txn| {
             segment::put(txn, &gone);
             match by {
-                None => follow::announce(txn, SegmentNews::Dropped(&gone)),
+                None => follow::dispatch(txn, SegmentEvent::Dropped(&gone)),
                 Some(rows) => {
                     let output = new_segment(collection, SegmentId(txn.next_id()), rows);
                     segment::put(txn, &output);
                     let (inputs, outputs) = (std::slice::from_ref(&gone), std::slice::from_ref(&output));
-                    follow::announce(txn, SegmentNews::Compacted { inputs, outputs });
+                    follow::dispatch(txn, SegmentEvent::Compacted { inputs, outputs });
                 }
             }
         });
     }
 
-    fn happens(&mut self, event: Event) {
+    fn apply_event(&mut self, event: Event) {
         let image = self.log.machine.image();
         let worker = WorkerId(self.session.0);
         let nth = |at: usize, count: usize| (count > 0).then(|| at % count);
@@ -85,22 +85,22 @@ impl Story {
                     assert!(self.log.apply(&Command::Work(WorkCommand::Step(all[at]))).is_ok());
                 }
             }
-            Event::Give(at) => {
+            Event::Assign(at) => {
                 let all: Vec<_> = image.free_works(crate::work::WorkKind::IndexTask).collect();
                 if let Some(at) = nth(at, all.len()) {
-                    self.give(all[at].1);
+                    self.assign_task(all[at].1);
                 }
             }
-            Event::Say(at, said) => {
+            Event::Report(at, status) => {
                 let all: Vec<_> = image.assignments(worker).collect();
                 if let Some(at) = nth(at, all.len()) {
-                    let said = match said % 4 {
+                    let status = match status % 4 {
                         0 => Said::Held { generation: 0 },
                         1 => Said::Released,
                         2 => Said::Failed { why: "no".into() },
                         _ => Said::Built(files(1)),
                     };
-                    self.says(all[at].work, said);
+                    self.report_status(all[at].work, status);
                 }
             }
             Event::WorkerDies => {
@@ -114,11 +114,7 @@ impl Story {
                 (self.session, self.epoch) = open(&mut self.log);
             }
         }
-        self.log
-            .machine
-            .image()
-            .audit()
-            .expect("a state that fits together");
+        self.log.machine.image().audit().expect("a consistent state");
     }
 }
 
@@ -126,23 +122,23 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_happens_everything_is_indexed_in_the_end(events in prop::collection::vec(event(), 0..60)) {
-        let mut story = Story::new();
+    fn every_segment_is_eventually_indexed(events in prop::collection::vec(event(), 0..60)) {
+        let mut scenario = Scenario::new();
         for event in events {
-            story.happens(event);
+            scenario.apply_event(event);
         }
-        story.happens(Event::CreateIndex);
-        story.happens(Event::AlterIndex);
-        story.do_chores();
-        // What is held is built, or let go of when nobody wants it any more; then what is free.
-        while let Some(assignment) = story.log.machine.image().assignments(WorkerId(story.session.0)).next() {
-            story.says(assignment.work, Said::Built(files(1)));
+        scenario.apply_event(Event::CreateIndex);
+        scenario.apply_event(Event::AlterIndex);
+        scenario.run_jobs();
+        // Finish the assigned tasks, including retired ones, and then the unassigned ones.
+        while let Some(assignment) = scenario.log.machine.image().assignments(WorkerId(scenario.session.0)).next() {
+            scenario.report_status(assignment.work, Said::Built(files(1)));
         }
-        while let Some((_, task)) = story.log.machine.image().free_works(crate::work::WorkKind::IndexTask).next() {
-            story.give(task);
-            prop_assert!(story.says(task, Said::Built(files(1))));
+        while let Some((_, task)) = scenario.log.machine.image().free_works(crate::work::WorkKind::IndexTask).next() {
+            scenario.assign_task(task);
+            prop_assert!(scenario.report_status(task, Said::Built(files(1))));
         }
-        prop_assert_eq!(story.tasks(), 0);
-        prop_assert!(story.progress().starts_with("Finished"), "{}", story.progress());
+        prop_assert_eq!(scenario.tasks(), 0);
+        prop_assert!(scenario.progress().starts_with("Finished"), "{}", scenario.progress());
     }
 }

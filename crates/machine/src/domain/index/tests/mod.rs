@@ -1,4 +1,4 @@
-//! Indexes from their creation to their end. Here stands what the tests are made of.
+//! Helpers for the tests of indexes.
 
 mod build;
 mod definition;
@@ -10,10 +10,10 @@ use super::*;
 use crate::OpenSession;
 use crate::command::Command;
 use crate::domain::data::{Segment, SegmentState, segment};
-use crate::domain::follow::{self, SegmentNews};
+use crate::domain::follow::{self, SegmentEvent};
 use crate::domain::session::WorkerKind;
 use crate::feature;
-use crate::fixture::{Log, create, words, worker};
+use crate::fixture::{Log, create, format_outcome, worker};
 use crate::object_id::{CollectionId, IndexId, LeaseId, PartitionId, SegmentId, WorkerId};
 use crate::reply::Reply;
 use crate::work::{BuiltIndex, Chore, Said, Work, WorkCommand, WorkMove, WorkReply, WorkReport};
@@ -66,15 +66,15 @@ fn open(log: &mut Log) -> (LeaseId, Epoch) {
     }
 }
 
-/// The collection `books`, an index node, and what is said of them.
-struct Story {
+/// A machine with the collection `books` and an index node.
+struct Scenario {
     log: Log,
     collection: CollectionId,
     session: LeaseId,
     epoch: Epoch,
 }
 
-impl Story {
+impl Scenario {
     fn new() -> Self {
         let mut log = Log::new();
         assert!(log.apply(&raise()).is_ok());
@@ -82,27 +82,27 @@ impl Story {
             panic!("no collection");
         };
         let (session, epoch) = open(&mut log);
-        let mut story = Self {
+        let mut scenario = Self {
             log,
             collection: id,
             session,
             epoch,
         };
-        story.do_chores();
-        story
+        scenario.run_jobs();
+        scenario
     }
 
-    /// With an index.
+    /// A scenario that also has an index.
     fn indexed() -> (Self, IndexId) {
-        let mut story = Self::new();
-        let index = story.create("");
-        (story, index)
+        let mut scenario = Self::new();
+        let index = scenario.create("");
+        (scenario, index)
     }
 
     fn create(&mut self, name: &str) -> IndexId {
         match self.log.apply(&create_index(name, |_| ())) {
             Ok(Reply::Index(IndexReply::Created { id })) => {
-                self.do_chores();
+                self.run_jobs();
                 id
             }
             other => panic!("{other:?}"),
@@ -115,7 +115,7 @@ impl Story {
         self.log.machine.change(|txn| {
             let flushed = new_segment(collection, SegmentId(txn.next_id()), rows);
             segment::put(txn, &flushed);
-            follow::announce(txn, SegmentNews::Flushed(&flushed));
+            follow::dispatch(txn, SegmentEvent::Flushed(&flushed));
             flushed.id
         })
     }
@@ -124,7 +124,7 @@ impl Story {
         new_segment(self.collection, id, 5_000)
     }
 
-    fn do_chores(&mut self) -> usize {
+    fn run_jobs(&mut self) -> usize {
         let mut steps = 0;
         while let Some(chore) = self.chore() {
             assert!(self.log.apply(&Command::Work(WorkCommand::Step(chore))).is_ok());
@@ -146,15 +146,15 @@ impl Story {
         }
     }
 
-    fn give(&mut self, work: Work) {
+    fn assign_task(&mut self, work: Work) {
         let (from, to) = (None, WorkerId(self.session.0));
         let moves = vec![WorkMove { work, from, to }];
         let given = self.log.apply(&Command::Work(WorkCommand::Assign { moves }));
-        assert_eq!(words(given), "Work(Assigned { done: 1, refused: 0 })");
+        assert_eq!(format_outcome(given), "Work(Assigned { done: 1, refused: 0 })");
     }
 
-    /// Whether a report counted.
-    fn says(&mut self, work: Work, said: Said) -> bool {
+    /// Sends a report, and returns whether it was applied.
+    fn report_status(&mut self, work: Work, said: Said) -> bool {
         let (session, epoch) = (self.session, self.epoch);
         let reports = vec![WorkReport { work, said }];
         let report = WorkCommand::Report {
@@ -168,17 +168,17 @@ impl Story {
         }
     }
 
-    /// How far the index is, in words: state, rows indexed and in all, why it failed.
+    /// Formats the progress of the index: its state, the indexed and total rows, and the last failure.
     fn progress(&self) -> String {
         let image = self.log.machine.image();
         let all = image.index_progress("", "books", "").expect("a collection");
-        let one = |of: &IndexProgress| {
-            let (indexed, total, why) = (of.indexed_rows, of.total_rows, &of.why);
-            format!("{:?} {indexed}/{total} {why}", of.state)
+        let format_one = |progress: &IndexProgress| {
+            let (indexed, total, why) = (progress.indexed_rows, progress.total_rows, &progress.why);
+            format!("{:?} {indexed}/{total} {why}", progress.state)
                 .trim_end()
                 .to_owned()
         };
-        all.iter().map(one).collect::<Vec<_>>().join(", ")
+        all.iter().map(format_one).collect::<Vec<_>>().join(", ")
     }
 
     fn tasks(&self) -> usize {

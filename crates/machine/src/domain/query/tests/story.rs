@@ -1,4 +1,5 @@
-//! A cluster with query nodes that do as they are told, and a planner that places what is free and knows nothing of balance.
+//! A test cluster whose query nodes carry out their assignments, with a planner that places unassigned work
+//! and never rebalances.
 
 use quorate_types::LogTime;
 
@@ -6,7 +7,7 @@ use super::super::*;
 use super::{create_partition, open_in, raise};
 use crate::command::Command;
 use crate::domain::data::{Segment, SegmentState, segment};
-use crate::domain::follow::{SegmentNews, announce};
+use crate::domain::follow::{SegmentEvent, dispatch};
 use crate::domain::session::Session;
 use crate::fixture::{Log, create_with};
 use crate::object_id::{CollectionId, PartitionId, SegmentId};
@@ -14,13 +15,14 @@ use crate::work::{Said, WorkCommand, WorkKind, WorkMove, WorkReply, WorkReport};
 use crate::{Image, PageRequest, Reply};
 
 /// A cluster with query nodes.
-pub(super) struct Story {
+pub(super) struct Scenario {
     pub(super) log: Log,
     pub(super) books: CollectionId,
 }
 
-impl Story {
-    /// With the collection "books" of two shards, its partition "p", and nodes in the groups that they name.
+impl Scenario {
+    /// Creates the collection `books` with two shards and a partition `p`, and query nodes that declare the
+    /// given groups.
     pub(super) fn begin(nodes: &[(&str, &str)]) -> Self {
         let mut log = Log::new();
         let books = create_with("books", |create| create.shards = 2);
@@ -33,11 +35,11 @@ impl Story {
             .describe_collection("", "books")
             .expect("it is there")
             .id;
-        let mut story = Self { log, books };
+        let mut scenario = Self { log, books };
         for (node, group) in nodes {
-            story.run(&open_in(node, group));
+            scenario.run(&open_in(node, group));
         }
-        story
+        scenario
     }
 
     pub(super) fn image(&self) -> Image {
@@ -57,12 +59,12 @@ impl Story {
         found.expect("it is there").id
     }
 
-    /// Writes flushed segments, and tells of them.
+    /// Writes a flushed segment, and notifies the other domains.
     pub(super) fn flush(&mut self, partition: &str, rows: u64) -> Segment {
         let segment = self.flushed(partition, rows);
         self.log
             .machine
-            .change(|txn| announce(txn, SegmentNews::Flushed(&segment)));
+            .change(|txn| dispatch(txn, SegmentEvent::Flushed(&segment)));
         segment
     }
 
@@ -93,22 +95,23 @@ impl Story {
 
     pub(super) fn compact(&mut self, inputs: &[Segment], outputs: &[Segment]) {
         let inputs = self.drop_segments(inputs);
-        let news = SegmentNews::Compacted {
+        let event = SegmentEvent::Compacted {
             inputs: &inputs,
             outputs,
         };
-        self.log.machine.change(|txn| announce(txn, news));
-        self.image().audit().expect("a state that fits together");
+        self.log.machine.change(|txn| dispatch(txn, event));
+        self.image().audit().expect("a consistent state");
     }
 
-    /// Does all chores to their end.
-    pub(super) fn chores(&mut self) {
+    /// Runs all background jobs to completion.
+    pub(super) fn run_jobs(&mut self) {
         while let Some(chore) = { self.image().chores().next() } {
             self.run(&Command::Work(WorkCommand::Step(chore)));
         }
     }
 
-    /// Gives what is free to a node that serves the replica already, or else to the one that has the least.
+    /// Assigns each unassigned item to a node that already serves its replica, or else to the least loaded
+    /// one.
     pub(super) fn place(&mut self) {
         for kind in [WorkKind::QueryChannel, WorkKind::QuerySegment] {
             let free: Vec<_> = self.image().free_works(kind).map(|(_, work)| work).collect();
@@ -116,7 +119,7 @@ impl Story {
                 let image = self.image();
                 let load = image.load(work.collection());
                 let replicas = load.map_or_else(Vec::new, |load| load.replicas);
-                // One that is no more lets go of its segments step by step.
+                // Skip a removed replica, whose segments are being retired in steps.
                 let Some(replica) = replicas.iter().find(|replica| replica.id.0 == work.parts().1) else {
                     continue;
                 };
@@ -140,15 +143,15 @@ impl Story {
         }
     }
 
-    /// Each node holds what it is to hold, and lets go of the rest; those named alone, or all.
-    pub(super) fn obey(&mut self, only: &[&str]) {
+    /// Makes the named nodes, or all if none is named, confirm or release each of their assignments.
+    pub(super) fn report_all(&mut self, only: &[&str]) {
         let image = self.image();
         let nodes: Vec<Session> = nodes(&image);
         for node in nodes {
             if !only.is_empty() && !only.contains(&node.worker.name.as_str()) {
                 continue;
             }
-            let said = |assignment: crate::Assignment| WorkReport {
+            let to_report = |assignment: crate::Assignment| WorkReport {
                 work: assignment.work,
                 said: if assignment.release {
                     Said::Released
@@ -158,7 +161,7 @@ impl Story {
                 },
             };
             let worker = node.work_as.expect("it takes work");
-            let reports = image.assignments(worker).map(said).collect();
+            let reports = image.assignments(worker).map(to_report).collect();
             let (session, epoch) = (node.id, node.epoch);
             self.run(&Command::Work(WorkCommand::Report {
                 session,
@@ -168,16 +171,17 @@ impl Story {
         }
     }
 
-    /// Until nothing is left to do.
+    /// Runs jobs, placement and reports until nothing is left to do.
     pub(super) fn settle(&mut self) {
         for _ in 0..4 {
-            self.chores();
+            self.run_jobs();
             self.place();
-            self.obey(&[]);
+            self.report_all(&[]);
         }
     }
 
-    /// What each replica serves: shards, then segments by their rows; in brackets what nobody serves yet, with a cross what is leaving.
+    /// Formats what each replica serves: its number of shard leaders, then each segment by its row count.
+    /// Brackets mark a segment that is not served yet, and an `x` one that is being released.
     pub(super) fn served(&self) -> Vec<String> {
         let image = self.image();
         let load = image.load(self.books);

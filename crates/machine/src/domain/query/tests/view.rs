@@ -1,5 +1,5 @@
-//! Random lives of segments: at every step each row is searched at one place, and whoever was told everything once and then the news
-//! knows every place.
+//! A property test of shard views. After every random step, each row is searched in exactly one place, and a
+//! leader that has applied all updates has the current view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorate_types::Revision;
 
 use super::super::*;
-use super::story::Story;
+use super::story::Scenario;
 use super::*;
 use crate::domain::data::{
     Binlog, BinlogKind, CompactedSegment, CompleteCompaction, DataCommand, SegmentState,
@@ -18,31 +18,31 @@ use crate::{CloseSession, Image};
 
 const NODES: [&str; 4] = ["q1", "q2", "q3", "q4"];
 const PARTITIONS: [&str; 2] = ["_default", "p"];
-/// Rows of a segment that was flushed.
+/// The number of rows in a flushed segment.
 const ROWS: u64 = 6;
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Rows of this partition come into files.
+    /// Flushes a segment in this partition.
     Flush(usize),
-    /// So many flushed segments of this partition, from this one on, become so many others.
+    /// Compacts flushed segments: the partition, the first input, and the numbers of inputs and outputs.
     Compact(usize, usize, usize, usize),
     DropSegment(usize),
-    /// What is free is given to somebody.
+    /// Assigns all unassigned work.
     Place,
-    /// This node, or all of them, does as it is told.
-    Obey(Option<usize>),
-    /// This node ends, and is there again at once or stays away until it is started again.
+    /// This node, or every node, confirms or releases its assignments.
+    Report(Option<usize>),
+    /// Closes this node's session.
     Stop(usize),
     Start(usize),
-    /// What this worker left is taken back.
+    /// Reclaims the assignments of departed nodes.
     Reclaim,
-    /// This segment is to move to this node.
+    /// Moves this segment to this node.
     Move(usize, usize),
-    /// Its node has lost it.
+    /// The node of this segment reports that it has lost it.
     Lose(usize),
-    /// A step of each chore.
-    Chores,
+    /// Runs one step of each background job.
+    Jobs,
     Load(usize),
     Release(usize),
     Replicas(u32),
@@ -56,31 +56,31 @@ fn step() -> impl Strategy<Value = Step> {
         6 => (part(), any(), 1usize..4, 0usize..4).prop_map(|(a, b, c, d)| Step::Compact(a, b, c, d)),
         1 => any().prop_map(Step::DropSegment),
         8 => Just(Step::Place),
-        10 => prop::option::weighted(0.7, 0usize..4).prop_map(Step::Obey),
+        10 => prop::option::weighted(0.7, 0usize..4).prop_map(Step::Report),
         1 => (0usize..4).prop_map(Step::Stop),
         3 => (0usize..4).prop_map(Step::Start),
         2 => Just(Step::Reclaim),
         5 => (any(), 0usize..4).prop_map(|(segment, node)| Step::Move(segment, node)),
         2 => any().prop_map(Step::Lose),
-        4 => Just(Step::Chores),
+        4 => Just(Step::Jobs),
         1 => part().prop_map(Step::Load),
         1 => part().prop_map(Step::Release),
         1 => (1u32..3).prop_map(Step::Replicas),
     ]
 }
 
-/// A cluster, the rows that are in it, and what leaders were told.
-struct Life {
-    story: Story,
-    /// By segment, also by those that were replaced.
+/// A cluster, its rows, and the views that its shard leaders have received.
+struct Model {
+    scenario: Scenario,
+    /// The rows of each segment, including replaced ones.
     rows: BTreeMap<SegmentId, Vec<u64>>,
     last_row: u64,
-    /// By leader and shard.
-    told: BTreeMap<(WorkerId, Work), BTreeMap<SegmentId, ShardSegment>>,
-    heard: Revision,
+    /// The received views, by leader and shard.
+    views: BTreeMap<(WorkerId, Work), BTreeMap<SegmentId, ShardSegment>>,
+    notified_until: Revision,
 }
 
-fn all_of(image: &Image, shard: Work) -> BTreeMap<SegmentId, ShardSegment> {
+fn full_view(image: &Image, shard: Work) -> BTreeMap<SegmentId, ShardSegment> {
     let flushed = image.flushed_shard_segments(shard, SegmentId(0));
     let all = image
         .open_shard_segments(shard)
@@ -88,35 +88,36 @@ fn all_of(image: &Image, shard: Work) -> BTreeMap<SegmentId, ShardSegment> {
     all.map(|segment| (segment.segment, segment)).collect()
 }
 
-impl Life {
+impl Model {
     fn begin() -> Self {
-        let story = Story::begin(&NODES.map(|node| (node, "")));
+        let scenario = Scenario::begin(&NODES.map(|node| (node, "")));
         Self {
-            heard: story.image().revision(),
-            story,
+            notified_until: scenario.image().revision(),
+            scenario,
             rows: BTreeMap::new(),
             last_row: 0,
-            told: BTreeMap::new(),
+            views: BTreeMap::new(),
         }
     }
 
-    /// The present segments of a partition.
+    /// The flushed segments of one partition or of all, with their versions.
     fn flushed(&mut self, partition: Option<PartitionId>) -> Vec<(SegmentId, u32)> {
-        let image = self.story.image();
+        let image = self.scenario.image();
         let all = self
             .rows
             .keys()
-            .filter_map(|id| image.segment(self.story.books, *id));
+            .filter_map(|id| image.segment(self.scenario.books, *id));
         let present = all.filter(|segment| {
-            segment.state == SegmentState::Flushed && partition.is_none_or(|of| of == segment.partition)
+            segment.state == SegmentState::Flushed
+                && partition.is_none_or(|wanted| wanted == segment.partition)
         });
         present.map(|segment| (segment.id, segment.version)).collect()
     }
 
-    /// The work of serving some segment in some replica, with its holder.
+    /// Selects an assigned segment of some replica, and returns its work item and holder.
     fn served(&self, at: usize) -> Option<(Work, WorkerId)> {
-        let image = self.story.image();
-        let held = image.works(WorkKind::QuerySegment, self.story.books);
+        let image = self.scenario.image();
+        let held = image.works(WorkKind::QuerySegment, self.scenario.books);
         let held: Vec<_> = held
             .filter_map(|(work, holding)| Some((work, holding.holder?)))
             .collect();
@@ -124,11 +125,11 @@ impl Life {
     }
 
     fn compact(&mut self, partition: usize, from: usize, inputs: usize, outputs: usize) {
-        let partition = self.story.partition(PARTITIONS[partition]);
-        let there = self.flushed(Some(partition));
-        let inputs: Vec<_> = there
+        let partition = self.scenario.partition(PARTITIONS[partition]);
+        let candidates = self.flushed(Some(partition));
+        let inputs: Vec<_> = candidates
             .iter()
-            .skip(from % there.len().max(1))
+            .skip(from % candidates.len().max(1))
             .take(inputs)
             .copied()
             .collect();
@@ -139,7 +140,7 @@ impl Life {
         let outputs = outputs.min(rows.len());
         let mut made = Vec::new();
         for part in 0..outputs {
-            let id = SegmentId(self.story.log.machine.change(|txn| txn.next_id()));
+            let id = SegmentId(self.scenario.log.machine.change(|txn| txn.next_id()));
             let rows: Vec<_> = rows.iter().copied().skip(part).step_by(outputs).collect();
             let binlog = Binlog {
                 id: 1,
@@ -153,163 +154,167 @@ impl Life {
             });
             self.rows.insert(id, rows);
         }
-        self.story.run(&Command::Data(DataCommand::CompleteCompaction(
+        self.scenario.run(&Command::Data(DataCommand::CompleteCompaction(
             CompleteCompaction {
-                collection: self.story.books,
+                collection: self.scenario.books,
                 inputs,
                 outputs: made,
             },
         )));
     }
 
-    fn take(&mut self, step: &Step) {
-        let books = self.story.books;
+    fn apply_step(&mut self, step: &Step) {
+        let books = self.scenario.books;
         match *step {
             Step::Flush(partition) => {
-                let segment = self.story.flush(PARTITIONS[partition], ROWS);
+                let segment = self.scenario.flush(PARTITIONS[partition], ROWS);
                 let first = self.last_row + 1;
                 self.last_row += ROWS;
                 self.rows.insert(segment.id, (first..=self.last_row).collect());
             }
             Step::Compact(partition, from, inputs, outputs) => self.compact(partition, from, inputs, outputs),
             Step::DropSegment(at) => {
-                let there = self.flushed(None);
-                if let Some((id, _)) = there.get(at % there.len().max(1)) {
+                let candidates = self.flushed(None);
+                if let Some((id, _)) = candidates.get(at % candidates.len().max(1)) {
                     let (collection, segments) = (books, vec![*id]);
-                    self.story
+                    self.scenario
                         .run(&Command::Data(DataCommand::DropSegments { collection, segments }));
                 }
             }
-            Step::Place => self.story.place(),
-            Step::Obey(node) => {
+            Step::Place => self.scenario.place(),
+            Step::Report(node) => {
                 let only: Vec<_> = node.map(|node| NODES[node]).into_iter().collect();
-                self.story.obey(&only);
+                self.scenario.report_all(&only);
             }
             Step::Stop(node) => {
                 let session = self
-                    .story
+                    .scenario
                     .image()
                     .session_of(crate::WorkerKind::QueryNode, NODES[node]);
                 if let Some(session) = session {
                     let (session, epoch) = (session.id, session.epoch);
-                    self.story
+                    self.scenario
                         .run(&Command::CloseSession(CloseSession { session, epoch }));
                 }
             }
             Step::Start(node) => {
-                self.story.run(&open_session(NODES[node]));
+                self.scenario.run(&open_session(NODES[node]));
             }
             Step::Reclaim => {
-                let workers: Vec<_> = self.story.image().workers().collect();
+                let workers: Vec<_> = self.scenario.image().workers().collect();
                 for worker in workers {
                     let worker = worker.id;
-                    self.story.run(&Command::Work(WorkCommand::Reclaim { worker }));
+                    self.scenario.run(&Command::Work(WorkCommand::Reclaim { worker }));
                 }
             }
             Step::Move(at, node) => {
                 let to = self
-                    .story
+                    .scenario
                     .image()
                     .session_of(crate::WorkerKind::QueryNode, NODES[node]);
                 if let Some(((work, from), to)) = self.served(at).zip(to.and_then(|to| to.work_as)) {
                     let from = Some(from);
                     let moves = vec![WorkMove { work, from, to }];
-                    self.story.run(&Command::Work(WorkCommand::Assign { moves }));
+                    self.scenario.run(&Command::Work(WorkCommand::Assign { moves }));
                 }
             }
             Step::Lose(at) => {
-                let image = self.story.image();
+                let image = self.scenario.image();
                 let held = self.served(at);
                 let node = held.and_then(|(_, holder)| image.session(image.worker(holder)?.session?));
                 if let Some(((work, _), node)) = held.zip(node) {
                     let said = Said::Failed { why: "lost".into() };
-                    self.story.run(&Command::Work(WorkCommand::Report {
+                    self.scenario.run(&Command::Work(WorkCommand::Report {
                         session: node.id,
                         epoch: node.epoch,
                         reports: vec![WorkReport { work, said }],
                     }));
                 }
             }
-            Step::Chores => {
-                for chore in self.story.image().chores().collect::<Vec<_>>() {
-                    self.story.run(&Command::Work(WorkCommand::Step(chore)));
+            Step::Jobs => {
+                for chore in self.scenario.image().chores().collect::<Vec<_>>() {
+                    self.scenario.run(&Command::Work(WorkCommand::Step(chore)));
                 }
             }
             Step::Load(partition) => {
-                self.story.run(&load_partition(PARTITIONS[partition]));
+                self.scenario.run(&load_partition(PARTITIONS[partition]));
             }
             Step::Release(partition) => {
-                self.story.run(&release(&[PARTITIONS[partition]]));
+                self.scenario.run(&release(&[PARTITIONS[partition]]));
             }
             Step::Replicas(replicas) => {
-                self.story.run(&load(replicas));
+                self.scenario.run(&load(replicas));
             }
         }
     }
 
-    /// Tells the leaders what is new, all from the newest state.
-    fn tell(&mut self) {
-        let image = self.story.image();
-        let sets = image.history(self.heard.next()).expect("it is kept");
+    /// Applies the new updates to the leaders' views, reading from the newest state, and checks the views.
+    fn send_updates(&mut self) {
+        let image = self.scenario.image();
+        let sets = image.history(self.notified_until.next()).expect("it is kept");
         for set in sets {
-            for (worker, news) in set.changes.iter().flat_map(|change| image.work_news(change)) {
-                match news {
+            for (worker, update) in set.changes.iter().flat_map(|change| image.work_news(change)) {
+                match update {
                     WorkNews::Work(shard) if shard.kind() == WorkKind::QueryChannel => {
                         let leads = image
                             .assignment(worker, shard)
-                            .is_some_and(|given| !given.release);
+                            .is_some_and(|assignment| !assignment.release);
                         if leads {
-                            self.told.insert((worker, shard), all_of(&image, shard));
+                            self.views.insert((worker, shard), full_view(&image, shard));
                         } else {
-                            self.told.remove(&(worker, shard));
+                            self.views.remove(&(worker, shard));
                         }
                     }
                     WorkNews::Segment(shard, id) => {
-                        if let Some(told) = self.told.get_mut(&(worker, shard)) {
-                            told.remove(&id);
-                            told.extend(image.shard_segment(shard, id).map(|segment| (id, segment)));
+                        if let Some(views) = self.views.get_mut(&(worker, shard)) {
+                            views.remove(&id);
+                            views.extend(image.shard_segment(shard, id).map(|segment| (id, segment)));
                         }
                     }
                     _ => {}
                 }
             }
         }
-        self.heard = image.revision();
-        for ((worker, shard), told) in &self.told {
-            assert_eq!(told, &all_of(&image, *shard), "{worker} was told of {shard}");
+        self.notified_until = image.revision();
+        for ((worker, shard), views) in &self.views {
+            assert_eq!(
+                views,
+                &full_view(&image, *shard),
+                "{worker} has a wrong view of {shard}"
+            );
         }
     }
 
     fn check(&self) {
-        let image = self.story.image();
-        image.audit().expect("a state that fits together");
-        let Some(load) = image.load(self.story.books) else {
+        let image = self.scenario.image();
+        image.audit().expect("a consistent state");
+        let Some(load) = image.load(self.scenario.books) else {
             return;
         };
-        let loaded: Vec<_> = PARTITIONS.map(|name| self.story.partition(name)).to_vec();
+        let loaded: Vec<_> = PARTITIONS.map(|name| self.scenario.partition(name)).to_vec();
         let loaded: Vec<_> = loaded.into_iter().filter(|id| load.partitions.has(*id)).collect();
         for replica in &load.replicas {
             let shard = Work::QueryChannel {
-                collection: self.story.books,
+                collection: self.scenario.books,
                 replica: replica.id,
                 shard: 0,
             };
-            let view = all_of(&image, shard);
-            let here = view
+            let view = full_view(&image, shard);
+            let in_loaded = view
                 .values()
                 .filter(|segment| loaded.contains(&segment.partition));
             let mut searched = BTreeSet::new();
-            for row in here.flat_map(|segment| &self.rows[&segment.segment]) {
+            for row in in_loaded.flat_map(|segment| &self.rows[&segment.segment]) {
                 assert!(searched.insert(*row), "row {row} is searched twice: {view:?}");
             }
-            let there = self
+            let present = self
                 .rows
                 .keys()
-                .filter_map(|id| image.segment(self.story.books, *id));
-            let there = there.filter(|segment| {
+                .filter_map(|id| image.segment(self.scenario.books, *id));
+            let present = present.filter(|segment| {
                 segment.state == SegmentState::Flushed && loaded.contains(&segment.partition)
             });
-            let missed = there
+            let missed = present
                 .flat_map(|segment| &self.rows[&segment.id])
                 .find(|row| !searched.contains(*row));
             assert_eq!(missed, None, "a row is not searched: {view:?}");
@@ -319,31 +324,31 @@ impl Life {
 
 #[test]
 fn a_view_lists_the_segments_that_a_load_has_not_reached_yet() {
-    let mut life = Life::begin();
-    let places = |life: &mut Life, steps: &[Step]| {
+    let mut model = Model::begin();
+    let places = |model: &mut Model, steps: &[Step]| {
         for step in steps {
-            life.take(step);
-            life.check();
-            life.tell();
+            model.apply_step(step);
+            model.check();
+            model.send_updates();
         }
-        let segments = life.told.values().flat_map(BTreeMap::values);
+        let segments = model.views.values().flat_map(BTreeMap::values);
         segments.map(|segment| segment.place).collect::<Vec<_>>()
     };
-    // No chore runs, so the shards get leaders while no segment has an assignment.
+    // No background job runs, so the shards get leaders while no segment has an assignment.
     let loaded = [
         Step::Flush(0),
         Step::Flush(0),
         Step::Flush(1),
         Step::Replicas(1),
         Step::Place,
-        Step::Obey(None),
+        Step::Report(None),
     ];
-    assert_eq!(places(&mut life, &loaded), [Place::Nobody; 3]);
-    assert_eq!(places(&mut life, &[Step::Release(1)]), [Place::Nobody; 2]);
-    assert_eq!(places(&mut life, &[Step::Compact(0, 0, 2, 1)]), [Place::Nobody]);
-    assert_eq!(places(&mut life, &[Step::Load(1)]), [Place::Nobody; 2]);
-    assert_eq!(places(&mut life, &[Step::DropSegment(0)]), [Place::Nobody]);
-    let served = places(&mut life, &[Step::Chores, Step::Place, Step::Obey(None)]);
+    assert_eq!(places(&mut model, &loaded), [Place::Nobody; 3]);
+    assert_eq!(places(&mut model, &[Step::Release(1)]), [Place::Nobody; 2]);
+    assert_eq!(places(&mut model, &[Step::Compact(0, 0, 2, 1)]), [Place::Nobody]);
+    assert_eq!(places(&mut model, &[Step::Load(1)]), [Place::Nobody; 2]);
+    assert_eq!(places(&mut model, &[Step::DropSegment(0)]), [Place::Nobody]);
+    let served = places(&mut model, &[Step::Jobs, Step::Place, Step::Report(None)]);
     assert!(matches!(served[..], [Place::Node(_)]), "{served:?}");
 }
 
@@ -358,15 +363,15 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn every_row_is_searched_once_and_leaders_know_where(steps in prop::collection::vec(step(), 1..60)) {
-        let mut life = Life::begin();
-        life.story.run(&load(2));
-        life.story.settle();
-        life.tell();
+    fn every_row_is_searched_once_and_leaders_have_the_current_view(steps in prop::collection::vec(step(), 1..60)) {
+        let mut model = Model::begin();
+        model.scenario.run(&load(2));
+        model.scenario.settle();
+        model.send_updates();
         for step in &steps {
-            life.take(step);
-            life.check();
-            life.tell();
+            model.apply_step(step);
+            model.check();
+            model.send_updates();
         }
     }
 }

@@ -1,8 +1,8 @@
 use super::*;
 use crate::command::{Command, CreateAlias};
 use crate::fixture::{
-    Log, check, create, create_alias, create_database, create_partition, create_with, drop, keyed_schema,
-    words,
+    Log, check, create, create_alias, create_database, create_partition, create_with, drop, format_outcome,
+    keyed_schema,
 };
 
 fn rename(from: (&str, &str), to: (&str, &str)) -> Command {
@@ -161,7 +161,7 @@ fn a_partition_key_brings_its_partitions() {
 }
 
 #[test]
-fn dropping_goes_by_name_and_after_the_aliases() {
+fn drop_needs_the_own_name_and_no_aliases() {
     let aliased = || vec![create("books"), create_alias("b", "books")];
     check(vec![
         (
@@ -344,7 +344,7 @@ fn altering_changes_properties_and_description() {
 }
 
 #[test]
-fn hostile_names_are_refused_and_not_kept() {
+fn oversized_names_are_truncated_in_rejections() {
     let mut log = Log::new();
     let huge = "x".repeat(1 << 20);
     for command in [
@@ -356,7 +356,7 @@ fn hostile_names_are_refused_and_not_kept() {
             alias: "a".into(),
         }),
     ] {
-        let refusal = words(log.apply(&command));
+        let refusal = format_outcome(log.apply(&command));
         assert!(refusal.len() < 700, "{} bytes", refusal.len());
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
 
-/// A name, the fields, and the field and rule that are wrong.
+/// A test case: its name, the fields, and the expected invalid field and rule.
 type Case = (&'static str, Vec<Field>, Result<(), (&'static str, SchemaRule)>);
 
 fn id() -> Field {
@@ -349,18 +349,18 @@ fn default_values_fit_their_field() {
         (T::SparseFloatVector, D::Float(0.0), Some(Rule::DefaultNotAllowed)),
     ];
     for (data_type, value, want) in cases {
-        let shown = format!("{data_type} {value:?}");
+        let case = format!("{data_type} {value:?}");
         let field = field(data_type, |f| {
             f.default_value = Some(value.clone());
             f.max_length = if data_type == T::VarChar { 4 } else { 0 };
         });
         let want = want.map_or(Ok(()), |rule| Err(("f".to_owned(), rule)));
-        assert_eq!(check(vec![id(), vector("v"), field]), want, "{shown}");
+        assert_eq!(check(vec![id(), vector("v"), field]), want, "{case}");
     }
 }
 
 #[test]
-fn ids_are_given_in_order() {
+fn field_ids_are_assigned_in_order() {
     let schema = Schema {
         fields: vec![id(), vector("v")],
         dynamic_fields: true,

@@ -1,12 +1,12 @@
 //! Keeps openraft from counting an append response for a request that was sent after it.
 //!
-//! openraft credits a response to every request in flight that ends at the same entry, including a later one that carries
-//! only the commit index (`drain_acked` in `inflight_append_queue.rs`). A deposed leader could then take an old response
-//! as proof that it still leads, and serve a stale read.
+//! openraft credits a response to every request in flight that ends at the same entry, including a later one
+//! that carries only the commit index (`drain_acked` in `inflight_append_queue.rs`). A deposed leader could
+//! then take an old response as proof that it still leads, and serve a stale read.
 //!
-//! So a response is passed on only when no other request in flight ends at the same entry, and no request is created
-//! until openraft has processed it. A later response covers those that were withheld. Conflicts and errors pass at once:
-//! they end the stream.
+//! So a response is passed on only when no other request in flight ends at the same entry, and no request is
+//! created until openraft has processed it. A later response covers those that were withheld. Conflicts and
+//! errors pass at once: they end the stream.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -19,40 +19,40 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use crate::consensus::raft::types::{LogId, RpcError, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Answer = Result<StreamAppendResult<TypeConfig>, RpcError>;
+type Response = Result<StreamAppendResult<TypeConfig>, RpcError>;
 
-/// The requests of one stream as openraft makes them.
+/// The requests of one stream, tracked as openraft creates them.
 pub(crate) struct TrackedRequests<S> {
     inner: S,
     order: Arc<Order>,
 }
 
-/// Their answers as openraft is to see them.
+/// The responses of one stream, filtered for openraft.
 pub(crate) struct OrderedResponses<S> {
     inner: S,
     order: Arc<Order>,
 }
 
-/// What the two know of each other.
+/// The state that the requests and responses share.
 #[derive(Default)]
 pub(crate) struct Order(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Where the requests under way end.
+    /// The last entry of each request in flight.
     ends: VecDeque<Option<LogId>>,
-    /// openraft has an answer in hand: a request that is made now would be taken for answered by it.
-    noting: bool,
-    /// Whoever wants the next request meanwhile.
+    /// openraft is processing a response, and would credit it to a request that is created now.
+    is_processing: bool,
+    /// The task that waits to create the next request.
     waiting: Option<Waker>,
 }
 
 impl Order {
-    /// openraft has taken note of the last answer, or wants no more.
-    fn noted(&self) {
+    /// Records that openraft has processed the last response, or has dropped the stream.
+    fn finish_processing(&self) {
         let waiting = {
             let mut state = self.lock();
-            state.noting = false;
+            state.is_processing = false;
             state.waiting.take()
         };
         if let Some(waiting) = waiting {
@@ -81,7 +81,7 @@ impl<S> TrackedRequests<S> {
 }
 
 impl<S> OrderedResponses<S> {
-    /// Out of what the peer says to the requests of this order.
+    /// Wraps the peer's responses to the requests that `order` tracks.
     pub(crate) fn new(inner: S, order: Arc<Order>) -> Self {
         Self { inner, order }
     }
@@ -93,11 +93,11 @@ impl<S: Stream<Item = Request> + Unpin> Stream for TrackedRequests<S> {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Request>> {
         let this = self.get_mut();
         let mut state = this.order.lock();
-        if state.noting {
+        if state.is_processing {
             state.waiting = Some(context.waker().clone());
             return Poll::Pending;
         }
-        // Under the lock: a request counts as sent from the moment in which it is made.
+        // Polled under the lock, because a request counts as sent as soon as it is created.
         let request = ready!(this.inner.poll_next_unpin(context));
         if let Some(request) = &request {
             let last = request.entries.last().map(|entry| entry.log_id);
@@ -107,32 +107,32 @@ impl<S: Stream<Item = Request> + Unpin> Stream for TrackedRequests<S> {
     }
 }
 
-impl<S: Stream<Item = Answer> + Unpin> Stream for OrderedResponses<S> {
-    type Item = Answer;
+impl<S: Stream<Item = Response> + Unpin> Stream for OrderedResponses<S> {
+    type Item = Response;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Answer>> {
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Response>> {
         let this = self.get_mut();
-        this.order.noted();
+        this.order.finish_processing();
         loop {
-            let answer = ready!(this.inner.poll_next_unpin(context));
-            let Some(Ok(Ok(matching))) = &answer else {
-                return Poll::Ready(answer);
+            let response = ready!(this.inner.poll_next_unpin(context));
+            let Some(Ok(Ok(matching))) = &response else {
+                return Poll::Ready(response);
             };
-            quorate_types::sabotage!(AnswerForLater => return Poll::Ready(answer););
+            quorate_types::sabotage!(AnswerForLater => return Poll::Ready(response););
             let mut state = this.order.lock();
             state.ends.pop_front();
             if state.ends.front().is_none_or(|end| end > matching) {
-                state.noting = true;
-                return Poll::Ready(answer);
+                state.is_processing = true;
+                return Poll::Ready(response);
             }
         }
     }
 }
 
-/// Whoever makes the requests has to see that it is over, and end.
+/// Wakes the request stream, so that it can end.
 impl<S> Drop for OrderedResponses<S> {
     fn drop(&mut self) {
-        self.order.noted();
+        self.order.finish_processing();
     }
 }
 
@@ -172,17 +172,17 @@ mod tests {
 
     quorate_types::when_sabotage! {
         #[test]
-        fn an_answer_for_later_requests_would_be_noticed() {
+        fn crediting_a_response_to_later_requests_would_be_noticed() {
             use quorate_types::sabotage::{Bug, with};
-            let judged = std::panic::catch_unwind(|| {
-                with(Bug::AnswerForLater, an_answer_waits_for_those_that_name_the_same_entry);
+            let result = std::panic::catch_unwind(|| {
+                with(Bug::AnswerForLater, a_response_is_withheld_while_another_request_ends_at_the_same_entry);
             });
-            assert!(judged.is_err());
+            assert!(result.is_err());
         }
     }
 
     #[test]
-    fn an_answer_waits_for_those_that_name_the_same_entry() {
+    fn a_response_is_withheld_while_another_request_ends_at_the_same_entry() {
         type Case<'a> = (&'a str, &'a [(u64, u64)], &'a [Option<u64>]);
         let cases: [Case; 4] = [
             ("entries", &[(0, 3), (3, 5)], &[Some(3), Some(5)]),
@@ -200,16 +200,17 @@ mod tests {
         ];
         for (name, sent, want) in cases {
             let mut requests = TrackedRequests::new(stream::iter(sent.iter().copied().map(request)));
-            let (peer, said) = mpsc::unbounded_channel();
-            let mut answers = OrderedResponses::new(UnboundedReceiverStream::new(said), requests.order());
+            let (peer, received) = mpsc::unbounded_channel();
+            let mut responses =
+                OrderedResponses::new(UnboundedReceiverStream::new(received), requests.order());
             for _ in sent {
                 assert!(requests.next().now_or_never().flatten().is_some(), "{name}");
             }
             let seen = sent.iter().map(|(_, last)| {
-                peer.send(Ok(Ok(Some(at(*last))))).expect("somebody listens");
-                let answer = answers.next().now_or_never().flatten()?;
-                answer
-                    .expect("an answer")
+                peer.send(Ok(Ok(Some(at(*last))))).expect("the receiver exists");
+                let response = responses.next().now_or_never().flatten()?;
+                response
+                    .expect("a response")
                     .expect("a good one")
                     .map(|id| id.index())
             });
@@ -218,30 +219,30 @@ mod tests {
     }
 
     #[test]
-    fn no_request_is_made_while_an_answer_is_noted() {
+    fn no_request_is_created_while_a_response_is_processed() {
         let mut requests = TrackedRequests::new(stream::iter([(0, 3), (3, 3)].map(request)));
         let first = requests.next().now_or_never();
         assert!(first.flatten().is_some());
-        let said = stream::iter([Ok(Ok(Some(at(3))))]).chain(stream::pending());
-        let mut answers = OrderedResponses::new(said, requests.order());
-        let answer = answers.next().now_or_never();
-        assert!(answer.flatten().is_some());
+        let received = stream::iter([Ok(Ok(Some(at(3))))]).chain(stream::pending());
+        let mut responses = OrderedResponses::new(received, requests.order());
+        let response = responses.next().now_or_never();
+        assert!(response.flatten().is_some());
         assert!(
             requests.next().now_or_never().is_none(),
-            "openraft has the answer in hand"
+            "openraft is processing the response"
         );
-        assert!(answers.next().now_or_never().is_none(), "there are no more");
+        assert!(responses.next().now_or_never().is_none(), "there are no more");
         let second = requests.next().now_or_never();
-        assert!(second.flatten().is_some(), "it has taken note");
+        assert!(second.flatten().is_some(), "it has processed the response");
     }
 
     #[test]
-    fn who_wants_no_more_answers_holds_nobody_up() {
+    fn dropping_the_responses_unblocks_the_requests() {
         let mut requests = TrackedRequests::new(stream::iter([(0, 3)].map(request)));
         assert!(requests.next().now_or_never().flatten().is_some());
-        let mut answers = OrderedResponses::new(stream::iter([Ok(Ok(Some(at(3))))]), requests.order());
-        assert!(answers.next().now_or_never().flatten().is_some());
-        drop(answers);
+        let mut responses = OrderedResponses::new(stream::iter([Ok(Ok(Some(at(3))))]), requests.order());
+        assert!(responses.next().now_or_never().flatten().is_some());
+        drop(responses);
         let end = requests.next().now_or_never();
         assert!(
             end.is_some_and(|request| request.is_none()),

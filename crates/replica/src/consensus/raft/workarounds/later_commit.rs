@@ -1,8 +1,9 @@
 //! Drops a commit position that is later than the leadership which sent it.
 //!
-//! openraft checks a replication stream's leader and reads the commit position in two steps. A thread that stalls between
-//! them, while its node loses and regains leadership, sends the later term's commit with the earlier term's entries. A follower
-//! that is still in the earlier term would then commit entries that have been overwritten.
+//! openraft checks a replication stream's leader and reads the commit position in two steps. A thread that
+//! stalls between them, while its node loses and regains leadership, sends the later term's commit with the
+//! earlier term's entries. A follower that is still in the earlier term would then commit entries that have
+//! been overwritten.
 
 use crate::consensus::raft::types::{LogId, Vote};
 use crate::consensus::term::LeaderTerm;

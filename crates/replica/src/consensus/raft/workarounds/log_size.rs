@@ -1,8 +1,12 @@
-//! Cuts the log by bytes. openraft counts only entries, so large values could fill the disk before a snapshot.
+//! Cuts the log, by entries and by bytes.
 //!
-//! The applied log is divided into parts of [`crate::consensus::raft::config::PART_BYTES`]. At the end of each part a snapshot is
-//! requested, and the entries before that part are purged as far as a snapshot covers them. The last part stays for
-//! lagging followers.
+//! openraft counts only entries, so large values could fill the disk before a snapshot. The applied log is
+//! therefore divided into parts of [`crate::consensus::raft::config::PART_BYTES`]. At the end of each part a
+//! snapshot is requested, and the entries before that part are purged as far as a snapshot covers them. The
+//! last part stays for lagging followers.
+//!
+//! openraft's own purge by entries would lower a purge that still waits for a follower, so it is off and done
+//! here.
 
 use quorate_types::Index;
 use tokio::sync::watch;
@@ -10,9 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consensus::raft::types::Raft;
 
-/// Requests a snapshot and a purge at the end of each part, until `stop`. `parts` has the index of the entry that
-/// completed the latest one.
-pub(crate) async fn run(raft: Raft, mut parts: watch::Receiver<Index>, stop: CancellationToken) {
+/// A purge by entries removes at least this many.
+const PURGE_ENTRIES_MIN: u64 = 256;
+
+/// Requests a snapshot and a purge at the end of each part, until `stop`. `parts` has the index of the entry
+/// that completed the latest one.
+pub(crate) async fn cut_by_bytes(raft: Raft, mut parts: watch::Receiver<Index>, stop: CancellationToken) {
     let mut previous: Option<Index> = None;
     while let Some(Ok(())) = stop.run_until_cancelled(parts.changed()).await {
         let end = *parts.borrow_and_update();
@@ -20,6 +27,20 @@ pub(crate) async fn run(raft: Raft, mut parts: watch::Receiver<Index>, stop: Can
         let _ = raft.trigger().snapshot().await;
         if let Some(upto) = previous.replace(end) {
             let _ = raft.trigger().purge_log(upto.0).await;
+        }
+    }
+}
+
+/// After each snapshot, purges all but `keep` of the entries that it covers, until `stop`.
+pub(crate) async fn cut_by_entries(raft: Raft, keep: u64, stop: CancellationToken) {
+    let mut snapshots = raft.watch_snapshot_progress();
+    let mut purged_end = 0;
+    while let Some(Ok(snapshot)) = stop.run_until_cancelled(snapshots.next()).await {
+        let end = snapshot.map_or(0, |last| last.index() + 1).saturating_sub(keep);
+        if end >= purged_end + PURGE_ENTRIES_MIN {
+            purged_end = end;
+            // openraft ignores a request below an earlier one.
+            let _ = raft.trigger().purge_log(end - 1).await;
         }
     }
 }

@@ -6,20 +6,30 @@
 //! | An append can carry a later leader's commit position | [`later_commit`] |
 //! | A new leader bisects each follower's log | [`voter_log`] |
 //! | The log is cut by entries only, not by bytes | [`log_size`] |
+//! | A purge by entries lowers a pending purge | [`log_size`] |
 //! | An append is not reported | [`submit`] |
+//! | A heartbeat's response waits for all earlier syncs | [`heartbeats`] |
+//! | The election timeout runs while a vote is synced | [`disk_waits`] |
+//! | Applying can overtake a queued snapshot | [`snapshot_install`] |
+//! | A snapshot that ends inside the log moves the log's progress back | [`snapshot_install`] |
 //!
 //! These belong to the code that they affect:
 //!
 //! | Problem | Workaround |
 //! |---|---|
-//! | A late heartbeat response is discarded | `TIMEOUT_FACTOR` in [`super::runtime`] |
+//! | Late responses to heartbeats and votes are discarded | `timeout` in [`super::runtime`] |
+//! | An abandoned replication stream may read purged entries | `limited_get_log_entries` in [`super::log`] |
 //! | Replication to a dead peer does not back off until a request is polled | `stream_append` in `transport::client` |
+//! | A leader without a majority pauses heartbeats, but not replication | `replication_paused` in `transport::client` |
 //! | A restart forgets the leader's lease, and any candidate can ask to bypass it | `failover::vote_gate` |
 //! | A leadership transfer cannot be cancelled | `failover::transfer` |
 //! | `initialize` makes every founder campaign | `replica::formation::first_entry` |
 
 pub(crate) mod append_responses;
+pub(crate) mod disk_waits;
+pub(crate) mod heartbeats;
 pub(crate) mod later_commit;
 pub(crate) mod log_size;
+pub(crate) mod snapshot_install;
 pub(crate) mod submit;
 pub(crate) mod voter_log;

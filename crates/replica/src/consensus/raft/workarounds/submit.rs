@@ -1,4 +1,5 @@
-//! Learns whether openraft has appended a batch, which it does not report. The proposer needs that to keep writes in order.
+//! Learns whether openraft has appended a batch, which it does not report. The proposer needs that to keep
+//! writes in order.
 
 use std::pin::Pin;
 
@@ -15,8 +16,8 @@ use crate::consensus::raft::types::{Applied, CommandBytes, Raft, TypeConfig};
 /// Results that are passed on in one go.
 const RESULTS_MAX: usize = 1_024;
 
-/// The results of a batch, in order, and grouped as they become ready. `None` is an unknown outcome: Raft has stopped,
-/// or another leader has replaced the entry and may have had it, too.
+/// The results of a batch, in order, and grouped as they become ready. `None` is an unknown outcome: Raft has
+/// stopped, or another leader has replaced the entry and may have had it, too.
 pub(crate) type Results = BoxStream<'static, Vec<Option<Applied>>>;
 
 /// What Raft did with a batch. It appends or rejects a batch as a whole.
@@ -35,8 +36,8 @@ pub(crate) async fn submit(raft: &Raft, entries: Vec<Bytes>) -> Submitted {
     let Ok(results) = raft.client_write_many(entries).await else {
         return Submitted::Stopped;
     };
-    // openraft handles messages in order and rejects at once, so a rejection has arrived by the time the next message
-    // is handled. If it stops meanwhile, the results report that.
+    // openraft handles messages in order and rejects at once, so a rejection has arrived by the time the next
+    // message is handled. If it stops meanwhile, the results report that.
     let (handled, was_handled) = oneshot::channel::<()>();
     let _ = raft.external_request(move |_| drop(handled)).await;
     let _ = was_handled.await;

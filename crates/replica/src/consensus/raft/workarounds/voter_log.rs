@@ -1,15 +1,18 @@
 //! Spares a new leader the search for where each voter's log ends.
 //!
-//! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which was half of a failover.
-//! But a granted vote already names the voter's last entry, so the steps up to that entry are answered locally.
+//! openraft bisects each follower's log at one round trip per step (openraft issue 2073), which was half of a
+//! failover. But a granted vote already names the voter's last entry, so the steps up to that entry are
+//! answered locally.
 //!
-//! This is safe. The voter had that entry on disk when it voted. If it comes from the same leader as the candidate's last
-//! entry and is not later, the logs match up to it (Raft, section 5.3). Other voters are searched as usual. A voter then
-//! accepts entries only from this candidate or a later term, so the response stays true. It concerns only entries of
-//! earlier terms, which are never committed by counting replicas (section 5.4.2).
+//! This is safe. The voter had that entry on disk when it voted. If it comes from the same leader as the
+//! candidate's last entry and is not later, the logs match up to it (Raft, section 5.3). Other voters are
+//! searched as usual. A voter then accepts entries only from this candidate or a later term, so the response
+//! stays true. It concerns only entries of earlier terms, which are never committed by counting replicas
+//! (section 5.4.2).
 //!
-//! A local response must not confirm a read, although openraft takes it as a sign of life. So there are none after the
-//! leader's first entry is applied, and `Consensus::read_index` counts only rounds that began after that.
+//! A local response must not confirm a read, although openraft takes it as a sign of life. So there are none
+//! after the leader's first entry is applied, and `Consensus::read_index` counts only rounds that began after
+//! that.
 
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use tokio::sync::watch;
@@ -20,35 +23,36 @@ use crate::consensus::term::LeaderTerm;
 /// What a granted vote shows of the voter's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VoterLog {
-    to: LeaderId,
+    candidate: LeaderId,
     /// The voter's last entry, which the candidate has, too.
     last: LogId,
 }
 
 impl VoterLog {
-    /// What `response` tells the candidate who sent `request`.
+    /// What the candidate that sent `request` learns from `response`.
     pub(crate) fn of(request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) -> Option<Self> {
         let (ours, last) = (request.last_log_id?, response.last_log_id?);
         let is_granted = response.vote_granted && response.vote == request.vote;
         let is_ours =
             last.committed_leader_id() == ours.committed_leader_id() && last.index() <= ours.index();
         (is_granted && is_ours).then_some(Self {
-            to: request.vote.leader_id,
+            candidate: request.vote.leader_id,
             last,
         })
     }
 
     /// The newest entry of `request` that the voter holds.
     pub(crate) fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let is_to_us = request.vote.committed && request.vote.leader_id == self.to;
+        let is_to_us = request.vote.committed && request.vote.leader_id == self.candidate;
         let ids = request.entries.iter().map(|entry| entry.log_id);
         let held = ids.take_while(|id| id.index() <= self.last.index()).last();
         held.filter(|_| is_to_us)
     }
 
-    /// Whether the leader term that the vote was for has begun to serve, after which nothing is answered for the voter.
-    pub(crate) fn is_over(&self, applied: &watch::Receiver<Option<LeaderTerm>>) -> bool {
-        *applied.borrow() >= Some(LeaderTerm::of(&self.to))
+    /// Whether the candidate has applied its first entry. From then on, no response is given on the voter's
+    /// behalf.
+    pub(crate) fn is_expired(&self, applied: &watch::Receiver<Option<LeaderTerm>>) -> bool {
+        *applied.borrow() >= Some(LeaderTerm::of(&self.candidate))
     }
 }
 
@@ -72,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_vote_tells() {
+    fn a_granted_vote_shows_where_the_voters_log_ends() {
         let (old, older) = (leader(6, 1), leader(5, 2));
         let candidate = vote(leader(7, 3), false);
         let another = vote(leader(8, 2), false);
@@ -130,7 +134,7 @@ mod tests {
     fn only_what_the_voter_holds_is_answered() {
         let (old, us) = (leader(6, 1), leader(7, 3));
         let granted = VoterLog {
-            to: us,
+            candidate: us,
             last: LogId::new(old, 90),
         };
         let entries = |from: u64, to: u64| -> Vec<Entry> {
@@ -149,7 +153,7 @@ mod tests {
             ("a heartbeat", vote(us, true), Vec::new(), None),
             ("not yet elected", vote(us, false), entries(40, 47), None),
             (
-                "a later reign of ours",
+                "a later term of ours",
                 vote(leader(9, 3), true),
                 entries(40, 47),
                 None,
@@ -168,9 +172,9 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_says_nothing_more_once_its_reign_serves() {
+    fn a_vote_expires_once_its_leader_serves() {
         let granted = VoterLog {
-            to: leader(7, 3),
+            candidate: leader(7, 3),
             last: LogId::new(leader(6, 1), 90),
         };
         let leader_term = |term, node| Some(LeaderTerm::of(&leader(term, node)));
@@ -182,7 +186,7 @@ mod tests {
         ];
         for (applied, want) in cases {
             let (_sender, applied) = watch::channel(applied);
-            assert_eq!(granted.is_over(&applied), want, "{applied:?}");
+            assert_eq!(granted.is_expired(&applied), want, "{applied:?}");
         }
     }
 }

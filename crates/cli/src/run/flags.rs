@@ -1,47 +1,30 @@
-//! `quorate run`: runs a program, hooks and a virtual IP address on the one candidate that holds a role.
+//! The settings of one role. The command line and the configuration file both go through these definitions.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::ArgGroup;
 use clap::builder::NonEmptyStringValueParser;
-use quorate_supervisor::{Check, Error, Service, Settings, Vip};
+use quorate_supervisor::{Check, Service, Settings, Vip};
 
-use crate::connect::{self, Connection};
-use crate::exit::Failure;
 use crate::input::value;
 
 const DAY: Duration = Duration::from_secs(86_400);
 const STOP_MARGIN_MIN: Duration = Duration::from_millis(100);
 
-const AFTER_HELP: &str = "\
-Every candidate runs the same command. One holds the role; the others wait.
+/// The flags of which a role needs at least one.
+pub(super) fn service_group() -> ArgGroup {
+    ArgGroup::new("service").required(true).multiple(true)
+}
 
-The program, the hooks and the check get QUORATE_FENCING_TOKEN, QUORATE_ROLE, QUORATE_CANDIDATE,
-QUORATE_VIP and QUORATE_INTERFACE. SIGTERM, SIGINT and SIGQUIT stop the program and release the
-role, and the exit code is then the program's. SIGHUP, SIGUSR1 and SIGUSR2 are only passed on.
-
-Examples:
-  quorate run --role scheduler -- ./scheduler --config scheduler.toml
-  quorate run --role milvus --vip 192.0.2.10/24 --interface eth0 \\
-      --check 'curl -sf 127.0.0.1:9091/healthz' -- milvus run standalone
-  quorate run --role db --ttl 20s --stop-margin 12s \\
-      --on-active 'docker start db' --on-standby 'docker stop db'";
+/// The flags of which the settings of checks need at least one.
+pub(super) fn checks_group() -> ArgGroup {
+    ArgGroup::new("checks").multiple(true)
+}
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP)]
-#[command(group = ArgGroup::new("service").required(true).multiple(true))]
-pub(crate) struct Arguments {
-    /// The role to campaign for
-    #[arg(long, value_name = "NAME")]
-    role: String,
-
-    /// This candidate's name, unique within the role. The default is the host name
-    #[arg(long, value_name = "NAME")]
-    name: Option<String>,
-
+pub(super) struct RoleFlags {
     /// The candidate with the highest priority gets a vacant role
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     priority: u32,
@@ -70,32 +53,6 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "IP:PORT", group = "service")]
     probe: Option<SocketAddr>,
 
-    /// A shell command that must keep exiting with 0, or the role moves
-    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
-    check: Option<String>,
-
-    /// The pause between checks
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = positive, requires = "check")]
-    check_interval: Duration,
-
-    /// A check that takes longer has failed
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = positive, requires = "check")]
-    check_timeout: Duration,
-
-    /// The role moves after this many consecutive failed checks
-    #[arg(
-        long,
-        value_name = "COUNT",
-        default_value_t = 2,
-        value_parser = clap::value_parser!(u32).range(1..),
-        requires = "check"
-    )]
-    check_failures: u32,
-
-    /// Ignore failed checks for this long after the start, until the first one passes
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = delay, requires = "check")]
-    start_period: Duration,
-
     /// A shell command to run on acquiring the role, before the program starts
     #[arg(long, value_name = "COMMAND", group = "service", value_parser = NonEmptyStringValueParser::new())]
     on_active: Option<String>,
@@ -103,6 +60,11 @@ pub(crate) struct Arguments {
     /// A shell command to run after the program has stopped, and once at startup
     #[arg(long, value_name = "COMMAND", group = "service", value_parser = NonEmptyStringValueParser::new())]
     on_standby: Option<String>,
+
+    /// A shell command to run after each change of state, which it gets as $1: active, standby, fault or stopped. Nothing
+    /// waits for it
+    #[arg(long, value_name = "COMMAND", group = "service", value_parser = NonEmptyStringValueParser::new())]
+    on_change: Option<String>,
 
     /// A hook that takes longer is killed and has failed
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = positive)]
@@ -128,9 +90,42 @@ pub(crate) struct Arguments {
     /// The program and its arguments. It must stay in the foreground
     #[arg(last = true, value_name = "PROGRAM", group = "service")]
     program: Vec<OsString>,
+}
 
-    #[command(flatten)]
-    connection: Connection,
+#[derive(Debug, clap::Args)]
+pub(super) struct CheckFlags {
+    /// A shell command that must keep exiting with 0, or the role moves. With a program or --on-active, only the holder runs
+    /// it. May be repeated
+    #[arg(long, value_name = "COMMAND", group = "checks", value_parser = NonEmptyStringValueParser::new())]
+    check: Vec<String>,
+
+    /// Like --check, but standbys always run it too, and campaign only while it passes. May be repeated
+    #[arg(long, value_name = "COMMAND", group = "checks", value_parser = NonEmptyStringValueParser::new())]
+    host_check: Vec<String>,
+
+    /// The pause between checks
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = positive, requires = "checks")]
+    check_interval: Duration,
+
+    /// A check that takes longer has failed
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = positive, requires = "checks")]
+    check_timeout: Duration,
+
+    /// The role moves after this many consecutive failed checks
+    #[arg(long, value_name = "COUNT", default_value_t = 2, value_parser = count(), requires = "checks")]
+    check_failures: u32,
+
+    /// A check that has failed counts as passing after this many consecutive successes
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = count(), requires = "checks")]
+    check_successes: u32,
+
+    /// While a check that standbys run fails, lower the priority by this much and keep campaigning. Use it with --preempt
+    #[arg(long, value_name = "NUMBER", value_parser = count(), requires = "checks")]
+    check_weight: Option<u32>,
+
+    /// Ignore failed checks for this long after the start, until the first one passes
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = delay, requires = "checks")]
+    start_period: Duration,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -149,6 +144,10 @@ fn duration(text: &str, min: Duration, max: Duration) -> Result<Duration, String
     }
 }
 
+fn count() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..)
+}
+
 fn delay(text: &str) -> Result<Duration, String> {
     duration(text, Duration::ZERO, DAY)
 }
@@ -161,25 +160,57 @@ fn ttl(text: &str) -> Result<Duration, String> {
     duration(text, Duration::from_secs(1), Duration::from_secs(30))
 }
 
-impl Arguments {
-    fn into_settings(self) -> Result<Settings, Failure> {
+impl CheckFlags {
+    fn into_checks(self, starts_service: bool) -> Result<Vec<Check>, String> {
+        let of_service = self.check.into_iter().map(|command| (command, !starts_service));
+        let of_host = self.host_check.into_iter().map(|command| (command, true));
+        let checks = of_service.chain(of_host).map(|(command, is_host_check)| Check {
+            command,
+            interval: self.check_interval,
+            timeout: self.check_timeout,
+            failures: self.check_failures,
+            start_period: self.start_period,
+            successes: self.check_successes,
+            is_host_check,
+            weight: self.check_weight.filter(|_| is_host_check),
+        });
+        let checks: Vec<Check> = checks.collect();
+        if self.check_weight.is_some() && checks.iter().all(|check| check.weight.is_none()) {
+            return Err("--check-weight needs a check that standbys run too; use --host-check".to_owned());
+        }
+        Ok(checks)
+    }
+}
+
+impl RoleFlags {
+    pub(super) fn into_settings(
+        self,
+        role: String,
+        name: Option<String>,
+        check_flags: Vec<CheckFlags>,
+    ) -> Result<Settings, String> {
+        let starts_service = !self.program.is_empty() || self.on_active.is_some();
+        let mut checks = Vec::new();
+        for flags in check_flags {
+            checks.extend(flags.into_checks(starts_service)?);
+        }
         let stop_margin = self.stop_margin.unwrap_or(self.ttl / 5);
         // The rest of the TTL is for renewals.
         if !(STOP_MARGIN_MIN..=self.ttl * 2 / 3).contains(&stop_margin) {
-            return Err(Failure::Usage(format!(
+            return Err(format!(
                 "--stop-margin must be between {STOP_MARGIN_MIN:?} and two thirds of --ttl"
-            )));
+            ));
         }
         for (index, vip) in self.vip.iter().enumerate() {
             if self.vip[..index].iter().any(|other| other.ip == vip.ip) {
-                return Err(Failure::Usage(format!("--vip {} is given twice", vip.ip)));
+                return Err(format!("--vip {} is given twice", vip.ip));
             }
         }
         let host_name = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         Ok(Settings {
             service: Service {
-                role: self.role,
-                candidate: self.name.unwrap_or_else(host_name),
+                role,
+                candidate: name.unwrap_or_else(host_name),
                 program: self.program,
                 vips: self.vip,
                 interface: self.interface.unwrap_or_default(),
@@ -192,13 +223,8 @@ impl Arguments {
             priority: self.priority,
             ttl: self.ttl,
             preempt_after: self.preempt.then_some(self.preempt_delay),
-            check: self.check.map(|command| Check {
-                command,
-                interval: self.check_interval,
-                timeout: self.check_timeout,
-                failures: self.check_failures,
-                start_period: self.start_period,
-            }),
+            checks,
+            on_change: self.on_change,
             probe: self.probe,
             restart: match self.restart {
                 Restart::OnFailure => quorate_supervisor::Restart::OnFailure,
@@ -208,27 +234,4 @@ impl Arguments {
             backoff_max: self.backoff_max,
         })
     }
-}
-
-pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
-    let connection = arguments.connection.clone();
-    let settings = arguments.into_settings()?;
-    tracing_subscriber::fmt()
-        .with_env_filter("off,quorate_supervisor=info")
-        .with_writer(io::stderr)
-        .with_ansi(io::stderr().is_terminal())
-        .with_target(false)
-        // Reporting a failed write to standard error would panic.
-        .log_internal_errors(false)
-        .init();
-    connect::block_on(async {
-        let connect = Box::new(move || connection.client().map_err(|failure| failure.to_string()));
-        match quorate_supervisor::run(settings, connect).await {
-            Ok(0) => Ok(()),
-            Ok(code) => std::process::exit(code.into()),
-            Err(Error::Setup(message)) => Err(Failure::Usage(message)),
-            Err(Error::Failed(message)) => Err(Failure::Failed(message)),
-            Err(Error::Cluster(error)) => Err(Failure::from(*error)),
-        }
-    })
 }

@@ -1,0 +1,102 @@
+//! `quorate fork`: makes copied data directories a cluster of their own.
+
+use std::path::PathBuf;
+
+use quorate::MemberName;
+use quorate::recovery::{ForkError, Recovery};
+use serde::Serialize;
+
+use crate::exit::{Failure, chain};
+use crate::output::text::plain;
+use crate::output::{Format, Output, note};
+use crate::{recover, serve};
+
+const AFTER_HELP: &str = "\
+Use this on copies of a cluster's data directories, as in a restore drill. Stop the copies, run it on each with the same
+--from and --replicas, and start them with that list. They become a cluster with a new id, which never contacts the original.
+
+The new cluster gets the data of one copy. To keep the most, run this without --yes on each, and choose the one whose log
+ends at the highest term and, among those, at the highest index.
+
+Example:
+  quorate fork --from a --name b --replicas a=10.1.0.1,b=10.1.0.2,c=10.1.0.3 --data-dir /var/lib/quorate/data --yes";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Arguments {
+    /// The replica whose copy provides the data
+    #[arg(long, value_name = "NAME")]
+    from: String,
+    /// The name of this replica
+    #[arg(long, value_name = "NAME")]
+    name: String,
+    /// All replicas of the new cluster, as for `serve`; none may have an address of the original
+    #[arg(long, value_name = "LIST")]
+    replicas: String,
+    /// The copied data directory of this replica
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Do not ask for confirmation; required without a terminal
+    #[arg(long)]
+    yes: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Format,
+}
+
+/// Runs the command.
+pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
+    let parse_name = |name: &str| MemberName::new(name).map_err(|error| Failure::Usage(error.to_string()));
+    let (name, source) = (parse_name(&arguments.name)?, parse_name(&arguments.from)?);
+    let listed = serve::parse_list(&arguments.replicas, None);
+    let listed = listed.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
+    let copy = Recovery::open(&arguments.data_dir, &name).map_err(|error| recover::failure(&error))?;
+    let last = copy.last();
+    note(&format!(
+        "{name} leaves cluster {} for a new cluster with the data of {source}; its own log ends at index {} of term {}",
+        copy.identity().cluster,
+        last.index,
+        last.term
+    ));
+    if !arguments.yes && !recover::confirm()? {
+        return Err(Failure::Usage(
+            "nothing was changed; add --yes to fork this directory".to_owned(),
+        ));
+    }
+    let forked = copy.fork(&listed, &source).await.map_err(|error| match &error {
+        ForkError::Recover(error) => recover::failure(error),
+        _ => Failure::Usage(chain(&error)),
+    })?;
+    let view = View {
+        name: name.to_string(),
+        from: source.to_string(),
+        cluster_id: forked.cluster.map(|cluster| cluster.to_string()),
+        kept: forked.kept.map(|kept| kept.display().to_string()),
+    };
+    let format = arguments.output;
+    Output { format }.result(&view, || view.show())
+}
+
+/// The result, as JSON.
+#[derive(Debug, Serialize)]
+struct View {
+    name: String,
+    from: String,
+    /// Known only on the source.
+    cluster_id: Option<String>,
+    kept: Option<String>,
+}
+
+impl View {
+    fn show(&self) -> String {
+        let Self { name, from, .. } = self;
+        let mut line = match &self.cluster_id {
+            Some(cluster) => format!("{name} is the first member of the new cluster {cluster}"),
+            None => format!("{name} is empty, and joins the new cluster of {from} when both run"),
+        };
+        if let Some(kept) = &self.kept {
+            line += &format!("; the copied data is kept in {kept}: remove it once the cluster works");
+        }
+        plain(&line) + "\n"
+    }
+}

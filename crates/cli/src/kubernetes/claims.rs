@@ -1,0 +1,84 @@
+//! The replicas' volume claims: protects them from Argo CD, and deletes those of removed members.
+
+use serde_json::json;
+
+use super::api::Api;
+use super::installation::Cluster;
+use super::objects::Set;
+use super::records::{Records, Removal};
+use crate::exit::Failure;
+use crate::output::note;
+
+const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
+const KEEP: [&str; 2] = ["Prune=false", "Delete=false"];
+
+fn claim_of(pod: &str) -> String {
+    format!("data-{pod}")
+}
+
+/// Argo CD treats the claims as its own, because of their labels. The claim template cannot carry the
+/// annotation that stops it from deleting them, because the template of an existing StatefulSet is immutable.
+pub(super) async fn protect(api: &Api, pod: &str) -> Result<(), Failure> {
+    let name = claim_of(pod);
+    let Some(claim) = api.claim(&name).await? else {
+        return Ok(());
+    };
+    let present = claim["metadata"]["annotations"][SYNC_OPTIONS].as_str();
+    let mut options: Vec<&str> = present.into_iter().flat_map(|text| text.split(',')).collect();
+    let missing: Vec<&str> = KEEP.into_iter().filter(|keep| !options.contains(keep)).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    options.extend(missing);
+    let patch = json!({"metadata": {"annotations": {SYNC_OPTIONS: options.join(",")}}});
+    api.patch_claim(&name, patch).await
+}
+
+/// Records, before a member is removed, that its claim must be deleted afterwards.
+pub(super) async fn record_removal(
+    api: &Api,
+    records: &mut Records<'_>,
+    cluster: &Cluster,
+    pod: &str,
+) -> Result<(), Failure> {
+    let claim = api.claim(&claim_of(pod)).await?;
+    let removal = Removal {
+        cluster: cluster.id.clone(),
+        claim: claim.and_then(|claim| claim["metadata"]["uid"].as_str().map(str::to_owned)),
+    };
+    records.set_removal(pod, Some(removal)).await
+}
+
+/// A removed member's data can never rejoin, and would stop its pod after the next scale-up.
+pub(super) async fn finish_removals(
+    api: &Api,
+    records: &mut Records<'_>,
+    set: &Set,
+    cluster: &Cluster,
+) -> Result<(), Failure> {
+    for (pod, removal) in records.removals.clone() {
+        if removal.cluster != cluster.id {
+            records.set_removal(&pod, None).await?;
+        } else if !cluster.has(&pod) {
+            let claim = claim_of(&pod);
+            if api.delete_claim(&claim, removal.claim.as_deref()).await? {
+                note(&format!("deleted the claim {claim} of a removed member"));
+            }
+            records.set_removal(&pod, None).await?;
+        }
+    }
+    // If the StatefulSet did not shrink after all, such a pod keeps its deleted claim alive, and can never
+    // join.
+    let outside = set.pods.iter().filter(|pod| !cluster.has(&pod.name));
+    for pod in outside.filter(|pod| pod.is_scheduled && !pod.is_terminating && !set.is_surplus(&pod.name)) {
+        let claim = api.claim(&claim_of(&pod.name)).await?;
+        if claim.is_some_and(|claim| claim["metadata"]["deletionTimestamp"].is_string()) {
+            api.delete_pod(pod).await?;
+            note(&format!(
+                "deleted {}, so that it joins with a new volume",
+                pod.name
+            ));
+        }
+    }
+    Ok(())
+}

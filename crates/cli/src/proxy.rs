@@ -1,0 +1,157 @@
+//! `quorate proxy`: serves the etcd API beside a client.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate_proxy::{Error, Proxy, Settings};
+use tokio::runtime::Builder;
+
+use crate::connect::{seed_addresses, tls_files};
+use crate::exit::Failure;
+use crate::input::address::{Endpoint, endpoints, http_address};
+use crate::input::value;
+use crate::serve;
+use crate::signals::Signals;
+
+const AFTER_HELP: &str = "\
+Point the client at the proxy alone. The proxy leaves a failed replica, resends calls, applies each
+write once, and continues watches, keepalives, locks and elections.
+
+With a program, the proxy passes signals on to it. When the program exits, the proxy revokes its
+leases and exits with its code. With --fence-ttl, a program that freezes or loses the cluster is
+killed, and its leases end just afterwards.
+
+Examples:
+  quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3
+  quorate proxy --seeds 10.0.0.1,10.0.0.2,10.0.0.3 --fence-ttl 3s -- milvus run mixcoord";
+
+/// The value of one `--seeds`, which may be repeated.
+type Endpoints = Vec<Endpoint>;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Arguments {
+    /// Replicas to connect to, separated by commas: HOST, HOST:PORT or a URL. One running replica is enough to discover
+    /// the others
+    #[arg(
+        long,
+        visible_alias = "endpoints",
+        env = "QUORATE_SEEDS",
+        value_name = "ADDRESSES",
+        required = true,
+        value_parser = endpoints
+    )]
+    seeds: Vec<Endpoints>,
+
+    /// The address for clients, without TLS
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:2379", value_parser = listen_address)]
+    listen: String,
+
+    /// A further address that serves only /livez, /readyz and /metrics. A port alone means all IPv4 interfaces
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = probe_address)]
+    http: Option<String>,
+
+    /// Use TLS, and verify the replicas' certificates with this CA (PEM)
+    #[arg(long, env = "QUORATE_TLS_CA", value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+
+    /// The proxy's certificate, for replicas that require one (PEM). Clients do not become its user
+    #[arg(long, env = "QUORATE_TLS_CERT", value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+
+    /// The private key of --tls-cert (PEM)
+    #[arg(long, env = "QUORATE_TLS_KEY", value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+
+    /// Give the program's leases this TTL, from 2s to 60s, and renew them here. Kill the program just before they can
+    /// expire, or when it does not respond to pings
+    #[arg(long, env = "QUORATE_FENCE_TTL", value_name = "DURATION", requires = "program", value_parser = fence_ttl)]
+    fence_ttl: Option<Duration>,
+
+    /// The log level: error, warn, info or debug
+    #[arg(long, env = "QUORATE_LOG", value_name = "LEVEL", default_value = "info", value_parser = serve::log::filter)]
+    log: String,
+
+    /// A program to run, and its arguments. It must stay in the foreground
+    #[arg(last = true, value_name = "PROGRAM")]
+    program: Vec<OsString>,
+}
+
+fn listen_address(text: &str) -> Result<String, String> {
+    match &endpoints(text)?[..] {
+        [Endpoint { tls: Some(true), .. }] => Err("the proxy does not serve TLS; use http://".to_owned()),
+        [endpoint] => Ok(endpoint.address.clone()),
+        _ => Err("expected one address".to_owned()),
+    }
+}
+
+fn fence_ttl(text: &str) -> Result<Duration, String> {
+    let ttl = value::duration(text, Some(Duration::from_secs(1)))?;
+    match (2..=60).contains(&ttl.as_secs()) && ttl.subsec_nanos() == 0 {
+        true => Ok(ttl),
+        false => Err("expected whole seconds from 2s to 60s".to_owned()),
+    }
+}
+
+fn probe_address(text: &str) -> Result<String, String> {
+    let address = http_address(text)?;
+    Ok(if address.starts_with(':') {
+        format!("0.0.0.0{address}")
+    } else {
+        address
+    })
+}
+
+pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
+    let tls = tls_files(&arguments.tls_ca, &arguments.tls_cert, &arguments.tls_key)?;
+    let seeds = seed_addresses(&arguments.seeds, tls.is_some())?;
+    if seeds.iter().all(|seed| *seed == arguments.listen) {
+        return Err(Failure::Usage(format!(
+            "--seeds names the proxy's own address {}; list the replicas, or change --listen",
+            arguments.listen
+        )));
+    }
+    serve::log::start(&arguments.log, false)?;
+    let settings = Settings {
+        listen: arguments.listen,
+        http: arguments.http,
+        seeds,
+        tls,
+        has_program: !arguments.program.is_empty(),
+        fence_ttl: arguments.fence_ttl,
+    };
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
+    let code = runtime.block_on(Box::pin(serve(settings, &arguments.program)));
+    // A name lookup must not delay the exit.
+    runtime.shutdown_background();
+    match code? {
+        0 => Ok(()),
+        code => std::process::exit(code.into()),
+    }
+}
+
+/// Returns the exit code.
+async fn serve(settings: Settings, program: &[OsString]) -> Result<u8, Failure> {
+    let proxy = Proxy::start(settings).await.map_err(|error| match error {
+        Error::Tls(_) => Failure::Usage(error.to_string()),
+        Error::Listen(..) => Failure::Failed(error.to_string()),
+    })?;
+    let code = match program {
+        [] => {
+            Signals::new()?.next().await;
+            Ok(0)
+        }
+        _ => match quorate_supervisor::run_program(program, proxy.deadlines()).await {
+            Ok(code) => {
+                proxy.revoke_program_leases().await;
+                Ok(code)
+            }
+            Err(quorate_supervisor::Error::Setup(message)) => Err(Failure::Usage(message)),
+            Err(error) => Err(Failure::Failed(error.to_string())),
+        },
+    };
+    proxy.stop().await;
+    code
+}

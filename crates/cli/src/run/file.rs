@@ -1,0 +1,139 @@
+//! The file of `--config`. Each table `[roles.NAME]` is turned into flags and parsed like a command line.
+
+use std::fs;
+use std::path::Path;
+
+use clap::Parser;
+use clap::error::{ContextKind, ErrorKind};
+use quorate_supervisor::Settings;
+use toml::{Table, Value};
+
+use super::flags::{self, CheckFlags, RoleFlags};
+use crate::usage;
+
+#[derive(Debug, Parser)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+#[command(group = flags::service_group(), group = flags::checks_group())]
+struct RoleTable {
+    #[arg(long)]
+    name: Option<String>,
+    #[command(flatten)]
+    flags: RoleFlags,
+    #[command(flatten)]
+    checks: CheckFlags,
+}
+
+/// A check with settings of its own: `[[roles.NAME.check]]` or `[[roles.NAME.host_check]]`.
+#[derive(Debug, Parser)]
+#[command(no_binary_name = true, disable_help_flag = true, group = flags::checks_group().required(true))]
+struct CheckTable {
+    #[command(flatten)]
+    flags: CheckFlags,
+}
+
+/// `name` overrides the candidate's name in every role.
+pub(super) fn load(path: &Path, name: Option<&str>) -> Result<Vec<Settings>, String> {
+    let text = fs::read_to_string(path).map_err(|error| error.to_string());
+    let roles = text.and_then(|text| parse(&text, name));
+    roles.map_err(|error| format!("{}: {error}", path.display()))
+}
+
+pub(super) fn parse(text: &str, name: Option<&str>) -> Result<Vec<Settings>, String> {
+    let mut file: Table = text.parse().map_err(|error: toml::de::Error| {
+        let before = error.span().and_then(|span| text.get(..span.start));
+        let line = before.unwrap_or_default().matches('\n').count() + 1;
+        format!("line {line}: {}", error.message())
+    })?;
+    let roles = file.remove("roles");
+    if let Some(key) = file.keys().next() {
+        return Err(format!(
+            "unknown key {key:?}; every setting belongs in a table [roles.NAME]"
+        ));
+    }
+    // A file that was emptied by mistake must not stop every role.
+    let tables = match roles {
+        Some(Value::Table(tables)) if !tables.is_empty() => tables,
+        _ => return Err("expected at least one table [roles.NAME]".to_owned()),
+    };
+    let mut roles: Vec<Settings> = Vec::new();
+    for (role, table) in tables {
+        let settings = parse_role(&role, table, name).map_err(|error| format!("role {role:?}: {error}"))?;
+        for other in roles.iter().map(|other| &other.service) {
+            let mut vips = settings.service.vips.iter();
+            if let Some(vip) = vips.find(|vip| other.vips.iter().any(|used| used.ip == vip.ip)) {
+                return Err(format!(
+                    "the roles {:?} and {role:?} both have {}",
+                    other.role, vip.ip
+                ));
+            }
+        }
+        roles.push(settings);
+    }
+    Ok(roles)
+}
+
+fn parse_role(role: &str, table: Value, name: Option<&str>) -> Result<Settings, String> {
+    let Value::Table(table) = table else {
+        return Err("expected a table".to_owned());
+    };
+    let (mut arguments, mut program, mut checks) = (Vec::new(), Vec::new(), Vec::new());
+    for (key, value) in table {
+        let flag = key.replace('_', "-");
+        let values = match value {
+            Value::Array(values) => values,
+            _ if flag == "program" => {
+                return Err(r#"write the program as a list, such as ["nginx", "-c", "FILE"]"#.to_owned());
+            }
+            value => vec![value],
+        };
+        for value in values {
+            match (flag.as_str(), value) {
+                ("check" | "host-check", Value::Table(table)) => checks.push(parse_check(&flag, table)?),
+                ("program", value) => program.push(scalar(&key, value)?),
+                ("preempt", Value::Boolean(is_set)) => {
+                    arguments.extend(is_set.then(|| "--preempt".to_owned()))
+                }
+                (_, value) => arguments.push(format!("--{flag}={}", scalar(&key, value)?)),
+            }
+        }
+    }
+    if !program.is_empty() {
+        arguments.push("--".to_owned());
+        arguments.append(&mut program);
+    }
+    let parsed = RoleTable::try_parse_from(arguments).map_err(describe)?;
+    checks.push(parsed.checks);
+    let name = name.map(str::to_owned).or(parsed.name);
+    parsed.flags.into_settings(role.to_owned(), name, checks)
+}
+
+fn parse_check(kind: &str, table: Table) -> Result<CheckFlags, String> {
+    let mut arguments = Vec::new();
+    for (key, value) in table {
+        let flag = match key.replace('_', "-").as_str() {
+            "command" => kind.to_owned(),
+            "start-period" => "start-period".to_owned(),
+            other => format!("check-{other}"),
+        };
+        arguments.push(format!("--{flag}={}", scalar(&key, value)?));
+    }
+    Ok(CheckTable::try_parse_from(arguments).map_err(describe)?.flags)
+}
+
+fn scalar(key: &str, value: Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text),
+        Value::Integer(number) => Ok(number.to_string()),
+        _ => Err(format!("{key:?} needs a string or a whole number")),
+    }
+}
+
+fn describe(error: clap::Error) -> String {
+    match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::UnknownArgument, Some(flag)) => {
+            let key = flag.to_string().trim_start_matches('-').replace('-', "_");
+            format!("unknown setting {key:?}; the keys are the flags of `quorate run --help`")
+        }
+        _ => usage::failure(&error).to_string(),
+    }
+}

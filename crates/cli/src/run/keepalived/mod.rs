@@ -1,0 +1,327 @@
+//! `quorate run --from-keepalived`: translates a keepalived.conf, and names every line that it leaves out.
+
+mod role;
+mod syntax;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+use quorate_supervisor::Vip;
+
+use self::role::{Role, Tracked};
+use self::syntax::Statement;
+use super::file;
+use crate::exit::Failure;
+use crate::output::{self, text::plain};
+
+const DAY_SECONDS: f64 = 86_400.0;
+/// keepalived's states, and the keyword of the hook for each.
+const STATES: [(&str, &str); 4] = [
+    ("MASTER", "notify_master"),
+    ("BACKUP", "notify_backup"),
+    ("FAULT", "notify_fault"),
+    ("STOP", "notify_stop"),
+];
+
+pub(super) fn print(path: &Path) -> Result<(), Failure> {
+    let text = fs::read(path).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
+    let statements = syntax::parse(&String::from_utf8_lossy(&text));
+    let mut translator = Translator::default();
+    let tables = translator.translate(&statements);
+    let mut comments = String::new();
+    for (line, note) in &translator.notes {
+        output::note(&format!("{}:{line}: {note}", path.display()));
+        comments += &format!("# Line {line}: {}\n", plain(note));
+    }
+    if tables.is_empty() {
+        let error = format!("{} has no vrrp_instance that can be translated", path.display());
+        return Err(Failure::Failed(error));
+    }
+    output::write(&format!("{comments}{tables}"))
+}
+
+#[derive(Default)]
+struct Translator {
+    scripts: BTreeMap<String, Tracked>,
+    /// By line number. They quote only keywords, because a value may be a password.
+    notes: BTreeSet<(usize, String)>,
+}
+
+impl Translator {
+    fn translate(&mut self, statements: &[Statement]) -> String {
+        let with_keyword =
+            |keyword: &'static str| statements.iter().filter(move |one| one.keyword() == keyword);
+        for statement in statements {
+            match statement.words()[..] {
+                ["vrrp_script", name] => self.script(name, statement),
+                ["vrrp_instance" | "vrrp_sync_group", ..] => {}
+                ["global_defs"] => statement.block.iter().for_each(|one| self.skip(one)),
+                _ => self.skip(statement),
+            }
+        }
+        let mut roles: Vec<Role> = with_keyword("vrrp_instance")
+            .map(|one| self.instance(one))
+            .collect();
+        for group in with_keyword("vrrp_sync_group") {
+            self.sync_group(group, &mut roles);
+        }
+        let mut tables = String::new();
+        for role in roles {
+            let table = role.to_toml();
+            let problem = if role.vips.is_empty() && role.hooks.is_empty() {
+                Some("it has no address and no hook".to_owned())
+            } else if !role.vips.is_empty() && role.interface.is_empty() {
+                Some("it has no interface".to_owned())
+            } else {
+                file::parse(&format!("{tables}\n{table}"), None).err()
+            };
+            match problem {
+                Some(problem) => self.note(role.line, format!("vrrp_instance is left out: {problem}")),
+                None => tables += &format!("\n{table}"),
+            }
+        }
+        tables
+    }
+
+    fn note(&mut self, line: usize, text: String) {
+        self.notes.insert((line, text));
+    }
+
+    fn skip(&mut self, statement: &Statement) {
+        let keyword = statement.keyword();
+        self.note(statement.line, format!("{keyword} {}", explain(keyword)));
+    }
+
+    fn script(&mut self, name: &str, script: &Statement) {
+        let mut tracked = Tracked::new(String::new());
+        let count = |text: &str| text.parse().ok().filter(|count: &u32| *count > 0);
+        let period = |text: &str| millis(text).filter(|millis| *millis > 0);
+        for statement in &script.block {
+            let translated = match statement.words()[..] {
+                ["script", ref command @ ..] => {
+                    tracked.command = command.join(" ");
+                    Some(())
+                }
+                ["interval", value] => period(value).map(|value| tracked.interval_ms = value),
+                ["timeout", value] => period(value).map(|value| tracked.timeout_ms = Some(value)),
+                ["fall", value] => count(value).map(|value| tracked.fall = value),
+                ["rise", value] => count(value).map(|value| tracked.rise = value),
+                ["weight", value] => value.parse().ok().map(|value| tracked.weight = value),
+                _ => None,
+            };
+            if translated.is_none() {
+                self.skip(statement);
+            }
+        }
+        if !tracked.command.is_empty() {
+            self.scripts.insert(name.to_owned(), tracked);
+        }
+    }
+
+    fn instance(&mut self, instance: &Statement) -> Role {
+        let mut role = Role {
+            line: instance.line,
+            instances: vec![instance.words[1..].join(" ")],
+            priority: 100,
+            is_preempting: true,
+            ttl_ms: 3_000,
+            ..Role::default()
+        };
+        let mut later = Vec::new();
+        for statement in &instance.block {
+            let translated = match statement.words()[..] {
+                ["interface", name] => {
+                    name.clone_into(&mut role.interface);
+                    Some(())
+                }
+                [keyword @ ("preempt" | "nopreempt")] => {
+                    role.is_preempting = keyword == "preempt";
+                    Some(())
+                }
+                ["priority", value] => value.parse().ok().map(|value| role.priority = value),
+                ["virtual_router_id", value] => value.parse().ok().map(|value| role.router_id = value),
+                ["preempt_delay", value] => millis(value).map(|value| role.preempt_delay_ms = value),
+                ["advert_int", value] => {
+                    millis(value).map(|value| role.ttl_ms = (3 * value).clamp(1_000, 30_000))
+                }
+                _ => None,
+            };
+            if translated.is_none() {
+                later.push(statement);
+            }
+        }
+        // These depend on the interface and the priority, which may come after them.
+        for statement in later {
+            self.attach(
+                statement,
+                &format!("INSTANCE {}", instance.words[1..].join(" ")),
+                &mut role,
+            );
+        }
+        role
+    }
+
+    /// Translates addresses, tracking and hooks. `owner` is the first two arguments of a `notify` script.
+    fn attach(&mut self, statement: &Statement, owner: &str, role: &mut Role) {
+        let state = STATES.iter().find(|(_, keyword)| *keyword == statement.keyword());
+        match (&statement.words()[..], state) {
+            (["virtual_ipaddress" | "virtual_ipaddress_excluded"], _) => {
+                statement.block.iter().for_each(|entry| self.address(entry, role));
+            }
+            ([keyword @ ("track_script" | "track_interface")], _) => {
+                statement
+                    .block
+                    .iter()
+                    .for_each(|entry| self.track(keyword, entry, role));
+            }
+            ([keyword, command, user @ ..], state) if state.is_some() || *keyword == "notify" => {
+                match state {
+                    Some((state, _)) => role.hooks.push((*state, (*command).to_owned())),
+                    None => {
+                        let hook =
+                            |(state, _)| (state, format!("{command} {owner} {state} {}", role.priority));
+                        let hooks = STATES.map(hook);
+                        role.hooks.extend(hooks);
+                    }
+                }
+                if !user.is_empty() {
+                    self.note(
+                        statement.line,
+                        format!("the user of {keyword} {}", explain("user")),
+                    );
+                }
+            }
+            _ => self.skip(statement),
+        }
+    }
+
+    fn address(&mut self, entry: &Statement, role: &mut Role) {
+        let address = entry.keyword();
+        let vip = match address.parse::<Vip>() {
+            Ok(vip) => vip,
+            Err(error) => return self.note(entry.line, format!("{address} is left out: {error}")),
+        };
+        for option in entry.words()[1..].chunks(2) {
+            match *option {
+                ["dev", name] if name == role.interface => {}
+                // The addresses need not be on the interface that carries VRRP.
+                ["dev", name] if role.vips.is_empty() => name.clone_into(&mut role.interface),
+                ["dev", _] => {
+                    return self.note(
+                        entry.line,
+                        format!("{address} is left out: a role has one interface"),
+                    );
+                }
+                _ => self.note(
+                    entry.line,
+                    format!("the address option {} is not supported", option[0]),
+                ),
+            }
+        }
+        role.vips.push(vip);
+    }
+
+    fn track(&mut self, keyword: &str, entry: &Statement, role: &mut Role) {
+        let name = entry.keyword();
+        let tracked = match keyword {
+            "track_script" => self.scripts.get(name).cloned(),
+            _ => Some(Tracked::new(format!("grep -qsx 1 /sys/class/net/{name}/carrier"))),
+        };
+        let Some(mut tracked) = tracked else {
+            return self.note(
+                entry.line,
+                format!("{name} is left out: no vrrp_script defines it"),
+            );
+        };
+        let weight = match entry.words()[1..] {
+            [] => Some(tracked.weight),
+            ["weight", weight] => weight.parse().ok(),
+            _ => None,
+        };
+        let Some(weight) = weight else {
+            return self.note(
+                entry.line,
+                format!("{name} is left out: only the option `weight NUMBER` is supported"),
+            );
+        };
+        tracked.weight = weight;
+        role.tracked.push(tracked);
+    }
+
+    /// Merges the group's instances into one role, with the first one's priority.
+    fn sync_group(&mut self, group: &Statement, roles: &mut Vec<Role>) {
+        let (lists, others): (Vec<&Statement>, Vec<&Statement>) =
+            group.block.iter().partition(|one| one.keyword() == "group");
+        let entries = lists.iter().flat_map(|list| &list.block);
+        let names: Vec<&String> = entries.flat_map(|entry| &entry.words).collect();
+        let is_member = |role: &Role| names.contains(&&role.instances[0]);
+        let interfaces = roles
+            .iter()
+            .filter(|role| is_member(role))
+            .map(|role| &role.interface);
+        if interfaces.collect::<BTreeSet<_>>().len() != 1 {
+            let text = "vrrp_sync_group is left out, so its roles move separately: it needs instances on one interface";
+            return self.note(group.line, text.to_owned());
+        }
+        let mut members: Vec<Role> = roles.extract_if(.., |role| is_member(role)).collect();
+        let mut merged = members.remove(0);
+        for member in members {
+            merged.instances.extend(member.instances);
+            merged.vips.extend(member.vips);
+            merged.hooks.extend(member.hooks);
+            for tracked in member.tracked {
+                if !merged.tracked.contains(&tracked) {
+                    merged.tracked.push(tracked);
+                }
+            }
+        }
+        for statement in others {
+            self.attach(
+                statement,
+                &format!("GROUP {}", group.words[1..].join(" ")),
+                &mut merged,
+            );
+        }
+        roles.push(merged);
+    }
+}
+
+/// keepalived's times are seconds, and may have a fraction.
+fn millis(seconds: &str) -> Option<u64> {
+    let seconds: f64 = seconds.parse().ok()?;
+    (0.0..=DAY_SECONDS)
+        .contains(&seconds)
+        .then(|| (seconds * 1_000.0).round() as u64)
+}
+
+/// Why a statement with this keyword was not translated.
+fn explain(keyword: &str) -> &'static str {
+    let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| keyword.starts_with(prefix));
+    match keyword {
+        "state" => "is not needed: every candidate starts as a standby",
+        "router_id" => "is not needed: a candidate's name is its host name",
+        "authentication" => "is not translated: use --tls-ca and --user",
+        "user" | "script_user" => "is not supported: scripts run as the user of `quorate run`",
+        "include" => "is not supported: copy the included files into this one",
+        "virtual_routes" | "virtual_rules" => {
+            "is not supported: add them in on_active, and remove them in on_standby"
+        }
+        "interval" | "timeout" | "fall" | "rise" | "weight" | "interface" | "priority"
+        | "virtual_router_id" | "preempt_delay" | "advert_int" => {
+            "is left out: its value is invalid or not supported"
+        }
+        _ if starts_with(&["unicast_", "mcast_", "vrrp_mcast_"]) => {
+            "is not needed: --seeds names the replicas"
+        }
+        _ if keyword.contains("garp") || keyword.contains("gna_") => {
+            "is not needed: the holder announces its addresses"
+        }
+        _ if starts_with(&["smtp_", "notification_email"]) => "is not supported: send mail from on_change",
+        _ if starts_with(&["virtual_server", "lvs_"]) => "is not supported: Quorate does not configure IPVS",
+        _ if starts_with(&["@", "$", "~"]) => {
+            "is not supported: expand conditions and parameters for this host first"
+        }
+        _ => "is not supported",
+    }
+}

@@ -1,0 +1,122 @@
+//! A translated `vrrp_instance`, and its table in the file of `--config`.
+
+use quorate_supervisor::Vip;
+
+/// A tracked script or interface.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Tracked {
+    pub(super) command: String,
+    pub(super) interval_ms: u64,
+    pub(super) timeout_ms: Option<u64>,
+    pub(super) fall: u32,
+    pub(super) rise: u32,
+    /// Added to the priority while the check passes if it is positive, and while it fails if it is negative.
+    pub(super) weight: i16,
+}
+
+impl Tracked {
+    /// With keepalived's defaults.
+    pub(super) fn new(command: String) -> Self {
+        Self {
+            command,
+            interval_ms: 1_000,
+            timeout_ms: None,
+            fall: 1,
+            rise: 1,
+            weight: 0,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Role {
+    pub(super) line: usize,
+    /// More than one for a sync group.
+    pub(super) instances: Vec<String>,
+    pub(super) router_id: u8,
+    pub(super) interface: String,
+    pub(super) vips: Vec<Vip>,
+    pub(super) priority: u8,
+    pub(super) is_preempting: bool,
+    pub(super) preempt_delay_ms: u64,
+    pub(super) ttl_ms: u64,
+    pub(super) tracked: Vec<Tracked>,
+    /// Shell commands, each with the keepalived state that it runs in.
+    pub(super) hooks: Vec<(&'static str, String)>,
+}
+
+impl Role {
+    /// The name of an instance can differ between its hosts, and be the same in unrelated pairs. An address cannot.
+    pub(super) fn name(&self) -> String {
+        match self.vips.iter().map(|vip| vip.ip).min() {
+            Some(ip) => format!("vip-{ip}"),
+            None => format!("vrrp-{}", self.router_id),
+        }
+    }
+
+    pub(super) fn to_toml(&self) -> String {
+        let table = format!("roles.{}", quoted(&self.name()));
+        let bonus: i64 = self.tracked.iter().map(|one| i64::from(one.weight.max(0))).sum();
+        let mut lines = vec![
+            format!("[{table}] # {}", self.instances.join(", ").escape_debug()),
+            format!("priority = {}", i64::from(self.priority) + bonus),
+            format!("ttl = {}", duration(self.ttl_ms)),
+        ];
+        if self.is_preempting {
+            lines.push("preempt = true".to_owned());
+            lines.push(format!("preempt_delay = {}", duration(self.preempt_delay_ms)));
+        }
+        if !self.vips.is_empty() {
+            let vips: Vec<String> = self.vips.iter().map(|vip| quoted(&vip.to_string())).collect();
+            lines.push(format!("interface = {}", quoted(&self.interface)));
+            lines.push(format!("vip = [{}]", vips.join(", ")));
+        }
+        let states = [("fault", "FAULT"), ("stopped", "STOP")];
+        let cases = states.map(|(ours, theirs)| Some(format!("{ours}) {};; ", self.script(theirs)?)));
+        let cases = Some(cases.into_iter().flatten().collect::<String>()).filter(|cases| !cases.is_empty());
+        let hooks = [
+            ("on_active", self.script("MASTER")),
+            ("on_standby", self.script("BACKUP")),
+            ("on_change", cases.map(|cases| format!("case $1 in {cases}esac"))),
+        ];
+        for (key, script) in hooks {
+            lines.extend(script.map(|script| format!("{key} = {}", quoted(&script))));
+        }
+        for check in &self.tracked {
+            lines.extend([
+                format!("\n[[{table}.host_check]]"),
+                format!("command = {}", quoted(&check.command)),
+                format!("interval = {}", duration(check.interval_ms)),
+                format!(
+                    "timeout = {}",
+                    duration(check.timeout_ms.unwrap_or(check.interval_ms))
+                ),
+                format!("failures = {}", check.fall),
+                format!("successes = {}", check.rise),
+            ]);
+            lines.extend((check.weight != 0).then(|| format!("weight = {}", check.weight.unsigned_abs())));
+        }
+        lines.join("\n") + "\n"
+    }
+
+    /// The hooks of one state. keepalived ignores their exit codes.
+    fn script(&self, state: &str) -> Option<String> {
+        let hooks = self.hooks.iter().filter(|(when, _)| *when == state);
+        let commands: Vec<String> = hooks
+            .map(|(_, command)| format!("( {command} ) || true"))
+            .collect();
+        (!commands.is_empty()).then(|| commands.join("; "))
+    }
+}
+
+fn duration(millis: u64) -> String {
+    match millis % 1_000 {
+        0 => format!("\"{}s\"", millis / 1_000),
+        _ => format!("\"{millis}ms\""),
+    }
+}
+
+/// A JSON string is also a TOML string.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}

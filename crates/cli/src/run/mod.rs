@@ -1,0 +1,122 @@
+//! `quorate run`: runs a program, hooks and a virtual IP address on the one candidate that holds a role.
+
+mod file;
+mod flags;
+mod keepalived;
+mod log;
+
+use std::path::PathBuf;
+
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use quorate_supervisor::{Connect, Error, Settings};
+use tokio::runtime::Builder;
+
+use self::flags::{CheckFlags, RoleFlags};
+use self::log::Log;
+use crate::connect::Connection;
+use crate::exit::Failure;
+use crate::output::text::plain;
+
+const AFTER_HELP: &str = "\
+Every candidate runs the same command. One holds the role; the others wait.
+
+The program, the hooks and the checks get QUORATE_FENCING_TOKEN, QUORATE_ROLE, QUORATE_CANDIDATE,
+QUORATE_VIP and QUORATE_INTERFACE. SIGTERM, SIGINT and SIGQUIT stop the program and release the
+role, and the exit code is then the program's. SIGHUP reloads --config. Without --config it is only
+passed on, like SIGUSR1 and SIGUSR2.
+
+Examples:
+  quorate run --role scheduler -- ./scheduler --config scheduler.toml
+  quorate run --role milvus --vip 192.0.2.10/24 --interface eth0 \\
+      --check 'curl -sf 127.0.0.1:9091/healthz' -- milvus run standalone
+  quorate run --role db --ttl 20s --stop-margin 12s --hook-timeout 12s \\
+      --on-active 'docker start db' --on-standby 'docker stop db'
+  quorate run --from-keepalived /etc/keepalived/keepalived.conf >roles.toml
+  quorate run --config roles.toml";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP, group = flags::service_group(), group = flags::checks_group())]
+pub(crate) struct Arguments {
+    /// The role to campaign for
+    #[arg(long, value_name = "NAME", required_unless_present_any = ["config", "from_keepalived"])]
+    role: Option<String>,
+
+    /// This candidate's name, unique within the role. The default is the host name
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+
+    /// Run every role of this TOML file, or only --role
+    #[arg(long, value_name = "FILE", group = "service", conflicts_with_all = ["RoleFlags", "CheckFlags"])]
+    config: Option<PathBuf>,
+
+    /// Print a file for --config that corresponds to this keepalived.conf, name the lines that it leaves out, and exit
+    #[arg(
+        long,
+        value_name = "FILE",
+        group = "service",
+        conflicts_with_all = ["role", "name", "config", "RoleFlags", "CheckFlags"]
+    )]
+    from_keepalived: Option<PathBuf>,
+
+    #[command(flatten)]
+    flags: RoleFlags,
+
+    #[command(flatten)]
+    checks: CheckFlags,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
+    if let Some(path) = &arguments.from_keepalived {
+        return keepalived::print(path);
+    }
+    // One thread, so that the renewals stop if the supervisor blocks.
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start the runtime: {error}")))?;
+    let log = Log::start()?;
+    let ended = runtime.block_on(async {
+        match supervisor(arguments).map_err(Failure::Usage)?.await {
+            Ok(code) => Ok(code),
+            Err(Error::Setup(message)) => Err(Failure::Usage(message)),
+            Err(Error::Failed(message)) => Err(Failure::Failed(message)),
+            Err(Error::Cluster(error)) => Err(Failure::from(*error)),
+        }
+    });
+    // Printing the error directly could block for ever.
+    let code = ended.unwrap_or_else(|failure| {
+        log.send(format!("quorate: {}\n", plain(&failure.to_string())).into_bytes());
+        failure.code()
+    });
+    log.drain();
+    std::process::exit(code.into())
+}
+
+fn supervisor(arguments: Arguments) -> Result<LocalBoxFuture<'static, Result<u8, Error>>, String> {
+    let Arguments {
+        role,
+        name,
+        config,
+        flags,
+        checks,
+        connection,
+        ..
+    } = arguments;
+    let connect: Connect = Box::new(move || connection.client().map_err(|failure| failure.to_string()));
+    let Some(path) = config else {
+        let settings = flags.into_settings(role.unwrap_or_default(), name, vec![checks])?;
+        return Ok(quorate_supervisor::run(settings, connect, None));
+    };
+    let load_all = move || file::load(&path, name.as_deref());
+    let Some(role) = role else {
+        drop(connect()?);
+        return Ok(quorate_supervisor::run_roles(Box::new(load_all)).boxed_local());
+    };
+    let load = move || -> Result<Settings, String> {
+        let found = load_all()?.into_iter().find(|one| one.service.role == role);
+        found.ok_or_else(|| format!("the file of --config has no role {role:?}"))
+    };
+    Ok(quorate_supervisor::run(load()?, connect, Some(Box::new(load))))
+}

@@ -1,0 +1,161 @@
+//! `quorate snapshot export`: converts a backup into a snapshot that etcd restores.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use quorate::backup::LoadedBackup;
+use quorate_import::{Exported, export, is_etcd_file};
+use serde::Serialize;
+use tokio::sync::oneshot;
+
+use super::source::Source;
+use super::temporary::{Temporary, cannot, check_free};
+use super::view::bytes;
+use crate::exit::Failure;
+use crate::output::text::plain;
+use crate::output::{Format, Output, note};
+use crate::signals::Signals;
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Export {
+    /// The backup, or - for standard input
+    #[arg(value_name = "BACKUP")]
+    backup: PathBuf,
+    /// The snapshot to create
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Replace the file if it exists
+    #[arg(long)]
+    force: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Format,
+}
+
+/// An exported snapshot, as JSON.
+#[derive(Debug, Serialize)]
+struct View {
+    file: String,
+    bytes: u64,
+    etcd_revision: u64,
+    compacted_revision: u64,
+    keys: u64,
+    leases: u64,
+    users: usize,
+    roles: usize,
+    not_exported: Vec<String>,
+}
+
+pub(super) async fn run(wanted: &Export) -> Result<(), Failure> {
+    if wanted.file.as_os_str() == "-" {
+        return Err(Failure::Usage(
+            "the snapshot cannot go to standard output; name a file".to_owned(),
+        ));
+    }
+    check_free(&wanted.file, wanted.force)?;
+    let backup = read(wanted)?;
+
+    let temporary = Temporary::at(&wanted.file)?;
+    let mut signals = Signals::new()?;
+    let failed = |error| cannot("write", &temporary.path, &error);
+    let file = temporary.create().map_err(failed)?;
+    let (image, (done, result)) = (backup.image().clone(), oneshot::channel());
+    // Not a task of the runtime, which would wait for it after a signal.
+    std::thread::spawn(move || {
+        let mut reported = Instant::now();
+        let exported = export(&image, &file, &mut |versions| {
+            if reported.elapsed() >= PROGRESS_EVERY {
+                reported = Instant::now();
+                note(&format!("wrote {versions} key revisions"));
+            }
+        });
+        let _ = done.send(exported.and_then(|exported| file.sync_all().map(|()| exported)));
+    });
+    let exported = tokio::select! {
+        exported = result => exported.map_err(io::Error::other).flatten().map_err(failed)?,
+        () = signals.next() => return Err(Failure::Failed("interrupted; no file was created".to_owned())),
+    };
+    check_free(&wanted.file, wanted.force)?;
+    temporary.install(&wanted.file)?;
+
+    let view = View::of(wanted, &backup, &exported);
+    for what in &view.not_exported {
+        note(&format!("warning: not exported: {}", plain(what)));
+    }
+    let format = wanted.output;
+    Output { format }.result(&view, || view.show())
+}
+
+fn read(wanted: &Export) -> Result<LoadedBackup, Failure> {
+    let source = Source::open(&wanted.backup, Some(&wanted.file))?;
+    let name = source.name();
+    if is_etcd_file(source.path()) {
+        return Err(Failure::Usage(format!("{name} is already a snapshot of etcd")));
+    }
+    if let Ok(backup) = source.path().canonicalize()
+        && [&wanted.file, &wanted.file.with_added_extension("tmp")]
+            .iter()
+            .any(|path| path.canonicalize().is_ok_and(|path| path == backup))
+    {
+        return Err(Failure::Usage(format!(
+            "the export would overwrite {name}; name another file"
+        )));
+    }
+    note(&format!("reading {name}"));
+    LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))
+}
+
+impl View {
+    fn of(wanted: &Export, backup: &LoadedBackup, exported: &Exported) -> Self {
+        let image = backup.image();
+        let counts = image.counts();
+        let coordinator = [
+            (counts.databases.saturating_sub(1), "databases of the catalog"),
+            (counts.collections, "collections, with their segments and indexes"),
+            (counts.sessions, "worker sessions"),
+            (
+                image.roles().len() as u64,
+                "roles of `quorate run` and other role elections",
+            ),
+            (image.kv_alarms().len() as u64, "alarms"),
+        ];
+        let coordinator = coordinator.iter().filter(|(count, _)| *count > 0);
+        let passwords = exported.lost_passwords.iter().map(|user| {
+            format!(
+                "the password of user {user}, which is not a bcrypt hash, so that user cannot log in to etcd; set \
+                 one of at most 71 bytes, and export a new backup"
+            )
+        });
+        Self {
+            file: wanted.file.display().to_string(),
+            bytes: exported.bytes,
+            etcd_revision: image.kv_revision().0,
+            compacted_revision: image.kv_compacted().0,
+            keys: image.kv_key_count(),
+            leases: image.kv_leases().count(),
+            users: image.kv_auth().users().count(),
+            roles: image.kv_auth().roles().count(),
+            not_exported: coordinator
+                .map(|(count, what)| format!("{what}: {count}"))
+                .chain(passwords)
+                .collect(),
+        }
+    }
+
+    fn show(&self) -> String {
+        let line = format!(
+            "{} ({}) has {} keys at revision {}, {} leases, {} users and {} roles; restore it with `etcdutl snapshot restore`",
+            self.file,
+            bytes(self.bytes),
+            self.keys,
+            self.etcd_revision,
+            self.leases,
+            self.users,
+            self.roles
+        );
+        plain(&line) + "\n"
+    }
+}

@@ -1,0 +1,74 @@
+//! Creates an output file under another name, so that it is either complete and durable, or absent.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::exit::Failure;
+
+/// A file next to the target, removed on drop unless it was renamed.
+pub(super) struct Temporary {
+    pub(super) path: PathBuf,
+}
+
+impl Temporary {
+    pub(super) fn at(path: &Path) -> Result<Self, Failure> {
+        let mut name = path.file_name().unwrap_or_default().to_owned();
+        name.push(".tmp");
+        let path = path.with_file_name(name);
+        if path.is_dir() {
+            let is_directory = io::ErrorKind::IsADirectory.into();
+            return Err(cannot("write", &path, &is_directory));
+        }
+        Ok(Self { path })
+    }
+
+    /// Creates the file for its owner alone. One left by an interrupted run is removed, because it would keep its mode.
+    pub(super) fn create(&self) -> io::Result<File> {
+        let _ = fs::remove_file(&self.path);
+        File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&self.path)
+    }
+
+    pub(super) fn install(&self, path: &Path) -> Result<(), Failure> {
+        let directory = match path.parent() {
+            Some(parent) if !parent.as_os_str().is_empty() => parent,
+            _ => Path::new("."),
+        };
+        fs::rename(&self.path, path)
+            .and_then(|()| File::open(directory)?.sync_all())
+            .map_err(|error| cannot("create", path, &error))
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        // After a rename there is none; otherwise it is incomplete.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// Refuses what must not or cannot be overwritten.
+pub(super) fn check_free(path: &Path, force: bool) -> Result<(), Failure> {
+    let shown = path.display();
+    if path.file_name().is_none() || path.is_dir() {
+        return Err(Failure::Failed(format!(
+            "{shown} is not a file name; name a file in an existing directory"
+        )));
+    }
+    if !force && path.symlink_metadata().is_ok() {
+        return Err(Failure::Failed(format!(
+            "{shown} exists; name another file, or replace it with --force"
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn cannot(what: &str, path: &Path, error: &io::Error) -> Failure {
+    Failure::Failed(format!("cannot {what} {}: {error}", path.display()))
+}

@@ -1,0 +1,131 @@
+//! What etcd's HTTP clients, probes and collectors send.
+
+use std::io::{Read, Write};
+
+use super::*;
+
+/// Returns the whole response.
+fn request(port: u16, line: &str, headers: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let length = body.len();
+    let request = format!("{line} HTTP/1.0\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+fn status(response: &str) -> &str {
+    &response[9..12]
+}
+
+#[tokio::test]
+async fn the_gateway_takes_other_spellings_and_large_headers() {
+    let [clients, peers] = ports();
+    let host = Host::new();
+    let _member = host.start(&urls(clients, peers)).ready();
+    put(clients, "v").await;
+    let many: String = (0..500).map(|number| format!("X{number}: a\r\n")).collect();
+    let large = format!("X: {}\r\n", "a".repeat(1_000_000));
+    for (path, headers, body) in [
+        ("range", "", r#"{"key":"a2V5\n"}"#),
+        (
+            "range",
+            "",
+            r#"{"key":"a2\r\nV5","limit":"1.0","revision":"2e0"}"#,
+        ),
+        ("txn", "", r#"{"success":[{"requestRange":{"key":"a2V5\n"}}]}"#),
+        ("range", &many, r#"{"key":"a2V5"}"#),
+        ("range", &large, r#"{"key":"a2V5"}"#),
+    ] {
+        let response = request(clients, &format!("POST /v3/kv/{path}"), headers, body);
+        assert!(response.contains(r#""value":"dg==""#), "{body}: {response}");
+    }
+    for body in [r#"{"key":"a2V5","limit":"1.5"}"#, r#"{"key":"a2 V5"}"#] {
+        assert_eq!(status(&request(clients, "POST /v3/kv/range", "", body)), "400");
+    }
+}
+
+#[tokio::test]
+async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
+    let [clients, peers, metrics] = ports();
+    let host = Host::new();
+    let line = format!("{} --listen-metrics-urls {}", urls(clients, peers), url(metrics));
+    let _member = host.start(&line).ready();
+    put(clients, "first").await;
+    put(clients, "second").await;
+    let mut watch = TcpStream::connect(("127.0.0.1", clients)).unwrap();
+    let body = r#"{"create_request":{"key":"a2V5"}}"#;
+    write!(
+        watch,
+        "POST /v3/watch HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    )
+    .unwrap();
+    for sample in [
+        "etcd_mvcc_put_total 2.0",
+        "etcd_debugging_mvcc_watcher_total 1.0",
+        "etcd_cluster_version{cluster_version=\"3.5\"} 1.0",
+    ] {
+        let page = || request(metrics, "GET /metrics", "", "");
+        until(sample, async || page().lines().any(|line| line == sample)).await;
+    }
+    for (accept, is_classic) in [
+        ("text/plain; version=0.0.4", true),
+        ("*/*", true),
+        ("application/openmetrics-text;q=0", true),
+        ("application/openmetrics-text;q=0.2, text/plain", true),
+        (
+            "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1",
+            false,
+        ),
+    ] {
+        let page = request(metrics, "GET /metrics", &format!("Accept: {accept}\r\n"), "");
+        let signs = [
+            page.contains("text/plain; version=0.0.4"),
+            page.contains("# HELP etcd_mvcc_put_total "),
+            page.contains("# TYPE etcd_mvcc_put_total counter\n"),
+            !page.ends_with("# EOF\n"),
+        ];
+        assert_eq!(signs, [is_classic; 4], "{accept}");
+    }
+    for (path, want) in [
+        ("/livez/serializable_read", "\r\nok\n"),
+        (
+            "/readyz/linearizable_read?verbose",
+            "\r\n[+]linearizable_read ok\nok\n",
+        ),
+        ("/livez?verbose&exclude=serializable_read", "\r\nok\n"),
+        (
+            "/readyz?verbose&exclude=linearizable_read",
+            "[+]serializable_read ok\nok\n",
+        ),
+    ] {
+        let response = request(metrics, &format!("GET {path}"), "", "");
+        assert!(response.ends_with(want), "{path}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_setting_opens_the_member_list_and_the_log_names_it() {
+    let [clients, peers] = ports();
+    let host = Host::new();
+    let post = |path, body| status(&request(clients, &format!("POST /v3/{path}"), "", body)).to_owned();
+    let lists = || ["{}", r#"{"linearizable":true}"#].map(|body| post("cluster/member/list", body));
+    let closed = host.start(&urls(clients, peers)).ready();
+    enable_auth(&format!("127.0.0.1:{clients}")).await;
+    assert_eq!(lists(), ["400", "400"]);
+    until("the hint", async || {
+        closed.log().matches("auth.open_member_list").count() == 1
+    })
+    .await;
+    drop(closed);
+    let _open = host
+        .start(&format!(
+            "QUORATE_AUTH_OPEN_MEMBER_LIST=true {}",
+            urls(clients, peers)
+        ))
+        .ready();
+    assert_eq!(lists(), ["200", "200"]);
+    assert_eq!(post("kv/range", r#"{"key":"a2V5"}"#), "400");
+}

@@ -1,0 +1,192 @@
+//! etcd's procedures for members, and the way from etcd and back.
+
+use quorate_api::etcdserverpb::{MemberPromoteRequest, MemberUpdateRequest};
+
+use super::*;
+
+const ETCD_SNAPSHOT: &[u8] = include_bytes!("../../../../import/tests/snapshots/etcd-3.5.db");
+
+/// Returns the id of the new member.
+async fn add(port: u16, peers: u16, is_learner: bool) -> u64 {
+    let request = MemberAddRequest {
+        peer_ur_ls: vec![url(peers)],
+        is_learner,
+    };
+    let mut cluster = ClusterClient::connect(url(port)).await.unwrap();
+    cluster
+        .member_add(request)
+        .await
+        .unwrap()
+        .into_inner()
+        .member
+        .unwrap()
+        .id
+}
+
+async fn until_listed(port: u16, name: &str, peers: u16, clients: u16) {
+    let want = format!("{name} {} {}", url(peers), url(clients));
+    until(&want, async || voters(port).await.contains(&want)).await;
+}
+
+#[tokio::test]
+async fn a_member_exits_until_it_is_added_and_is_ready_as_a_learner() {
+    let host = Host::new();
+    let [a_clients, a_peers, b_clients, b_peers] = ports();
+    let _a = host
+        .start(&format!("--name a {}", urls(a_clients, a_peers)))
+        .ready();
+    put(a_clients, "shared").await;
+    let line = format!(
+        "--name b --initial-cluster any={},b={} --initial-cluster-state existing {}",
+        url(a_peers),
+        url(b_peers),
+        urls(b_clients, b_peers)
+    );
+    let unasked = run(host.etcd(&line));
+    assert!(
+        unasked.code == Some(4) && unasked.err.contains("etcdctl member add b"),
+        "{unasked:?}"
+    );
+
+    let id = add(a_clients, b_peers, true).await;
+    let _b = host.start(&line).ready();
+    assert_eq!(voters(a_clients).await.len(), 1);
+    let mut cluster = ClusterClient::connect(url(a_clients)).await.unwrap();
+    until("the promotion", async || {
+        cluster.member_promote(MemberPromoteRequest { id }).await.is_ok()
+    })
+    .await;
+    until_listed(a_clients, "b", b_peers, b_clients).await;
+}
+
+#[tokio::test]
+async fn a_lone_member_changes_its_name_and_both_urls() {
+    let host = Host::new();
+    let [clients, peers, new_clients, new_peers] = ports();
+    let old = host
+        .start(&format!("--data-dir d {}", urls(clients, peers)))
+        .ready();
+    put(clients, "kept").await;
+    let request = MemberUpdateRequest {
+        id: 1,
+        peer_ur_ls: vec![url(new_peers)],
+    };
+    let mut cluster = ClusterClient::connect(url(clients)).await.unwrap();
+    cluster.member_update(request).await.unwrap();
+    drop(old);
+
+    // A clone that is meant to be a second member must not run as a second cluster.
+    let line = format!("--data-dir d --name new {}", urls(new_clients, new_peers));
+    let clone = run(host.etcd(&format!(
+        "{line} --initial-cluster a={},new={}",
+        url(peers),
+        url(new_peers)
+    )));
+    assert!(
+        clone.code == Some(4) && clone.err.contains("belongs to replica default"),
+        "{clone:?}"
+    );
+
+    let _new = host
+        .start(&format!("{line} --initial-cluster default={}", url(peers)))
+        .ready();
+    until_listed(new_clients, "new", new_peers, new_clients).await;
+    assert_eq!(get(new_clients).await, "kept");
+}
+
+#[tokio::test]
+async fn two_members_form_a_cluster_and_publish_changed_settings() {
+    let host = Host::new();
+    let [a_clients, a_peers, b_clients, b_peers, new_clients] = ports();
+    let list = format!("--initial-cluster a={},b={}", url(a_peers), url(b_peers));
+    let a = host.start(&format!("--name a {list} {}", urls(a_clients, a_peers)));
+    until("the reason", async || {
+        a.log().contains("forms only when all of its members")
+    })
+    .await;
+    let b = host
+        .start(&format!("--name b {list} {}", urls(b_clients, b_peers)))
+        .ready();
+    let _a = a.ready();
+    put(b_clients, "kept").await;
+    drop(b);
+    let _b = host
+        .start(&format!(
+            "--name c --data-dir b.etcd {list} {}",
+            urls(new_clients, b_peers)
+        ))
+        .ready();
+    until_listed(a_clients, "c", b_peers, new_clients).await;
+    assert_eq!(get(new_clients).await, "kept");
+}
+
+#[tokio::test]
+async fn a_restored_member_needs_only_its_two_ports() {
+    let host = Host::new();
+    let [clients, peers, liveness] = ports();
+    let old = host
+        .start(&format!("--name old {}", urls(clients, peers)))
+        .ready();
+    put(clients, "restored").await;
+    let seeds = format!("--seeds {} --deadline-ms 60000 -o json", url(clients));
+    json(&host.quorate(&format!("snapshot save b.snap {seeds}")));
+    drop(old);
+    json(&host.quorate("snapshot export b.snap etcd.db -o json"));
+    for (name, flags) in [
+        (
+            "a",
+            format!("b.snap --data-dir a.etcd --replicas a=127.0.0.1:{clients}/{peers}/{liveness}"),
+        ),
+        (
+            "b",
+            format!(
+                "etcd.db --initial-cluster b={} --initial-cluster-token t",
+                url(peers)
+            ),
+        ),
+    ] {
+        json(&host.quorate(&format!("snapshot restore {flags} --name {name} -o json")));
+        let _new = host
+            .start(&format!("--name {name} {}", urls(clients, peers)))
+            .ready();
+        assert_eq!(get(clients).await, "restored");
+        until_listed(clients, name, peers, clients).await;
+        let shared = format!("\"liveness_address\":\"127.0.0.1:{peers}\"");
+        let members = || json(&host.quorate(&format!("member list {seeds}"))).to_string();
+        until("the shared port", async || members().contains(&shared)).await;
+    }
+}
+
+#[tokio::test]
+async fn an_export_names_what_it_leaves_out_and_overwrites_nothing() {
+    let host = Host::new();
+    let [clients, peers] = ports();
+    let _member = host.start(&urls(clients, peers)).ready();
+    put(clients, "exported").await;
+    let seeds = format!("--seeds {} --deadline-ms 60000 -o json", url(clients));
+    json(&host.quorate(&format!("catalog database create books {seeds}")));
+    json(&host.quorate(&format!("snapshot save b.snap {seeds}")));
+    let exported = host.quorate("snapshot export b.snap out.db -o json");
+    assert!(exported.err.contains("not exported: databases"), "{exported:?}");
+    assert_eq!(json(&exported)["keys"], 1);
+
+    let backup = fs::read(host.path("b.snap")).unwrap();
+    fs::write(host.path("cut.snap"), &backup[..backup.len() / 2]).unwrap();
+    fs::write(host.path("etcd.db"), ETCD_SNAPSHOT).unwrap();
+    fs::write(host.path("x.tmp"), &backup).unwrap();
+    let before = names(host.0.path());
+    for (arguments, want) in [
+        ("b.snap out.db", "exists"),
+        ("b.snap ./b.snap --force", "would overwrite"),
+        ("x.tmp x", "would overwrite"),
+        ("b.snap missing/out.db", "cannot write"),
+        ("b.snap -", "name a file"),
+        ("cut.snap new.db", "cut.snap"),
+        ("etcd.db new.db", "already a snapshot of etcd"),
+    ] {
+        let output = host.quorate(&format!("snapshot export {arguments}"));
+        assert!(output.code != Some(0) && output.err.contains(want), "{output:?}");
+    }
+    assert_eq!(names(host.0.path()), before);
+    assert_eq!(fs::read(host.path("b.snap")).unwrap(), backup);
+}

@@ -1,0 +1,130 @@
+//! What may start a restore, and what ends one.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::api_server::ApiServer;
+use super::replicas::{Replicas, Running, finish};
+use crate::house::{quorate, run};
+
+const NAME: &str = "restore-k.test";
+const PODS: [&str; 3] = ["q-0", "q-1", "q-2"];
+
+/// A StatefulSet whose template asks for a restore.
+async fn with_restore(revision: &'static str) -> ApiServer {
+    let api = ApiServer::start().await;
+    api.apply(3, revision);
+    api.state.lock().unwrap().template_annotations =
+        json!({"quorate/rebuild": "restore-k", "quorate/rebuild-name": NAME});
+    api
+}
+
+fn progress(api: &ApiServer, name: &str) -> Value {
+    api.state.lock().unwrap().records[name].clone()
+}
+
+fn has_failed(api: &ApiServer, name: &str) -> bool {
+    let progress = progress(api, name);
+    progress["pending"] == json!([]) && progress["failure"].is_string()
+}
+
+fn record(api: &ApiServer, name: &str, token: &str, pending: &[&str]) {
+    let progress = json!({"token": token, "pods": PODS, "pending": pending});
+    api.state
+        .lock()
+        .unwrap()
+        .records
+        .insert(name.to_owned(), progress);
+}
+
+fn requesting<'a>(command: &[&'a str], file: &'a Path) -> Vec<&'a str> {
+    [command, &["--rebuild", NAME, "--restore", file.to_str().unwrap()]].concat()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_without_its_file_touches_no_pod_and_stays_failed() {
+    let api = with_restore("old").await;
+    let replicas = Replicas::start(3);
+    let file = replicas.directory.path().join("late.snap");
+    let preflight = requesting(&["preflight", "--replicas", "3"], &file);
+    let reconcile = requesting(&["reconcile"], &file);
+    for arguments in [&preflight, &reconcile] {
+        let log = finish(api.command(arguments), 1).await;
+        assert!(log.contains("No such file"), "{log}");
+    }
+
+    let saved = run(replicas.connect(quorate(&["snapshot", "save", file.to_str().unwrap()])));
+    assert_eq!(saved.code, Some(0), "{saved:?}");
+    for arguments in [&preflight, &reconcile] {
+        let log = finish(api.command(arguments), 1).await;
+        assert!(log.contains("will not run again"), "{log}");
+    }
+    assert!(has_failed(&api, NAME) && api.changes().is_empty());
+
+    // With a new id, the same file starts a restore.
+    api.state.lock().unwrap().records.clear();
+    finish(api.command(&preflight), 0).await;
+    assert!(api.state.lock().unwrap().records.is_empty());
+    Running::start(api.command(&reconcile))
+        .logs("restarting q-0")
+        .await;
+    assert_eq!(api.changes(), ["DELETE pods/q-0"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_neither_starts_a_restore_nor_continues_one() {
+    let replicas = Replicas::start(3);
+    for pending in [None, Some(&PODS[..]), Some(&PODS[1..])] {
+        let api = with_restore("new").await;
+        if let Some(pending) = pending {
+            record(&api, NAME, "uid", pending);
+        }
+        finish(replicas.connect(api.command(&["reconcile", "--rollback"])), 0).await;
+        assert!(has_failed(&api, NAME) && api.changes().is_empty(), "{pending:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_upgrade_that_repeats_a_running_restore_lets_it_continue() {
+    let invalid = r#"{"QUORATE_DRAIN_MS": "soon"}"#;
+    let cases: [(&[&str], i32, bool); 5] = [
+        (&["--rebuild", NAME], 0, false),
+        (&["--rebuild", NAME, "--replica-settings", invalid], 2, true),
+        (&["--rebuild", "restore-other.test"], 0, true),
+        (&["--rollback"], 0, true),
+        (&[], 0, true),
+    ];
+    for (flags, code, is_cancelled) in cases {
+        let api = with_restore("old").await;
+        record(&api, NAME, "uid", &PODS);
+        let preflight = [&["preflight", "--replicas", "3"], flags].concat();
+        finish(api.command(&preflight), code).await;
+        assert_eq!(has_failed(&api, NAME), is_cancelled, "{flags:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reconciler_with_earlier_values_leaves_a_restore_to_its_successor() {
+    let api = with_restore("old").await;
+    let mut reconciler = Running::start(api.command(&["reconcile", "--watch"]));
+    reconciler.logs("a newer reconciler must start").await;
+    assert!(api.changes().is_empty() && api.state.lock().unwrap().records.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_record_of_an_earlier_chart_counts_unless_it_was_copied() {
+    let preflight = requesting(&["preflight", "--replicas", "3"], Path::new("/pruned.snap"));
+    let cases = [
+        ("uid", &[][..], 0, ""),
+        ("uid", &PODS[..], 1, "left unfinished"),
+        ("another StatefulSet", &[][..], 1, "No such file"),
+    ];
+    for (token, pending, code, want) in cases {
+        let api = with_restore("old").await;
+        record(&api, "restore-k", token, pending);
+        let log = finish(api.command(&preflight), code).await;
+        assert!(log.contains(want), "{log}");
+        assert_eq!(progress(&api, "restore-k")["pending"], json!([]));
+    }
+}

@@ -1,0 +1,121 @@
+//! Real replicas with the names of pods, and commands that run beside them.
+
+use std::process::{Command, Stdio};
+
+use quorate_local::free_ports;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::process::{Child, ChildStderr};
+use tokio::time::timeout;
+
+use crate::house::{PATIENCE, quorate, run};
+
+/// The replicas `q-0` and so on. The first three form the cluster.
+pub(super) struct Replicas {
+    pub(super) directory: TempDir,
+    ports: Vec<u16>,
+    processes: Vec<Child>,
+    flags: &'static [&'static str],
+}
+
+impl Replicas {
+    pub(super) fn start(count: usize) -> Self {
+        Self::with_flags(count, &[])
+    }
+
+    pub(super) fn with_flags(count: usize, flags: &'static [&'static str]) -> Self {
+        let mut replicas = Self {
+            directory: tempfile::tempdir().unwrap(),
+            ports: free_ports(15).unwrap(),
+            processes: Vec::new(),
+            flags,
+        };
+        replicas.grow(count);
+        replicas
+    }
+
+    pub(super) fn grow(&mut self, count: usize) {
+        for own in self.processes.len()..count {
+            let entry = |n: usize| {
+                let ports = &self.ports[3 * n..];
+                format!("q-{n}=127.0.0.1:{}/{}/{}", ports[0], ports[1], ports[2])
+            };
+            let list: Vec<_> = (0..3).chain((own >= 3).then_some(own)).map(entry).collect();
+            let name = format!("q-{own}");
+            let mut command = quorate(&["serve", "--name", &name, "--replicas", &list.join(",")]);
+            command.args(["--bind", "127.0.0.1", "--http", "off", "--log", "off"]);
+            command.args((own >= 3).then_some("--join")).args(self.flags);
+            command.arg("--data-dir").arg(self.directory.path().join(name));
+            self.processes.push(spawn(command));
+        }
+    }
+
+    /// Replaces the cluster with an empty one at the same addresses.
+    pub(super) async fn replace(&mut self) {
+        for mut process in self.processes.drain(..) {
+            process.kill().await.unwrap();
+        }
+        self.directory = tempfile::tempdir().unwrap();
+        self.grow(3);
+    }
+
+    pub(super) fn client_address(&self) -> String {
+        format!("127.0.0.1:{}", self.ports[0])
+    }
+
+    pub(super) fn connect(&self, mut command: Command) -> Command {
+        command.args(["--seeds", &self.client_address(), "--deadline-ms", "60000"]);
+        command
+    }
+
+    pub(super) fn voters(&self) -> Vec<String> {
+        let listed = run(self.connect(quorate(&["member", "list", "--output", "json"])));
+        let members = listed
+            .out
+            .lines()
+            .map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let voters = members.filter(|member| member["voter"] == true);
+        let mut names: Vec<_> = voters
+            .map(|member| member["name"].as_str().unwrap().to_owned())
+            .collect();
+        names.sort();
+        names
+    }
+}
+
+fn spawn(command: Command) -> Child {
+    let mut command = tokio::process::Command::from(command);
+    command.stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
+}
+
+/// Runs a command to its end, checks its exit code, and returns its log.
+pub(super) async fn finish(command: Command, code: i32) -> String {
+    let output = timeout(PATIENCE, spawn(command).wait_with_output())
+        .await
+        .unwrap()
+        .unwrap();
+    let log = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{log}");
+    log
+}
+
+/// A command that is still running.
+pub(super) struct Running {
+    pub(super) process: Child,
+    log: Lines<BufReader<ChildStderr>>,
+}
+
+impl Running {
+    pub(super) fn start(command: Command) -> Self {
+        let mut process = spawn(command);
+        let log = BufReader::new(process.stderr.take().unwrap()).lines();
+        Self { process, log }
+    }
+
+    /// Reads the log up to the next line with this text.
+    pub(super) async fn logs(&mut self, text: &str) {
+        let found = async { while !self.log.next_line().await.unwrap().expect(text).contains(text) {} };
+        timeout(PATIENCE, found).await.expect(text);
+    }
+}

@@ -1,0 +1,137 @@
+//! `--config` and its reloads.
+
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::scene::{Candidate, Scene, play, wait_for};
+use crate::house::{quorate, run};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reload_touches_only_what_has_changed() {
+    play(&[
+        ("kept", reloads),
+        ("blocked", a_blocked_supervisor_stops_renewing),
+    ])
+    .await;
+}
+
+/// A role that records its starts and stops, and its supervisor's process id.
+fn table(role: &str, more: &str) -> String {
+    format!(
+        "[roles.{role}]
+        on_active = 'echo on $QUORATE_ROLE >>events'
+        on_standby = '[ -z $QUORATE_FENCING_TOKEN ] || echo off $QUORATE_ROLE >>events'
+        on_change = 'echo $PPID >$QUORATE_ROLE.pid'
+        {more}\n"
+    )
+}
+
+fn start(scene: &Scene<'_>, more: &[&str]) -> Candidate {
+    let seeds = scene.house.cluster.seeds().join(",");
+    let mut command = quorate(&["run", "--config", "roles.toml", "--name", "a", "--seeds", &seeds]);
+    command.args(more).current_dir(scene.path("")).process_group(0);
+    scene.spawn("a", command)
+}
+
+fn reloads(scene: &Scene<'_>) {
+    let write = |tables: &[String]| fs::write(scene.path("roles.toml"), tables.concat()).unwrap();
+    let count = |event: &str| scene.read("events").lines().filter(|line| *line == event).count();
+    let wait_for_count = |event: &str, wanted| wait_for(event, || (count(event) == wanted).then_some(()));
+    write(&[
+        table("kept", "ttl = 8"),
+        table("changed", ""),
+        table("removed", ""),
+    ]);
+    let mut a = start(scene, &[]);
+    for event in ["on kept", "on changed", "on removed"] {
+        scene.event(event);
+    }
+
+    for mistake in [String::new(), table("kept", "priorty = 1")] {
+        let errors = a.log().matches("keeping the current settings").count();
+        write(&[mistake]);
+        a.signal(Signal::HUP);
+        wait_for("the error", || {
+            (a.log().matches("keeping the current settings").count() > errors).then_some(())
+        });
+    }
+    let check =
+        "ttl = 8\npriority = 7\n[[roles.kept.check]]\ncommand = 'echo checked >>events'\ninterval = '1h'";
+    write(&[
+        table("kept", check),
+        table("changed", "program = ['sleep', 600]"),
+        table("added", ""),
+    ]);
+    a.signal(Signal::HUP);
+    for event in ["on added", "off removed", "checked"] {
+        scene.event(event);
+    }
+    wait_for_count("on changed", 2);
+    wait_for("the new priority", || {
+        scene.priority("a").filter(|priority| *priority == 7)
+    });
+
+    let supervisor = wait_for("the hook", || {
+        Pid::from_raw(scene.read("added.pid").trim().parse().ok()?)
+    });
+    kill_process(supervisor, Signal::KILL).unwrap();
+    wait_for_count("on added", 2);
+    assert_eq!(
+        (count("on kept"), count("off kept"), count("on removed")),
+        (1, 0, 1)
+    );
+    a.signal(Signal::TERM);
+    assert_eq!(a.exit_code(), Some(143));
+    assert_eq!(
+        (count("off kept"), count("off changed"), count("off added")),
+        (1, 2, 2)
+    );
+}
+
+/// Reading a FIFO blocks the supervisor's loop.
+fn a_blocked_supervisor_stops_renewing(scene: &Scene<'_>) {
+    let file = scene.path("roles.toml");
+    fs::write(&file, table(scene.role, "")).unwrap();
+    let a = start(scene, &["--role", scene.role]);
+    scene.event("on blocked");
+    let _b = scene.with_program("b", &[], "");
+    fs::remove_file(&file).unwrap();
+    assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
+    a.signal(Signal::HUP);
+    scene.start_of("b", 0);
+    scene.event("off blocked");
+}
+
+#[test]
+fn a_wrong_file_is_reported() {
+    let two =
+        "[roles.a]\nvip = '192.0.2.1'\ninterface = 'x'\n[roles.b]\nvip = '192.0.2.1/24'\ninterface = 'x'";
+    let cases = [
+        ("", "at least one table"),
+        ("priority = 1", "belongs in a table"),
+        ("[roles.a]\nttl = ", "line 2"),
+        ("[roles.a]\npriority = 1", "required arguments"),
+        ("[roles.a]\nprogram = 'sleep 1'", "as a list"),
+        (
+            "[roles.a]\nprogram = ['true']\npriorty = 1",
+            "unknown setting \"priorty\"",
+        ),
+        ("[roles.a]\nprogram = ['true']\nttl = '1h'", "from 1s to 30s"),
+        (
+            "[roles.a]\nprogram = ['true']\n[[roles.a.check]]\ninterval = 1",
+            "required arguments",
+        ),
+        (two, "both have 192.0.2.1"),
+    ];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (text, expected) in cases {
+        fs::write(&file, text).unwrap();
+        let arguments = ["run", "--config", file.path().to_str().unwrap()];
+        let output = run(quorate(&arguments));
+        output.assert_failed(2, &[text]);
+        assert!(output.err.contains(expected), "{output:?}");
+    }
+}

@@ -1,0 +1,102 @@
+//! `--from-keepalived`.
+
+use std::fs;
+
+use crate::house::{Said, quorate, run};
+
+fn translate(text: &str) -> Said {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("k.conf"), text).unwrap();
+    let mut command = quorate(&["run", "--from-keepalived", "k.conf"]);
+    command.current_dir(directory.path());
+    run(command)
+}
+
+#[test]
+fn a_configuration_is_translated_and_each_line_left_out_is_named() {
+    let output = translate(
+        r#"! A comment
+        vrrp_instance WEB
+        {
+            state MASTER
+            notify /etc/notify
+            priority 150 # Preferred
+            advert_int 0.5
+            interface eth0
+            authentication {
+                auth_pass secret
+            }
+            virtual_ipaddress { 192.0.2.11/24 dev eth0 label eth0:1
+                192.0.2.10/24
+                198.51.100.1 dev eth1
+            }
+            track_script { proxy }
+        }
+        vrrp_script proxy {
+            script "test \"$(cat /run/state)\" != '#down'"
+            interval 2
+            weight 10
+            rise 3
+            fall many
+        }
+        virtual_server 192.0.2.10 80 { }"#,
+    );
+    let expected = r#"
+[roles."vip-192.0.2.10"] # WEB
+priority = 160
+ttl = "1500ms"
+preempt = true
+preempt_delay = "0s"
+interface = "eth0"
+vip = ["192.0.2.11/24", "192.0.2.10/24"]
+on_active = "( /etc/notify INSTANCE WEB MASTER 150 ) || true"
+on_standby = "( /etc/notify INSTANCE WEB BACKUP 150 ) || true"
+on_change = "case $1 in fault) ( /etc/notify INSTANCE WEB FAULT 150 ) || true;; stopped) ( /etc/notify INSTANCE WEB STOP 150 ) || true;; esac"
+
+[[roles."vip-192.0.2.10".host_check]]
+command = "test \"$(cat /run/state)\" != '#down'"
+interval = "2s"
+timeout = "2s"
+failures = 1
+successes = 3
+weight = 10
+"#;
+    assert!(output.out.ends_with(expected), "{}", output.out);
+    let lines: Vec<_> = output
+        .err
+        .lines()
+        .filter_map(|line| line.split(':').nth(2))
+        .collect();
+    assert_eq!(lines, ["4", "9", "12", "14", "23", "25"], "{}", output.err);
+    assert!(!format!("{output:?}").contains("secret"));
+}
+
+#[test]
+fn a_sync_group_becomes_one_role_if_it_has_one_interface() {
+    let instance = |name: &str, interface: &str, host: u8| {
+        format!(
+            "vrrp_instance {name} {{\ninterface {interface}\nvirtual_ipaddress {{ 192.0.2.{host} }}\n}}\n"
+        )
+    };
+    for (interface, roles) in [("eth0", 1), ("eth1", 2)] {
+        let group = "vrrp_sync_group G { group { A\nB } }";
+        let output = translate(&(instance("A", "eth0", 1) + &instance("B", interface, 2) + group));
+        assert_eq!(output.out.matches("[roles.").count(), roles, "{output:?}");
+        assert_eq!(output.err.contains("move separately"), roles == 2, "{output:?}");
+    }
+}
+
+#[test]
+fn a_file_without_a_usable_instance_is_an_error() {
+    let nested = "{".repeat(100_000);
+    for text in [
+        "",
+        "}}",
+        &nested,
+        "vrrp_instance {\nvirtual_ipaddress { {{ vip }} }\n\"open",
+    ] {
+        let output = translate(text);
+        assert_eq!((output.code, output.out.as_str()), (Some(1), ""), "{output:?}");
+        assert!(output.err.contains("no vrrp_instance"), "{output:?}");
+    }
+}

@@ -1,0 +1,196 @@
+//! Sends clients away from a replica that is cut off from the leader.
+//!
+//! etcd's Go client rotates its calls over all endpoints, and no error takes one out. But it repeats a call,
+//! even a write, after the error [`error::try_another_replica`]. So a write gets that error only before its
+//! handler has proposed anything.
+//!
+//! Other clients would pass such an error on to the application, so their calls still wait for a leader. Only
+//! their watches end. Either kind of client also gets a GOAWAY, because only a new connection leads to
+//! another replica behind a shared name.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_host::Connection;
+use quorate_replica::Contact;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::{error, leader};
+
+/// Only etcd's Go client sends this header.
+const GO_CLIENT_HEADER: &str = "client-api-version";
+/// How long a rejection is delayed. The Go client makes 100 attempts, which must last for ten seconds when no
+/// replica has a leader: that is how long Milvus waits for a call.
+const HOLD: Duration = Duration::from_millis(100);
+
+/// How a method is treated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// It is aimed at this replica, and never sent away.
+    Maintenance,
+    /// Whether it needs a leader depends on the request, so its handler uses the [`Gate`].
+    ByRequest,
+    /// It may be interrupted and repeated.
+    Repeatable,
+    Watch,
+    KeepAlive,
+    /// It may write, so it is rejected only before it starts.
+    Other,
+}
+
+impl Kind {
+    fn of(path: &str) -> Self {
+        match path.strip_prefix("/etcdserverpb.").unwrap_or_default() {
+            "KV/Range" | "KV/RangeStream" | "KV/Txn" | "Cluster/MemberList" => Self::ByRequest,
+            "Lease/LeaseTimeToLive" | "Lease/LeaseLeases" | "Auth/Authenticate" => Self::Repeatable,
+            "Watch/Watch" => Self::Watch,
+            "Lease/LeaseKeepAlive" => Self::KeepAlive,
+            method if method.starts_with("Maintenance/") => Self::Maintenance,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// Runs `handler` unless the call is sent away. A handler that has more to decide finds a [`Gate`] in its
+/// request.
+pub(crate) async fn around<B, F: Future>(
+    contact: &watch::Receiver<Contact>,
+    mut request: http::Request<B>,
+    handler: impl FnOnce(http::Request<B>) -> F,
+) -> Result<F::Output, Status> {
+    let kind = Kind::of(request.uri().path());
+    let is_go = request.headers().contains_key(GO_CLIENT_HEADER);
+    let connection = request.extensions().get::<Connection>();
+    if !is_go
+        && kind != Kind::Maintenance
+        && *contact.borrow() == Contact::Lost
+        && let Some(connection) = connection
+    {
+        connection.go_away();
+    }
+    if kind == Kind::Maintenance || (!is_go && kind != Kind::Watch) {
+        return Ok(handler(request).await);
+    }
+    let is_stream = matches!(kind, Kind::Watch | Kind::KeepAlive);
+    let gate = Gate(Some(Caller {
+        contact: contact.clone(),
+        connection: connection.cloned(),
+        is_go,
+        requires_leader: is_stream && leader::is_in(request.headers()),
+    }));
+    if kind == Kind::Repeatable {
+        return gate.repeatable(async { Ok(handler(request).await) }).await;
+    }
+    if is_go && kind != Kind::ByRequest {
+        gate.admit().await?;
+    }
+    if kind != Kind::Other {
+        request.extensions_mut().insert(gate);
+    }
+    Ok(handler(request).await)
+}
+
+/// Decides when one call is sent away. The default never does, as for the calls that locks and elections make
+/// internally.
+#[derive(Clone, Default)]
+pub(crate) struct Gate(Option<Caller>);
+
+#[derive(Clone)]
+struct Caller {
+    contact: watch::Receiver<Contact>,
+    connection: Option<Connection>,
+    is_go: bool,
+    requires_leader: bool,
+}
+
+impl Gate {
+    pub(crate) fn of<T>(request: &tonic::Request<T>) -> Self {
+        request.extensions().get().cloned().unwrap_or_default()
+    }
+
+    /// Lets a write begin. It waits while the leader is silent, because a write that has been forwarded
+    /// cannot be sent away.
+    pub(crate) async fn admit(&self) -> Result<(), Status> {
+        let Some(caller) = &self.0 else {
+            return Ok(());
+        };
+        let mut contact = caller.contact.clone();
+        let is_good = async {
+            // If the replica has stopped, the handler reports that.
+            let _ = contact.wait_for(|contact| *contact == Contact::Good).await;
+            Ok(())
+        };
+        self.repeatable(is_good).await
+    }
+
+    /// Runs work that changes nothing, until the call is sent away.
+    pub(crate) async fn repeatable<T>(
+        &self,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        tokio::select! {
+            biased;
+            result = work => result,
+            status = async { self.rejection().await } => Err(status),
+        }
+    }
+
+    /// Resolves, with the error to return, when the call is to be sent away.
+    pub(crate) fn rejection(&self) -> BoxFuture<'static, Status> {
+        match self.0.clone() {
+            Some(caller) => Box::pin(caller.rejection()),
+            None => Box::pin(pending()),
+        }
+    }
+}
+
+impl Caller {
+    async fn rejection(mut self) -> Status {
+        if self.is_go {
+            loop {
+                self.until(Contact::is_cut_off).await;
+                if timeout(HOLD, self.until(|contact| !contact.is_cut_off()))
+                    .await
+                    .is_err()
+                {
+                    break;
+                }
+            }
+        } else {
+            // A client that comes back to this replica may have no other, and may not pause between its
+            // attempts.
+            self.until(|contact| contact != Contact::Lost).await;
+            self.until(|contact| contact == Contact::Lost).await;
+        }
+        if let Some(connection) = &self.connection {
+            connection.go_away();
+        }
+        if self.requires_leader && *self.contact.borrow() == Contact::Lost {
+            // The client sent `hasleader`. The Go client closes a watch after this error, and only after this
+            // one.
+            error::no_leader()
+        } else if self.is_go {
+            error::try_another_replica()
+        } else {
+            error::stopped()
+        }
+    }
+
+    async fn until(&mut self, is_reached: impl Fn(Contact) -> bool) {
+        if self
+            .contact
+            .wait_for(|contact| is_reached(*contact))
+            .await
+            .is_err()
+        {
+            pending().await
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "gate_tests.rs"]
+mod tests;

@@ -1,0 +1,85 @@
+//! Which calls are sent away, and when.
+
+use quorate_host::ServedConnection;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const RETRY: &str = "there is no connection available";
+
+/// Makes a call whose handler takes five seconds. Returns the error or "done", the elapsed milliseconds,
+/// whether the handler started, and whether the connection got a GOAWAY. The contact takes each of the states
+/// for one second, and keeps the last.
+async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (String, u128, bool, bool) {
+    let (sender, contact) = watch::channel(states[0]);
+    let served = ServedConnection::new(None);
+    let mut request = http::Request::builder()
+        .uri(format!("/etcdserverpb.{method}"))
+        .extension(served.connection());
+    for header in headers {
+        request = request.header(*header, "true");
+    }
+    let mut has_started = false;
+    let handler = |request: http::Request<()>| {
+        has_started = true;
+        let gate = Gate::of(&tonic::Request::from_http(request));
+        let work = async {
+            sleep(5 * SECOND).await;
+            Ok(())
+        };
+        async move { gate.repeatable(work).await }
+    };
+    let changes = async {
+        for state in &states[1..] {
+            sleep(SECOND).await;
+            sender.send_replace(*state);
+        }
+        pending().await
+    };
+    let began = Instant::now();
+    let result = tokio::select! {
+        result = around(&contact, request.body(()).unwrap(), handler) => result.flatten(),
+        () = changes => unreachable!(),
+    };
+    let took = began.elapsed().as_millis();
+    let text = result.map_or_else(|status| status.message().to_owned(), |()| "done".to_owned());
+    let is_sent_away = timeout(SECOND, served.connection().sent_away()).await.is_ok();
+    (text, took, has_started, is_sent_away)
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_calls_that_cannot_have_written_are_sent_away() {
+    use Contact::{CutOff, Good, Lost, Silent};
+    const GO: &[&str] = &[GO_CLIENT_HEADER];
+    const GO_HASLEADER: &[&str] = &[GO_CLIENT_HEADER, "hasleader"];
+    const NO_LEADER: &str = "etcdserver: no leader";
+    const STOPPED: &str = "etcdserver: server stopped";
+    #[rustfmt::skip]
+    let cases: &[(&str, &[&str], &[Contact], (&str, u128, bool, bool))] = &[
+        ("KV/Put", GO, &[Good], ("done", 5_000, true, false)),
+        ("KV/Put", GO, &[CutOff], (RETRY, 100, false, true)),
+        ("KV/Put", GO_HASLEADER, &[Lost], (RETRY, 100, false, true)),
+        ("KV/Put", GO, &[Silent, CutOff], (RETRY, 1_100, false, true)),
+        ("KV/Put", GO, &[Silent, Good], ("done", 6_000, true, false)),
+        ("KV/Put", GO, &[Good, CutOff, Lost], ("done", 5_000, true, false)),
+        ("Lease/LeaseGrant", GO, &[Good, CutOff], ("done", 5_000, true, false)),
+        ("KV/Put", &[], &[CutOff], ("done", 5_000, true, false)),
+        ("KV/Put", &[], &[Lost], ("done", 5_000, true, true)),
+        ("KV/Range", GO, &[Good, CutOff], (RETRY, 1_100, true, true)),
+        ("Auth/Authenticate", GO, &[Good, CutOff], (RETRY, 1_100, true, true)),
+        ("Maintenance/Status", GO, &[Lost], ("done", 5_000, true, false)),
+        ("Watch/Watch", GO, &[Good, Silent, CutOff], (RETRY, 2_100, true, true)),
+        ("Watch/Watch", GO, &[Lost], (RETRY, 100, false, true)),
+        ("Watch/Watch", GO_HASLEADER, &[CutOff], (RETRY, 100, false, true)),
+        ("Watch/Watch", GO_HASLEADER, &[Lost], (NO_LEADER, 100, false, true)),
+        ("Watch/Watch", &[], &[Good, CutOff, Lost], (STOPPED, 2_000, true, true)),
+        ("Watch/Watch", &[], &[Lost], ("done", 5_000, true, true)),
+        ("Lease/LeaseKeepAlive", GO_HASLEADER, &[Good, CutOff], (RETRY, 1_100, true, true)),
+    ];
+    for (method, headers, states, want) in cases {
+        let (text, took, has_started, is_sent_away) = call(method, headers, states).await;
+        let got = (text.as_str(), took, has_started, is_sent_away);
+        assert_eq!(got, *want, "{method} {headers:?} {states:?}");
+    }
+}

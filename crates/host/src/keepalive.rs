@@ -1,0 +1,266 @@
+//! Distinguishes a dead HTTP/2 peer from one on a slow link.
+//!
+//! hyper sends the pings, but its timeout ends a connection whose ping or pong merely waits behind other
+//! data. So that timeout is set to [`NO_PING_TIMEOUT`], and [`Monitored`] takes its place.
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+
+use crate::socket::{Counters, Socket};
+
+/// As good as never, and too small to overflow the clock.
+pub const NO_PING_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+/// Pings and periodic status messages stay below this rate.
+const BYTES_PER_SECOND_MIN: f64 = 1_024.0;
+
+/// A connection that fails with [`io::ErrorKind::TimedOut`] once a ping is due and nothing moves for the ping
+/// timeout.
+pub struct Monitored<S> {
+    stream: S,
+    socket: Socket,
+    ping_after: Duration,
+    ping_timeout: Box<dyn Fn() -> Duration + Send>,
+    traffic: Option<Traffic>,
+    state: State,
+    timer: Pin<Box<Sleep>>,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    LastRead(Instant),
+    /// `waited` adds up the timer's steps, so that a pause of this process does not count against the peer.
+    Pinged {
+        waited: Duration,
+        counters: Counters,
+    },
+    TimedOut,
+}
+
+impl<S> Monitored<S> {
+    /// `ping_after` must be hyper's keepalive interval. `ping_timeout` may change while the connection lives.
+    pub fn new(
+        stream: S,
+        socket: Socket,
+        ping_after: Duration,
+        ping_timeout: impl Fn() -> Duration + Send + 'static,
+    ) -> Self {
+        Self {
+            stream,
+            socket,
+            ping_after,
+            ping_timeout: Box::new(ping_timeout),
+            traffic: None,
+            state: State::LastRead(Instant::now()),
+            timer: Box::pin(sleep(ping_after)),
+        }
+    }
+
+    pub(crate) fn counting(mut self, traffic: Traffic) -> Self {
+        self.traffic = Some(traffic);
+        self
+    }
+
+    fn count(&self, bytes: usize) {
+        if let Some(traffic) = &self.traffic {
+            traffic.0.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Turns an operation that has to wait into an error if the peer is dead.
+    fn or_timeout<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if polled.is_ready() {
+            return polled;
+        }
+        while !matches!(self.state, State::TimedOut) {
+            ready!(self.timer.as_mut().poll(cx));
+            self.check();
+        }
+        Poll::Ready(Err(io::Error::new(
+            io::ErrorKind::TimedOut,
+            "no response to a ping",
+        )))
+    }
+
+    /// Advances the state, and sets the timer for the next check.
+    fn check(&mut self) {
+        let now = Instant::now();
+        let (waited, counters) = match self.state {
+            State::LastRead(at) if now < at + self.ping_after => {
+                self.timer.as_mut().reset(at + self.ping_after);
+                return;
+            }
+            State::LastRead(_) => (Duration::ZERO, self.socket.counters()),
+            State::Pinged { waited, counters } => match self.socket.counters() {
+                later if later.show_progress_since(counters) => (Duration::ZERO, later),
+                later => (waited, later),
+            },
+            State::TimedOut => return,
+        };
+        // On a congested link, one lost segment stops everything until it has been resent and has crossed the
+        // queue.
+        let ping_timeout = (self.ping_timeout)() + counters.retransmission_timeout * 2;
+        if waited >= ping_timeout {
+            self.state = State::TimedOut;
+            return;
+        }
+        // No longer than `ping_after`, so that the timer is also in time for the next ping.
+        let step = (ping_timeout - waited).min(self.ping_after);
+        let waited = waited + step;
+        self.state = State::Pinged { waited, counters };
+        self.timer.as_mut().reset(now + step);
+    }
+
+    fn written(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = polled {
+            self.count(bytes);
+        }
+        self.or_timeout(cx, polled)
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Monitored<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if buffer.filled().len() > before {
+            self.state = State::LastRead(Instant::now());
+            self.count(buffer.filled().len() - before);
+        }
+        self.or_timeout(cx, polled)
+    }
+}
+
+// Writes can time out too, because h2 stops reading while it cannot write a ping.
+impl<S: AsyncWrite + Unpin> AsyncWrite for Monitored<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.written(cx, polled)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let polled = Pin::new(&mut self.stream).poll_flush(cx);
+        self.or_timeout(cx, polled)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let polled = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.or_timeout(cx, polled)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, buffers);
+        self.written(cx, polled)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+/// The bytes that a channel has read and written. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Traffic(Arc<AtomicU64>);
+
+impl Traffic {
+    /// Waits for a message on the channel. Returns `None` after a `period` in which the channel carried next
+    /// to nothing.
+    pub async fn unless_stalled<T>(&self, period: Duration, message: impl Future<Output = T>) -> Option<T> {
+        // In steps, so that a pause of this process uses up only one of them.
+        const STEPS: u32 = 2;
+        let mut message = pin!(message);
+        loop {
+            let before = self.0.load(Ordering::Relaxed);
+            for _ in 0..STEPS {
+                if let Ok(message) = timeout(period / STEPS, &mut message).await {
+                    return Some(message);
+                }
+            }
+            let bytes = self.0.load(Ordering::Relaxed) - before;
+            if bytes as f64 <= period.as_secs_f64() * BYTES_PER_SECOND_MIN {
+                return None;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn pair() -> (Monitored<DuplexStream>, DuplexStream) {
+        let (near, far) = duplex(64);
+        (
+            Monitored::new(near, Socket::default(), 2 * SECOND, || 5 * SECOND),
+            far,
+        )
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_is_counted_from_the_last_byte() {
+        let (mut near, mut far) = pair();
+        let began = Instant::now();
+        let send = async {
+            for _ in 0..10 {
+                sleep(6 * SECOND).await;
+                far.write_all(b"x").await.unwrap();
+            }
+        };
+        let mut all = Vec::new();
+        let (read, ()) = tokio::join!(near.read_to_end(&mut all), send);
+        assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!((all.len(), began.elapsed()), (10, 67 * SECOND));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_write_times_out() {
+        let (mut near, _far) = pair();
+        let began = Instant::now();
+        let error = near.write_all(&[0; 128]).await.unwrap_err();
+        assert_eq!(
+            (error.kind(), began.elapsed()),
+            (io::ErrorKind::TimedOut, 7 * SECOND)
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_this_process_does_not_count_against_the_peer() {
+        let (mut near, _far) = pair();
+        tokio::time::advance(600 * SECOND).await;
+        let resumed = Instant::now();
+        near.read_u8().await.unwrap_err();
+        assert_eq!(resumed.elapsed(), 5 * SECOND);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_is_awaited_while_data_flows_but_not_for_pings() {
+        for (bytes_per_second, want) in [(8_000, Some(())), (100, None)] {
+            let traffic = Traffic::default();
+            let message = async {
+                for _ in 0..60 {
+                    sleep(SECOND).await;
+                    traffic.0.fetch_add(bytes_per_second, Ordering::Relaxed);
+                }
+            };
+            assert_eq!(traffic.unless_stalled(10 * SECOND, message).await, want);
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! The SHA-256 at the end of a snapshot.
+
+use std::io::{self, Read, Seek};
+
+use sha2::{Digest, Sha256};
+
+const CHUNK_BYTES: u64 = 256 * 1024;
+
+/// Hashes the first `total` bytes, and leaves the file's position after them. `progress` gets the bytes done.
+pub(crate) fn hash(
+    file: &mut (impl Read + Seek),
+    total: u64,
+    progress: &mut dyn FnMut(u64),
+) -> io::Result<[u8; 32]> {
+    file.rewind()?;
+    let mut hasher = Sha256::new();
+    let mut buffer = vec![0; total.min(CHUNK_BYTES) as usize];
+    let mut done = 0;
+    while done < total {
+        let chunk = &mut buffer[..(total - done).min(CHUNK_BYTES) as usize];
+        file.read_exact(chunk)?;
+        hasher.update(&*chunk);
+        done += chunk.len() as u64;
+        progress(done);
+    }
+    Ok(hasher.finalize().into())
+}

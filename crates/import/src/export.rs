@@ -1,0 +1,191 @@
+//! Writes a state as a snapshot of etcd 3.5.
+
+use std::io::{self, Read, Seek, Write};
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_machine::{Image, KeyRow, KvAccess, KvPasswordKind, KvPermission, KvRange, KvUser, Row};
+use quorate_types::Revision;
+
+use crate::bolt_writer::{BoltWriter, Entry};
+use crate::checksum::hash;
+use crate::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
+
+/// What an export has written.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Exported {
+    /// The size of the file.
+    pub bytes: u64,
+    /// The puts and deletions in its history.
+    pub versions: u64,
+    /// Users who have no password in the file, because theirs is not a bcrypt hash.
+    pub lost_passwords: Vec<String>,
+}
+
+/// Writes the keys, history, leases, users and roles of `image` to the empty `file`, followed by the checksum that
+/// `etcdutl snapshot restore` expects. `progress` is called with the number of key revisions written so far.
+///
+/// # Errors
+/// Those of `file`.
+pub fn export(
+    image: &Image,
+    mut file: impl Read + Write + Seek,
+    progress: &mut dyn FnMut(u64),
+) -> io::Result<Exported> {
+    let mut exported = Exported::default();
+    let mut bolt = BoltWriter::new(&mut file)?;
+    let versions = versions(image)?.inspect(|_| {
+        exported.versions += 1;
+        progress(exported.versions);
+    });
+    bolt.bucket("key", versions)?;
+    bolt.bucket("meta", meta(image.kv_compacted()))?;
+    bolt.bucket("lease", leases(image))?;
+
+    let auth = image.kv_auth();
+    let settings = [
+        ("authEnabled".into(), vec![u8::from(auth.is_on())]),
+        ("authRevision".into(), auth.revision().to_be_bytes().into()),
+    ];
+    bolt.bucket("auth", settings)?;
+    bolt.bucket(
+        "authUsers",
+        sorted(auth.users().map(|(name, found)| user(name, found))),
+    )?;
+    let roles = auth
+        .roles()
+        .map(|name| role(name, auth.role(name).unwrap_or_default()));
+    bolt.bucket("authRoles", sorted(roles))?;
+    let lost = auth
+        .users()
+        .filter(|(_, user)| user.password.is_some() && bcrypt_hash(user).is_none());
+    exported.lost_passwords = lost.map(|(name, _)| name.to_owned()).collect();
+
+    for name in ["alarm", "cluster", "members", "members_removed"] {
+        bolt.bucket(name, [])?;
+    }
+    let bytes = bolt.finish()?;
+    let sha256 = hash(&mut file, bytes, &mut |_| {})?;
+    file.write_all(&sha256)?;
+    exported.bytes = bytes + sha256.len() as u64;
+    Ok(exported)
+}
+
+/// Every version that etcd would have after the same compaction, in the order of revisions.
+fn versions(image: &Image) -> io::Result<impl Iterator<Item = Entry>> {
+    // With the changes of the compacted revision itself if they are known, because a watch may start there.
+    let from = image.kv_history_floor().max(image.kv_compacted());
+    let mut older = rows_at_compaction(image)?;
+    older.retain(|found| found.row.mod_revision < from);
+    older.sort_by_key(|found| found.row.mod_revision);
+    // The index within a revision only has to ascend.
+    let older = (0..)
+        .zip(older)
+        .map(|(index, found)| version(found.row.mod_revision, index, &found.key, Some(&found.row)));
+    let history = image
+        .kv_history(from)
+        .map_err(|_| io::Error::other("the history is incomplete"))?;
+    Ok(older.chain(history.flat_map(|set| {
+        (0..set.changes.len()).map(move |index| {
+            let change = &set.changes[index];
+            version(set.revision, index as u64, &change.key, change.after.as_deref())
+        })
+    })))
+}
+
+fn rows_at_compaction(image: &Image) -> io::Result<Vec<KeyRow>> {
+    let Revision(revision @ 1..) = image.kv_compacted() else {
+        return Ok(Vec::new());
+    };
+    let all = KvRange {
+        key: Bytes::from_static(&[0]),
+        range_end: Bytes::from_static(&[0]),
+        revision,
+        ..KvRange::default()
+    };
+    Ok(image.kv_range(&all).map_err(io::Error::other)?.rows)
+}
+
+/// A put, or a deletion if there is no row.
+fn version(revision: Revision, index: u64, key: &[u8], row: Option<&Row>) -> Entry {
+    let mut position = position(revision, index);
+    let mut record = KeyValue {
+        key: key.to_vec(),
+        ..KeyValue::default()
+    };
+    match row {
+        Some(row) => {
+            record.create_revision = row.create_revision.0;
+            record.mod_revision = row.mod_revision.0;
+            record.version = row.version.cast_signed();
+            record.value = row.value.to_vec();
+            record.lease = row.lease;
+        }
+        None => position.push(b't'),
+    }
+    (position, record.encode_to_vec())
+}
+
+fn position(revision: Revision, index: u64) -> Vec<u8> {
+    [&revision.0.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
+}
+
+/// A restore replaces the Raft index and term.
+fn meta(compacted: Revision) -> Vec<Entry> {
+    let mut entries: Vec<Entry> =
+        Vec::from(["consistent_index", "term"].map(|key| (key.into(), 1_u64.to_be_bytes().into())));
+    if compacted > Revision(0) {
+        entries.extend(
+            ["finishedCompactRev", "scheduledCompactRev"].map(|key| (key.into(), position(compacted, 0))),
+        );
+    }
+    sorted(entries)
+}
+
+fn leases(image: &Image) -> Vec<Entry> {
+    sorted(image.kv_leases().iter().map(|lease| {
+        let (id, ttl_s) = (lease.grant.lease, lease.ttl_s.cast_signed());
+        (id.to_be_bytes().into(), Lease { id, ttl_s }.encode_to_vec())
+    }))
+}
+
+fn bcrypt_hash(user: &KvUser) -> Option<&Bytes> {
+    let password = user.password.as_ref()?;
+    (password.kind == KvPasswordKind::Bcrypt).then_some(&password.hash)
+}
+
+/// In etcd, no password matches an empty hash.
+fn user(name: &str, user: &KvUser) -> Entry {
+    let record = User {
+        name: name.to_owned(),
+        password: bcrypt_hash(user).map(|hash| hash.to_vec()).unwrap_or_default(),
+        roles: user.roles.clone(),
+        options: Some(UserOptions {
+            no_password: user.no_password,
+        }),
+    };
+    (name.into(), record.encode_to_vec())
+}
+
+fn role(name: &str, permissions: &[KvPermission]) -> Entry {
+    let convert = |permission: &KvPermission| Permission {
+        access: match permission.access {
+            KvAccess::Read => 0,
+            KvAccess::Write => 1,
+            KvAccess::ReadWrite => 2,
+        },
+        key: permission.key.to_vec(),
+        range_end: permission.range_end.to_vec(),
+    };
+    let record = Role {
+        name: name.to_owned(),
+        permissions: permissions.iter().map(convert).collect(),
+    };
+    (name.into(), record.encode_to_vec())
+}
+
+fn sorted(entries: impl IntoIterator<Item = Entry>) -> Vec<Entry> {
+    let mut entries = Vec::from_iter(entries);
+    entries.sort_unstable();
+    entries
+}

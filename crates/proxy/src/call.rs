@@ -1,0 +1,285 @@
+//! Sends a call with one request, and again if that is safe, until there is a response or the caller's time is up.
+//!
+//! A write that may have been applied is resent only under the same request id, to a replica that knows such ids. From then
+//! on, only the state machine's own result is passed on. Any other error becomes a timeout, because the client would take
+//! it for proof that nothing was applied, and might repeat the write.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::HeaderMap;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use prost::Message;
+use quorate_etcd::proxy::{EXPIRED, OUTCOME, REJECTED, REJECTED_STALE, REQUEST_ID};
+use tokio::time::{Instant, timeout_at};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::caller::Caller;
+use crate::grpc::{self, Messages};
+use crate::upstream::{Link, Upstream};
+
+/// How long a call without a deadline is retried: as long as a replica holds one.
+const RETRY_FOR: Duration = Duration::from_secs(7);
+const RETRY_FOR_MAX: Duration = Duration::from_secs(60);
+/// The last error leaves this long before the caller's deadline, at most.
+const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Request ids that one write may use up.
+const IDS_MAX: u32 = 4;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Repeating it does no harm.
+    Read,
+    /// A replica executes it once for each request id.
+    Write,
+    /// It is resent only if it was certainly not executed.
+    Once,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Next {
+    Return,
+    Retry,
+    RetryWithNewId,
+}
+
+/// What the failed attempts of a call have shown.
+struct Attempts {
+    kind: Kind,
+    may_be_applied: bool,
+    ids: u32,
+}
+
+impl Attempts {
+    fn failed(&mut self, status: &Status, had_id: bool) -> Next {
+        let outcome = outcome(status).filter(|_| had_id);
+        if matches!(outcome, Some(REJECTED | REJECTED_STALE)) {
+            self.may_be_applied = false;
+        }
+        match outcome {
+            Some(REJECTED_STALE | EXPIRED) if !self.may_be_applied && self.ids < IDS_MAX => {
+                self.ids += 1;
+                Next::RetryWithNewId
+            }
+            Some(_) => Next::Return,
+            // An overloaded replica's rejection slows the client down, as it should.
+            None if status.code() != Code::Unavailable && !self.may_be_applied => Next::Return,
+            None if grpc::was_not_executed(status) => Next::Retry,
+            None if status.code() != Code::Unavailable => Next::Return,
+            None => {
+                self.may_be_applied = self.kind != Kind::Read;
+                if had_id || self.kind == Kind::Read {
+                    Next::Retry
+                } else {
+                    Next::Return
+                }
+            }
+        }
+    }
+}
+
+fn outcome(status: &Status) -> Option<&str> {
+    status.metadata().get(OUTCOME)?.to_str().ok()
+}
+
+fn retry_until(deadline: Option<Instant>) -> Instant {
+    let now = Instant::now();
+    let left = deadline.map(|deadline| deadline.saturating_duration_since(now));
+    now + left.map_or(RETRY_FOR, |left| {
+        (left - RESPONSE_MARGIN.min(left / 10)).min(RETRY_FOR_MAX)
+    })
+}
+
+impl Upstream {
+    /// Returns the chunks of the response.
+    pub(crate) async fn call(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        path: &str,
+        request: Bytes,
+    ) -> Result<Messages, Status> {
+        let (until, cluster) = (retry_until(caller.deadline), &self.cluster);
+        let mut attempts = Attempts {
+            kind,
+            may_be_applied: false,
+            ids: 1,
+        };
+        let (mut id, mut error, mut pause) = (None, None, PAUSE_MIN);
+        while let Ok(link) = timeout_at(until, self.link()).await {
+            let has_id = kind == Kind::Write && link.connection.takes_request_ids;
+            if attempts.may_be_applied && !has_id {
+                match timeout_at(until, link.replaced()).await {
+                    Ok(()) => continue,
+                    Err(_) => break,
+                }
+            }
+            let mut headers = caller.headers();
+            if has_id {
+                id = id.or_else(|| cluster.write_ids.take());
+                headers.insert(
+                    REQUEST_ID,
+                    id.as_ref().ok_or_else(grpc::too_many_requests)?.header(),
+                );
+            }
+            if error.is_some() {
+                cluster.metrics.retries.inc();
+            }
+            let status = tokio::select! {
+                biased;
+                result = self.attempt(&link, path, headers, request.clone()) => match result {
+                    Ok(chunks) => return Ok(chunks),
+                    Err(status) => status,
+                },
+                // A call that cannot be resent waits where it is: that replica may only be slow.
+                () = link.replaced(), if has_id || kind == Kind::Read => grpc::timed_out(),
+            };
+            if let Some(id) = id.as_ref().filter(|_| outcome(&status) == Some(EXPIRED)) {
+                cluster.write_ids.expired(id);
+            }
+            let next = attempts.failed(&status, has_id);
+            error = Some(status);
+            match next {
+                Next::Return => break,
+                Next::RetryWithNewId => id = None,
+                Next::Retry if Instant::now() + pause >= until => break,
+                Next::Retry => link.pause(pause).await,
+            }
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+        if attempts.may_be_applied {
+            cluster.metrics.unknown_outcomes.inc();
+            return Err(grpc::timed_out());
+        }
+        let mut error = error.unwrap_or_else(grpc::no_leader);
+        error.metadata_mut().remove(OUTCOME);
+        Err(error)
+    }
+
+    /// [`Self::call`] with messages.
+    pub(crate) async fn unary<M: Message + Default>(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        path: &str,
+        request: &impl Message,
+    ) -> Result<M, Status> {
+        grpc::collect(self.call(caller, kind, path, grpc::encode(request)).await?).await
+    }
+
+    /// Holds the response back until it is complete, so that a failure in its middle can be retried too.
+    async fn attempt(
+        &self,
+        link: &Link,
+        path: &str,
+        headers: HeaderMap,
+        request: Bytes,
+    ) -> Result<Messages, Status> {
+        let response = link
+            .connection
+            .call(path, headers, Body::new(Full::new(request)))
+            .await?;
+        grpc::check_status(response.headers())?;
+        let mut body = response.into_body();
+        let (mut held, mut bytes, mut reservation) = (Vec::new(), 0, self.cluster.responses.reservation());
+        let mut rest = None;
+        while let Some(chunk) = next_chunk(&mut body).await? {
+            bytes += chunk.len();
+            // A copy, because a chunk keeps the connection's whole read buffer alive.
+            held.push(Bytes::copy_from_slice(&chunk));
+            if !reservation.resize(bytes) {
+                rest = Some((body, link.clone()));
+                break;
+            }
+        }
+        let held = stream::iter(held).map(move |chunk| {
+            bytes -= chunk.len();
+            reservation.resize(bytes);
+            Ok(chunk)
+        });
+        let rest = stream::try_unfold(rest, |rest: Option<(Incoming, Link)>| async move {
+            let Some((mut body, link)) = rest else {
+                return Ok(None);
+            };
+            Ok(next_chunk(&mut body)
+                .await?
+                .map(|chunk| (chunk, Some((body, link)))))
+        });
+        Ok(held.chain(rest).boxed())
+    }
+}
+
+/// `None` at the status OK.
+async fn next_chunk(body: &mut Incoming) -> Result<Option<Bytes>, Status> {
+    let frame = body
+        .frame()
+        .await
+        .and_then(Result::ok)
+        .ok_or_else(grpc::timed_out)?;
+    match frame.into_data() {
+        Ok(chunk) => Ok(Some(chunk)),
+        Err(frame) => grpc::check_status(&frame.into_trailers().unwrap_or_default()).map(|()| None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_is_repeated_only_if_that_cannot_apply_it_twice() {
+        use Kind::{Once, Read, Write};
+        use Next::{Retry, RetryWithNewId, Return};
+        let marked = |outcome: &'static str| {
+            let mut status = Status::not_found("");
+            status.metadata_mut().insert(OUTCOME, outcome.parse().unwrap());
+            status
+        };
+        let (lost, no_leader, busy) = (grpc::timed_out, grpc::no_leader, grpc::too_many_requests);
+        let denied = || Status::unauthenticated("etcdserver: invalid auth token");
+        // The kind, whether it has an id, the errors, what follows the last, and whether the outcome is unknown.
+        let cases = [
+            (Read, false, vec![lost()], Retry, false),
+            (Read, false, vec![lost(), denied()], Return, false),
+            (Once, false, vec![no_leader()], Retry, false),
+            (Once, false, vec![lost()], Return, true),
+            (Write, false, vec![no_leader()], Retry, false),
+            (Write, false, vec![lost()], Return, true),
+            (Write, true, vec![lost()], Retry, true),
+            (Write, true, vec![busy()], Return, false),
+            (Write, true, vec![denied()], Return, false),
+            (Write, true, vec![lost(), no_leader()], Retry, true),
+            (Write, true, vec![lost(), busy()], Retry, true),
+            (Write, true, vec![lost(), denied()], Return, true),
+            (Write, true, vec![lost(), marked(REJECTED)], Return, false),
+            (
+                Write,
+                true,
+                vec![lost(), marked(REJECTED_STALE)],
+                RetryWithNewId,
+                false,
+            ),
+            (Write, true, vec![marked(EXPIRED)], RetryWithNewId, false),
+            (Write, true, vec![lost(), marked(EXPIRED)], Return, true),
+            (Write, true, vec![marked(REJECTED_STALE); 4], Return, false),
+        ];
+        for (kind, has_id, errors, want, is_unknown) in cases {
+            let mut attempts = Attempts {
+                kind,
+                may_be_applied: false,
+                ids: 1,
+            };
+            let steps: Vec<_> = errors
+                .iter()
+                .map(|error| attempts.failed(error, has_id))
+                .collect();
+            let got = (steps.last(), attempts.may_be_applied);
+            assert_eq!(got, (Some(&want), is_unknown), "{kind:?} {has_id} {errors:?}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The headers of a client's call, as the proxy passes them on.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, EXPECT, HOST};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use quorate_api::timeout_of;
+use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
+
+const TOKEN: HeaderName = HeaderName::from_static("token");
+const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+/// A replica takes a request without credentials for the user that the connection's certificate names, which is the proxy's.
+/// A value that is not text prevents that, and counts as no token, in every release.
+const ANONYMOUS: &[u8] = b"\xff";
+
+/// The newest token that stands for a client's token.
+pub(crate) struct Token {
+    newest: Mutex<HeaderValue>,
+    /// Since the last renewal.
+    pub(crate) was_used: AtomicBool,
+}
+
+impl Token {
+    pub(crate) fn new(token: HeaderValue) -> Self {
+        Self {
+            newest: Mutex::new(token),
+            was_used: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn get(&self) -> HeaderValue {
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set(&self, token: HeaderValue) {
+        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = token;
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Caller {
+    headers: HeaderMap,
+    /// Replaces the token in `headers`.
+    pub(crate) renewed: Option<Arc<Token>>,
+    pub(crate) deadline: Option<Instant>,
+    /// The client wants its streams to end while the cluster has no leader.
+    pub(crate) requires_leader: bool,
+}
+
+impl Caller {
+    pub(crate) fn new(headers: HeaderMap) -> Self {
+        let metadata = MetadataMap::from_headers(headers);
+        let deadline = timeout_of(&metadata).and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut headers = metadata.into_headers();
+        // Only the proxy decides that there is no leader: one replica's loss of it ends no stream.
+        let requires_leader = headers.remove(HAS_LEADER).is_some_and(|value| value == "true");
+        let is_ours = |name: &&HeaderName| {
+            name.as_str()
+                .trim_start_matches("grpc-metadata-")
+                .starts_with("quorate-")
+        };
+        let ours: Vec<HeaderName> = headers.keys().filter(is_ours).cloned().collect();
+        for name in ours.into_iter().chain([TIMEOUT, CONTENT_LENGTH, HOST, EXPECT]) {
+            headers.remove(name);
+        }
+        Self {
+            headers,
+            renewed: None,
+            deadline,
+            requires_leader,
+        }
+    }
+
+    /// A call of the proxy itself, as the owner of this token.
+    pub(crate) fn with_token(token: HeaderValue) -> Self {
+        Self::new(HeaderMap::from_iter([(TOKEN, token)]))
+    }
+
+    /// The header that a replica takes the token from.
+    fn token_header(&self) -> HeaderName {
+        if self.headers.contains_key(TOKEN) {
+            TOKEN
+        } else {
+            AUTHORIZATION
+        }
+    }
+
+    /// The token as the client sent it.
+    pub(crate) fn token(&self) -> Option<&HeaderValue> {
+        self.headers.get(self.token_header())
+    }
+
+    /// The headers for an attempt that leaves now.
+    pub(crate) fn headers(&self) -> HeaderMap {
+        let mut headers = self.headers.clone();
+        if let Some(token) = &self.renewed {
+            token.was_used.store(true, Ordering::Relaxed);
+            headers.insert(self.token_header(), token.get());
+        }
+        // Also beside `token`, which takes precedence but which the JSON gateway ignores.
+        let anonymous = || HeaderValue::from_bytes(ANONYMOUS).expect("a valid header value");
+        headers.entry(AUTHORIZATION).or_insert_with(anonymous);
+        if let Some(deadline) = self.deadline {
+            let left_ms = deadline.saturating_duration_since(Instant::now()).as_millis();
+            let timeout = format!("{}m", left_ms.min(99_999_999));
+            headers.insert(
+                TIMEOUT,
+                HeaderValue::try_from(timeout).expect("a valid header value"),
+            );
+        }
+        headers
+    }
+}

@@ -1,0 +1,166 @@
+//! One HTTP/2 connection to a replica.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use http::header::{CONTENT_TYPE, TE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
+use hyper::body::Incoming;
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::rt::Executor;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use quorate_etcd::proxy::HELLO;
+use quorate_host::Network;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::grpc::{self, GRPC};
+use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The interval and the timeout of pings. A replica that was frozen for this long does not take the closed connection for a
+/// dead client.
+const PING_EVERY: Duration = Duration::from_secs(5);
+/// Longer than a replica needs to give up on a client that answers no pings.
+const SILENT_FOR: Duration = Duration::from_secs(45);
+
+/// Ends all connections of one client, in the way that the client's own ended. The lease policy then sees what it would see
+/// without a proxy.
+#[derive(Clone, Default)]
+pub(crate) struct Lifetime {
+    ended: CancellationToken,
+    is_silent: Arc<AtomicBool>,
+}
+
+impl Lifetime {
+    /// Closes the connections, or if `is_silent` leaves them open and answers nothing on them.
+    pub(crate) fn end(&self, is_silent: bool) {
+        self.is_silent.store(is_silent, Ordering::SeqCst);
+        self.ended.cancel();
+    }
+
+    pub(crate) async fn ended(&self) {
+        self.ended.cancelled().await;
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Lifetime {
+    fn execute(&self, task: F) {
+        let lifetime = self.clone();
+        tokio::spawn(async move {
+            let mut task = pin!(task);
+            tokio::select! {
+                biased;
+                () = lifetime.ended() => if lifetime.is_silent.load(Ordering::SeqCst) {
+                    // The task owns the socket, and is neither polled nor dropped meanwhile.
+                    sleep(SILENT_FOR).await;
+                },
+                () = &mut task => {}
+            }
+        });
+    }
+}
+
+/// Dropping it closes the socket, even if streams are open.
+pub(crate) struct Connection {
+    sender: SendRequest<Body>,
+    address: String,
+    /// Whether the process at the other end knows the proxy's headers.
+    pub(crate) takes_request_ids: bool,
+    _close: DropGuard,
+}
+
+impl Connection {
+    /// Dials `socket`. TLS verifies the replica under `address`.
+    pub(crate) async fn open(
+        network: &dyn Network,
+        address: &str,
+        socket: SocketAddr,
+        client: &Lifetime,
+    ) -> io::Result<Self> {
+        let lifetime = Lifetime {
+            ended: client.ended.child_token(),
+            is_silent: Arc::clone(&client.is_silent),
+        };
+        let close = lifetime.ended.clone().drop_guard();
+        let open = async {
+            let stream = network.dial_place(socket, address).await?;
+            let (sender, driver) = Builder::new(lifetime.clone())
+                .timer(TokioTimer::new())
+                .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+                .keep_alive_interval(PING_EVERY)
+                .keep_alive_timeout(PING_EVERY)
+                .keep_alive_while_idle(true)
+                .handshake(TokioIo::new(stream))
+                .await
+                .map_err(io::Error::other)?;
+            // Its error reaches the calls.
+            lifetime.execute(async { drop(driver.await) });
+            let mut connection = Self {
+                sender,
+                address: address.to_owned(),
+                takes_request_ids: false,
+                _close: close,
+            };
+            let hello = connection.call(HELLO, HeaderMap::new(), Body::empty()).await;
+            let hello = hello.map_err(|_| {
+                io::Error::other("the connection closed before a response; check the TLS settings")
+            })?;
+            let status = Status::from_header_map(hello.headers());
+            connection.takes_request_ids = match status.map(|status| status.code()) {
+                Some(Code::Ok) => true,
+                Some(Code::Unimplemented) => false,
+                other => return Err(io::Error::other(format!("unexpected gRPC status {other:?}"))),
+            };
+            Ok(connection)
+        };
+        timeout(CONNECT_TIMEOUT, open).await?
+    }
+
+    /// Whether it takes no further request.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    /// Sends a gRPC request.
+    pub(crate) fn call(
+        &self,
+        path: &str,
+        mut headers: HeaderMap,
+        body: Body,
+    ) -> impl Future<Output = Result<Response<Incoming>, Status>> + Send + use<> {
+        headers.insert(CONTENT_TYPE, GRPC);
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+        self.send(Method::POST, path, headers, body)
+    }
+
+    /// Sends an HTTP request. After an error, the replica may have executed it.
+    pub(crate) fn send(
+        &self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Body,
+    ) -> impl Future<Output = Result<Response<Incoming>, Status>> + Send + use<> {
+        let uri = Uri::builder().scheme("http").authority(self.address.as_str());
+        let uri = uri.path_and_query(path).build();
+        let mut sender = self.sender.clone();
+        async move {
+            let mut request = Request::new(body);
+            *request.method_mut() = method;
+            *request.uri_mut() = uri.map_err(|error| Status::invalid_argument(error.to_string()))?;
+            *request.headers_mut() = headers;
+            sender.send_request(request).await.map_err(|error| {
+                tracing::debug!(?error, "a request to a replica failed");
+                grpc::timed_out()
+            })
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! `Lock` and `Campaign`, built from reads, writes and watches, as etcd's own client library builds them.
+//!
+//! These calls cannot be resent. A replica deletes a waiter's key when the call ends there, and a frozen replica would do so
+//! after the next one has granted the lock.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_api::etcdserverpb::response_op::Response;
+use quorate_api::etcdserverpb::watch_create_request::FilterType;
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
+use quorate_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse, ResponseHeader,
+    TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+};
+use quorate_api::v3electionpb::{CampaignRequest, CampaignResponse, LeaderKey};
+use quorate_api::v3lockpb::{LockRequest, LockResponse};
+use quorate_etcd::proxy::{Place, Queue, Taken, contest_error};
+use quorate_host::entropy;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::{Code, Status};
+
+use crate::call::Kind;
+use crate::caller::Caller;
+use crate::client::Shared;
+use crate::duplex::Duplex;
+use crate::grpc::{self, GRANT, REVOKE};
+use crate::limits::REQUEST_BYTES_MAX;
+use crate::watch::WATCH;
+
+const TXN: &str = "/etcdserverpb.KV/Txn";
+/// The TTL of the lease that a caller without one gets, as in etcd.
+const LEASE_TTL_S: i64 = 60;
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// A lease id, chosen here so that a resent grant names the same lease.
+pub(crate) fn new_lease_id() -> i64 {
+    (entropy::random_u64() >> 1).max(1).cast_signed()
+}
+
+pub(crate) async fn lock(
+    shared: &Arc<Shared>,
+    caller: Caller,
+    request: LockRequest,
+) -> Result<LockResponse, Status> {
+    let won = Contest::run(shared, caller, &request.name, request.lease, None).await?;
+    Ok(LockResponse {
+        header: Some(won.header),
+        key: won.place.key,
+    })
+}
+
+pub(crate) async fn campaign(
+    shared: &Arc<Shared>,
+    caller: Caller,
+    CampaignRequest { name, lease, value }: CampaignRequest,
+) -> Result<CampaignResponse, Status> {
+    let won = Contest::run(shared, caller, &name, lease, Some(value)).await?;
+    Ok(CampaignResponse {
+        header: Some(won.entered),
+        leader: Some(LeaderKey {
+            name,
+            key: won.place.key,
+            rev: won.place.created,
+            lease: won.lease,
+        }),
+    })
+}
+
+struct Won {
+    place: Place,
+    lease: i64,
+    /// Of the write that created the key.
+    entered: ResponseHeader,
+    /// Of the read that showed it to be the first.
+    header: ResponseHeader,
+}
+
+type Outcome = oneshot::Sender<Result<Won, Status>>;
+
+struct Contest {
+    shared: Arc<Shared>,
+    /// Without a deadline: a write is seen to its end, so that it can be undone.
+    caller: Caller,
+    deadline: Option<Instant>,
+    lease: i64,
+    owns_lease: bool,
+    place: Option<Place>,
+}
+
+impl Contest {
+    /// Waits in a task, because a caller that leaves still has a key to delete.
+    async fn run(
+        shared: &Arc<Shared>,
+        mut caller: Caller,
+        name: &[u8],
+        lease: i64,
+        value: Option<Bytes>,
+    ) -> Result<Won, Status> {
+        let queue = Queue::of(name);
+        let mut contest = Self {
+            shared: Arc::clone(shared),
+            deadline: caller.deadline.take(),
+            caller,
+            lease,
+            owns_lease: false,
+            place: None,
+        };
+        let (mut outcome, result) = oneshot::channel();
+        shared.tasks.spawn(Box::pin(async move {
+            match contest.enter(queue, value, &mut outcome).await {
+                Ok(won) => {
+                    if outcome.send(Ok(won)).is_err() {
+                        contest.leave().await;
+                    }
+                }
+                Err(status) => {
+                    contest.leave().await;
+                    let _ = outcome.send(Err(status));
+                }
+            }
+        }));
+        result.await.unwrap_or_else(|_| Err(grpc::stopped()))
+    }
+
+    async fn txn(&self, kind: Kind, request: &TxnRequest) -> Result<TxnResponse, Status> {
+        // A transaction repeats the name several times, so it can exceed a message limit that the call did not.
+        let too_large = || Status::unknown("etcdserver: request is too large");
+        if request.encoded_len() > REQUEST_BYTES_MAX {
+            return Err(too_large());
+        }
+        let response = self.shared.upstream.unary(&self.caller, kind, TXN, request).await;
+        response.map_err(|status| match status.message().starts_with(grpc::TOO_LARGE) {
+            true => too_large(),
+            false => contest_error(status),
+        })
+    }
+
+    async fn enter(
+        &mut self,
+        queue: Queue,
+        value: Option<Bytes>,
+        outcome: &mut Outcome,
+    ) -> Result<Won, Status> {
+        if self.lease == 0 {
+            let (id, ttl) = (new_lease_id(), LEASE_TTL_S);
+            let request = LeaseGrantRequest { id, ttl };
+            let granted =
+                self.shared
+                    .upstream
+                    .unary::<LeaseGrantResponse>(&self.caller, Kind::Write, GRANT, &request);
+            granted.await.map_err(contest_error)?;
+            (self.lease, self.owns_lease) = (id, true);
+        }
+        let (key, lease) = (queue.key(self.lease), self.lease);
+        let request = queue.take_place(&key, &value.clone().unwrap_or_default(), lease);
+        let taken = Taken::of(self.txn(Kind::Write, &request).await?).ok_or_else(unexpected)?;
+        let created = taken.created;
+        let place = self.place.insert(Place { queue, key, created }).clone();
+        if let Some(value) = value.filter(|value| taken.found.is_some_and(|found| found != *value))
+            && !self.txn(Kind::Write, &place.say(&value, lease)).await?.succeeded
+        {
+            return Err(Status::unknown("election: not leader"));
+        }
+        let too_late = async {
+            match self.deadline {
+                Some(deadline) => sleep_until(deadline).await,
+                None => pending().await,
+            }
+        };
+        let header = match taken.is_first {
+            true => taken.header,
+            false => tokio::select! {
+                header = self.wait(&place) => header?,
+                () = outcome.closed() => return Err(grpc::client_gone()),
+                () = self.shared.stopping.cancelled() => return Err(grpc::stopped()),
+                () = too_late => return Err(Status::deadline_exceeded("context deadline exceeded")),
+            },
+        };
+        Ok(Won {
+            place,
+            lease,
+            entered: taken.header,
+            header,
+        })
+    }
+
+    /// Waits until the place is the first in its queue.
+    async fn wait(&self, place: &Place) -> Result<ResponseHeader, Status> {
+        loop {
+            let response = match self.txn(Kind::Read, &place.read_with_predecessor()).await {
+                Err(status) if status.code() == Code::Unavailable || grpc::was_not_executed(&status) => {
+                    sleep(RETRY_AFTER).await;
+                    continue;
+                }
+                response => response?,
+            };
+            let mut ranges = response.responses.into_iter().map(|op| op.response);
+            let (
+                Some(Some(Response::ResponseRange(own))),
+                Some(Some(Response::ResponseRange(before))),
+                Some(header),
+            ) = (ranges.next(), ranges.next(), response.header)
+            else {
+                return Err(unexpected());
+            };
+            if own
+                .kvs
+                .first()
+                .is_none_or(|own| own.create_revision != place.created)
+            {
+                return Err(Status::unknown("mutex: session is expired"));
+            }
+            match before.kvs.first() {
+                Some(before) => self.deleted([&place.key, &before.key], header.revision).await,
+                None => return Ok(header),
+            }
+        }
+    }
+
+    /// Returns when one of the keys is deleted after `revision`, or the watch fails.
+    async fn deleted(&self, keys: [&Bytes; 2], revision: i64) {
+        let link = self.shared.upstream.link().await;
+        let mut stream = Duplex::open(link.clone(), WATCH, self.caller.headers());
+        for key in keys {
+            let request = WatchCreateRequest {
+                key: key.clone(),
+                start_revision: revision + 1,
+                filters: vec![FilterType::Noput.into()],
+                ..WatchCreateRequest::default()
+            };
+            stream.send(&WatchRequest {
+                request_union: Some(RequestUnion::CreateRequest(request)),
+            });
+        }
+        while let Ok(response) = stream.next().await
+            && let Ok(response) = grpc::decode::<WatchResponse>(&response)
+            && !response.canceled
+        {
+            if !response.events.is_empty() {
+                return;
+            }
+        }
+        link.pause(RETRY_AFTER).await;
+    }
+
+    /// Deletes the key. If that fails, it goes when its lease ends.
+    async fn leave(&self) {
+        let left = match &self.place {
+            _ if self.owns_lease => {
+                let request = LeaseRevokeRequest { id: self.lease };
+                let revoked = self.shared.upstream.unary::<LeaseRevokeResponse>(
+                    &self.caller,
+                    Kind::Write,
+                    REVOKE,
+                    &request,
+                );
+                revoked.await.map(drop)
+            }
+            Some(place) => self.txn(Kind::Write, &place.give_up()).await.map(drop),
+            None => Ok(()),
+        };
+        if let Err(status) = left {
+            tracing::debug!(%status, "could not delete a waiter's key; it stays until its lease ends");
+        }
+    }
+}
+
+fn unexpected() -> Status {
+    Status::unknown("etcdserver: the response type does not match the request")
+}

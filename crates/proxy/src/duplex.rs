@@ -1,0 +1,98 @@
+//! A stream to a replica.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, stream};
+use http::HeaderMap;
+use prost::Message;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tonic::{Code, Status};
+
+use crate::grpc::{self, Messages};
+use crate::upstream::Link;
+
+/// Before a stream is opened again at the same replica.
+const REOPEN_AFTER: Duration = Duration::from_millis(100);
+
+pub(crate) struct Duplex {
+    pub(crate) link: Link,
+    /// Unbounded, so that sending never blocks reading. Each user limits its requests that have no response yet.
+    requests: Option<UnboundedSender<Bytes>>,
+    responses: Messages,
+}
+
+/// Why a stream delivers nothing more.
+pub(crate) enum Ended {
+    /// The proxy uses another replica. The stream is still open.
+    Replaced,
+    /// The replica cannot serve it at the moment.
+    Unavailable,
+    /// The client must get this error.
+    Failed(Status),
+}
+
+impl Duplex {
+    pub(crate) fn open(link: Link, path: &str, headers: HeaderMap) -> Self {
+        let (requests, mut queued) = unbounded_channel();
+        let body = grpc::request_body(stream::poll_fn(move |context| queued.poll_recv(context)));
+        let responses = link
+            .connection
+            .call(path, headers, body)
+            .map(|response| match response {
+                Ok(response) => grpc::responses(response),
+                Err(status) => stream::iter([Err(status)]).boxed(),
+            });
+        Self {
+            link,
+            requests: Some(requests),
+            responses: responses.flatten_stream().boxed(),
+        }
+    }
+
+    /// If the stream has ended, [`Self::next`] reports that.
+    pub(crate) fn send(&self, request: &impl Message) {
+        if let Some(requests) = &self.requests {
+            let _ = requests.send(grpc::encode(request));
+        }
+    }
+
+    /// Sends no more requests.
+    pub(crate) fn half_close(&mut self) {
+        self.requests = None;
+    }
+
+    /// The next response. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Result<Bytes, Ended> {
+        tokio::select! {
+            response = self.responses.next() => match response {
+                Some(Ok(response)) => Ok(response),
+                Some(Err(status)) if status.code() != Code::Unavailable => Err(Ended::Failed(status)),
+                Some(Err(_)) | None => Err(Ended::Unavailable),
+            },
+            () = self.link.replaced() => Err(Ended::Replaced),
+        }
+    }
+
+    /// Discards responses until the stream ends. Returns whether it ended with an error.
+    pub(crate) async fn drain(&mut self) -> bool {
+        while let Some(response) = self.responses.next().await {
+            if response.is_err() {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Ended {
+    /// Returns when it is time to open the stream again, or fails with the client's error.
+    pub(crate) async fn before_reopening(self, link: &Link) -> Result<(), Status> {
+        match self {
+            Self::Replaced => {}
+            Self::Unavailable => link.pause(REOPEN_AFTER).await,
+            Self::Failed(status) => return Err(status),
+        }
+        Ok(())
+    }
+}

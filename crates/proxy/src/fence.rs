@@ -1,0 +1,212 @@
+//! Fencing: a deadline for the program, before which none of its leases can expire.
+//!
+//! The proxy grants each lease with the short fencing TTL, and renews it for as long as the program keeps the TTL that it
+//! asked for. A lease lasts at least one TTL after a confirmed renewal was sent, also across elections. The program's
+//! deadline is the earliest of these ends, less a margin.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use quorate_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
+    LeaseRevokeResponse,
+};
+use quorate_etcd::limits::LEASE_TTL_S_MIN;
+use quorate_host::entropy;
+use quorate_replica::fenced_lease_id;
+use quorate_types::limits::KV_LEASE_TTL_S_MAX;
+use tokio::sync::watch;
+use tokio::time::{sleep_until, timeout};
+use tonic::Status;
+
+use crate::call::Kind;
+use crate::caller::Caller;
+use crate::grpc::{self, GRANT, KEEP_ALIVE, REVOKE};
+use crate::limits::FENCED_LEASES_MAX;
+use crate::upstream::Upstream;
+
+const RENEWALS_PER_TTL: u32 = 10;
+/// The program may run for this part of the TTL. The rest is for differing clock rates, and for the kill.
+const USABLE: f64 = 0.8;
+
+pub(crate) struct Fence {
+    pub(crate) ttl: Duration,
+    upstream: Arc<Upstream>,
+    leases: Mutex<BTreeMap<i64, Lease>>,
+    /// `None` while the program has no lease. It never changes once it has passed.
+    deadline: watch::Sender<Option<Instant>>,
+}
+
+struct Lease {
+    /// The TTL that the program asked for.
+    requested: Duration,
+    granted: Instant,
+    /// The program's latest keepalive.
+    kept: Option<Instant>,
+    /// Whose login the proxy renews the lease with.
+    caller: Caller,
+    deadline: Instant,
+}
+
+impl Fence {
+    pub(crate) fn new(ttl: Duration, upstream: Arc<Upstream>) -> Self {
+        Self {
+            ttl,
+            upstream,
+            leases: Mutex::default(),
+            deadline: watch::Sender::new(None),
+        }
+    }
+
+    pub(crate) fn deadlines(&self) -> watch::Receiver<Option<Instant>> {
+        self.deadline.subscribe()
+    }
+
+    pub(crate) async fn grant(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: LeaseGrantRequest,
+    ) -> Result<LeaseGrantResponse, Status> {
+        if request.id != 0 {
+            let message = "quorate proxy --fence-ttl chooses the ids of leases; ask for the id 0";
+            return Err(Status::invalid_argument(message));
+        }
+        if self.leases().len() >= FENCED_LEASES_MAX {
+            return Err(grpc::too_many_requests());
+        }
+        let id = fenced_lease_id(entropy::random_u64());
+        let ttl = self.ttl.as_secs().cast_signed();
+        let (short, sent) = (LeaseGrantRequest { id, ttl }, Instant::now());
+        let granted = self.upstream.unary(caller, Kind::Write, GRANT, &short);
+        let mut response: LeaseGrantResponse = granted.await?;
+        // After a slow grant, the deadline could pass before the first renewal.
+        let deadline = match sent.elapsed() < self.renewal_timeout() {
+            true => deadline(sent, response.ttl),
+            false => self.renew(id, caller.clone()).await?,
+        };
+        let requested_s = u64::try_from(request.ttl).unwrap_or(0);
+        let requested_s = requested_s.clamp(LEASE_TTL_S_MIN, KV_LEASE_TTL_S_MAX);
+        let lease = Lease {
+            requested: Duration::from_secs(requested_s),
+            granted: Instant::now(),
+            kept: None,
+            caller: caller.clone(),
+            deadline: deadline.ok_or_else(grpc::timed_out)?,
+        };
+        self.update(|leases| leases.insert(id, lease));
+        tokio::spawn(Arc::clone(self).keep(id));
+        response.ttl = requested_s.cast_signed();
+        Ok(response)
+    }
+
+    /// Notes the program's keepalive, and restores the TTL that the program asked for.
+    pub(crate) fn kept(&self, response: &mut LeaseKeepAliveResponse, caller: &Caller) {
+        if let Some(lease) = self.leases().get_mut(&response.id).filter(|_| response.ttl > 0) {
+            (lease.kept, lease.caller) = (Some(Instant::now()), caller.clone());
+            response.ttl = lease.requested.as_secs().cast_signed();
+        }
+    }
+
+    /// The program is about to revoke this lease.
+    pub(crate) fn release(&self, id: i64) {
+        self.update(|leases| leases.remove(&id));
+    }
+
+    /// The program has exited.
+    pub(crate) fn release_all(&self) {
+        self.update(BTreeMap::clear);
+    }
+
+    /// Makes the deadline pass now, if there is one.
+    pub(crate) fn stop_program(&self, reason: &str) {
+        if self.deadline.borrow().is_some() && self.set_deadline(Some(Instant::now())) {
+            tracing::error!("killing the program: {reason}");
+        }
+    }
+
+    fn leases(&self) -> MutexGuard<'_, BTreeMap<i64, Lease>> {
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut BTreeMap<i64, Lease>) -> T) -> T {
+        let mut leases = self.leases();
+        let result = change(&mut leases);
+        self.set_deadline(leases.values().map(|lease| lease.deadline).min());
+        result
+    }
+
+    /// Returns whether the deadline has changed.
+    fn set_deadline(&self, new: Option<Instant>) -> bool {
+        self.deadline.send_if_modified(|deadline| {
+            let has_passed = deadline.is_some_and(|deadline| deadline <= Instant::now());
+            !has_passed && std::mem::replace(deadline, new) != new
+        })
+    }
+
+    fn renewal_timeout(&self) -> Duration {
+        self.ttl / 3
+    }
+
+    /// Returns the new deadline, or `None` if the lease is gone.
+    async fn renew(&self, id: i64, mut caller: Caller) -> Result<Option<Instant>, Status> {
+        let (request, sent) = (LeaseKeepAliveRequest { id }, Instant::now());
+        caller.deadline = None;
+        let renewed = self.upstream.unary(&caller, Kind::Read, KEEP_ALIVE, &request);
+        let renewed = timeout(self.renewal_timeout(), renewed).await;
+        let response: LeaseKeepAliveResponse = renewed.map_err(|_| grpc::timed_out())??;
+        Ok(deadline(sent, response.ttl))
+    }
+
+    /// Renews a lease until it is released, gone, or past the TTL that the program asked for.
+    async fn keep(self: Arc<Self>, id: i64) {
+        let mut sent = Instant::now();
+        loop {
+            sleep_until((sent + self.ttl / RENEWALS_PER_TTL).into()).await;
+            sent = Instant::now();
+            let found = self.leases().get(&id).map(|lease| {
+                let idle = lease.kept.unwrap_or(lease.granted).elapsed();
+                (lease.caller.clone(), idle > lease.requested)
+            });
+            let Some((caller, has_expired)) = found else {
+                return;
+            };
+            if has_expired {
+                return self.revoke(id, caller).await;
+            }
+            match self.renew(id, caller).await {
+                Ok(Some(deadline)) => {
+                    self.update(|leases| leases.get_mut(&id).map(|lease| lease.deadline = deadline));
+                }
+                Ok(None) => {
+                    if self.leases().get(&id).is_some_and(|lease| lease.kept.is_some()) {
+                        self.stop_program("one of its leases was revoked");
+                    }
+                    return self.release(id);
+                }
+                Err(status) => {
+                    tracing::warn!(
+                        lease = id,
+                        error = status.message(),
+                        "could not renew a fenced lease"
+                    );
+                }
+            }
+        }
+    }
+
+    async fn revoke(&self, id: i64, mut caller: Caller) {
+        self.release(id);
+        caller.deadline = None;
+        let request = LeaseRevokeRequest { id };
+        let revoked = self.upstream.unary(&caller, Kind::Write, REVOKE, &request);
+        // If this fails, the lease expires after the fencing TTL.
+        let _: Result<LeaseRevokeResponse, _> = revoked.await;
+    }
+}
+
+/// `ttl_s` is from the response, because the cluster may grant less than it was asked for.
+fn deadline(sent: Instant, ttl_s: i64) -> Option<Instant> {
+    let ttl_s = u64::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0)?;
+    Some(sent + Duration::from_secs(ttl_s).mul_f64(USABLE))
+}

@@ -1,0 +1,148 @@
+//! Serves a keepalive stream, and moves it to the next replica.
+//!
+//! Under the lease policy, a replica takes a closed connection for a dead client. So when the proxy leaves a replica, it
+//! first has that replica release the leases. It also renews them at the next one at once, which ties them to the new
+//! connection: the client's own next renewal can be a third of the TTL away.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use quorate_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use quorate_etcd::limits::KEEPALIVES_IN_FLIGHT_MAX;
+use quorate_etcd::proxy::END_MARKER;
+use quorate_host::entropy;
+use tokio::time::sleep;
+use tonic::Status;
+
+use crate::client::Client;
+use crate::duplex::{Duplex, Ended};
+use crate::grpc::{self, KEEP_ALIVE, Messages};
+use crate::leases::ByLease;
+use crate::responder::Responder;
+use crate::upstream::Link;
+
+/// A replica ties leases to a connection for two more seconds after their stream has closed.
+const LINGER: Duration = Duration::from_millis(2_500);
+
+struct Renewal {
+    lease: i64,
+    is_from_client: bool,
+}
+
+pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Result<(), Status> {
+    let Responder { client, caller, .. } = &responder;
+    // Responses come in the order of the requests.
+    let mut in_flight: VecDeque<Renewal> = VecDeque::new();
+    // Only the client's renewals extend an entry, so switches cannot keep an abandoned lease alive.
+    let mut kept = ByLease::<()>::default();
+    let mut is_half_closed = false;
+    loop {
+        let link = client.upstream.link().await;
+        let mut renewing = Renewing::open(&responder, link.clone());
+        let stream = renewing.stream.as_mut().expect("it was just opened");
+        in_flight.retain(|renewal| renewal.is_from_client);
+        in_flight.extend(kept.live().map(|(lease, ())| Renewal {
+            lease,
+            is_from_client: false,
+        }));
+        for renewal in &in_flight {
+            stream.send(&LeaseKeepAliveRequest { id: renewal.lease });
+        }
+        let ended = loop {
+            if is_half_closed && in_flight.is_empty() {
+                return Ok(());
+            }
+            tokio::select! {
+                response = stream.next() => {
+                    let response = match response {
+                        Ok(response) => response,
+                        Err(ended) => break ended,
+                    };
+                    if in_flight.pop_front().is_some_and(|renewal| renewal.is_from_client) {
+                        let mut response: LeaseKeepAliveResponse = grpc::decode(&response)?;
+                        if let Some(fence) = &client.shared.fence {
+                            fence.kept(&mut response, caller);
+                        }
+                        let LeaseKeepAliveResponse { id, ttl, .. } = response;
+                        kept.set(id, ttl, ());
+                        if let Some(leases) = &client.shared.program_leases {
+                            leases.renewed(id, ttl, caller, &client.upstream.lifetime);
+                        }
+                        responder.send(grpc::encode(&response)).await?;
+                    }
+                }
+                request = requests.next(), if !is_half_closed && in_flight.len() < KEEPALIVES_IN_FLIGHT_MAX => {
+                    is_half_closed = request.is_none();
+                    if let Some(request) = request {
+                        let request: LeaseKeepAliveRequest = grpc::decode(&request?)?;
+                        in_flight.push_back(Renewal { lease: request.id, is_from_client: true });
+                        stream.send(&request);
+                    }
+                }
+            }
+        };
+        match ended {
+            Ended::Replaced => renewing.is_replaced = true,
+            // A replica that ends a stream releases its leases.
+            Ended::Unavailable | Ended::Failed(_) => renewing.stream = None,
+        }
+        drop(renewing);
+        ended.before_reopening(&link).await?;
+        responder.count_resumption();
+    }
+}
+
+/// A keepalive stream to a replica. After it is dropped, its connection stays open until closing it costs no lease.
+struct Renewing {
+    client: Arc<Client>,
+    stream: Option<Duplex>,
+    end_marker: i64,
+    is_replaced: bool,
+}
+
+impl Renewing {
+    fn open(responder: &Responder, link: Link) -> Self {
+        let end_marker = entropy::random_u64().cast_signed();
+        let mut headers = responder.caller.headers();
+        headers.insert(END_MARKER, end_marker.into());
+        Self {
+            client: Arc::clone(&responder.client),
+            stream: Some(Duplex::open(link, KEEP_ALIVE, headers)),
+            end_marker,
+            is_replaced: false,
+        }
+    }
+}
+
+impl Drop for Renewing {
+    fn drop(&mut self) {
+        let Some(mut stream) = self.stream.take() else {
+            return;
+        };
+        let shared = &self.client.shared;
+        // If the client closed the stream, it may be about to exit, and the replica must then see its connection break.
+        let release = (self.is_replaced || shared.stopping.is_cancelled()).then_some(self.end_marker);
+        let linger = async move {
+            if let Some(id) = release {
+                stream.send(&LeaseKeepAliveRequest { id });
+                stream.half_close();
+                // A replica that does not know the marker ends the stream without an error, and releases nothing.
+                if stream.drain().await {
+                    return;
+                }
+            }
+            let _open = stream.link.clone();
+            drop(stream);
+            sleep(LINGER).await;
+        };
+        let lifetime = self.client.upstream.lifetime.clone();
+        shared.tasks.spawn(async move {
+            tokio::select! {
+                () = linger => {}
+                () = lifetime.ended() => {}
+            }
+        });
+    }
+}

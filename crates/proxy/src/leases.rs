@@ -1,0 +1,133 @@
+//! The leases of the program that the proxy runs: those that were granted through the proxy and kept alive through it.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use quorate_api::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse};
+use tokio::time::{Instant, timeout_at};
+use tonic::Code;
+
+use crate::call::Kind;
+use crate::caller::Caller;
+use crate::connection::Lifetime;
+use crate::grpc::REVOKE;
+use crate::limits::PROGRAM_LEASES_MAX;
+use crate::upstream::Upstream;
+
+/// The proxy sees a dead program's connections close within this time. One that stays open is another client's.
+const CLOSED_WITHIN: Duration = Duration::from_millis(500);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
+const REVOCATIONS_IN_FLIGHT_MAX: usize = 256;
+const SWEEP_EVERY: Duration = Duration::from_secs(10);
+
+/// Values that last as long as their leases.
+pub(crate) struct ByLease<T> {
+    entries: BTreeMap<i64, (Instant, T)>,
+    swept: Instant,
+}
+
+impl<T> Default for ByLease<T> {
+    fn default() -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            swept: Instant::now(),
+        }
+    }
+}
+
+impl<T> ByLease<T> {
+    /// Notes the TTL of a grant or a renewal. A TTL of zero means that the lease is gone.
+    pub(crate) fn set(&mut self, lease: i64, ttl_s: i64, value: T) {
+        let now = Instant::now();
+        if now - self.swept >= SWEEP_EVERY {
+            self.swept = now;
+            self.entries.retain(|_, (expiry, _)| *expiry > now);
+        }
+        let ttl = u64::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0);
+        match ttl.and_then(|ttl_s| now.checked_add(Duration::from_secs(ttl_s))) {
+            Some(expiry) => self.entries.insert(lease, (expiry, value)),
+            None => self.entries.remove(&lease),
+        };
+    }
+
+    /// The leases whose TTL has not run out.
+    pub(crate) fn live(&self) -> impl Iterator<Item = (i64, &T)> {
+        let now = Instant::now();
+        let live = self.entries.iter().filter(move |(_, (expiry, _))| *expiry > now);
+        live.map(|(lease, (_, value))| (*lease, value))
+    }
+}
+
+/// Who renewed a lease last.
+#[derive(Clone)]
+struct Holder {
+    caller: Caller,
+    connection: Lifetime,
+}
+
+#[derive(Default)]
+pub(crate) struct ProgramLeases(Mutex<ByLease<Option<Holder>>>);
+
+impl ProgramLeases {
+    fn leases(&self) -> MutexGuard<'_, ByLease<Option<Holder>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn granted(&self, lease: i64, ttl_s: i64) {
+        let mut leases = self.leases();
+        if leases.entries.len() < PROGRAM_LEASES_MAX {
+            leases.set(lease, ttl_s, None);
+        }
+    }
+
+    pub(crate) fn renewed(&self, lease: i64, ttl_s: i64, caller: &Caller, connection: &Lifetime) {
+        let mut leases = self.leases();
+        if leases.entries.contains_key(&lease) {
+            let (caller, connection) = (caller.clone(), connection.clone());
+            leases.set(lease, ttl_s, Some(Holder { caller, connection }));
+        }
+    }
+
+    /// Another client may be granted the same id afterwards.
+    pub(crate) fn revoked(&self, lease: i64) {
+        self.leases().entries.remove(&lease);
+    }
+
+    /// Revokes the leases whose holders have disconnected, each with its holder's login.
+    pub(crate) async fn revoke(&self, upstream: &Upstream) {
+        let held: Vec<(i64, Holder)> = {
+            let leases = self.leases();
+            leases
+                .live()
+                .filter_map(|(lease, holder)| Some((lease, holder.clone()?)))
+                .collect()
+        };
+        let now = Instant::now();
+        let revoke = |(id, mut holder): (i64, Holder)| async move {
+            if timeout_at(now + CLOSED_WITHIN, holder.connection.ended())
+                .await
+                .is_err()
+            {
+                return;
+            }
+            holder.caller.deadline = Some(now + REVOKE_TIMEOUT);
+            let request = LeaseRevokeRequest { id };
+            let revoked =
+                upstream.unary::<LeaseRevokeResponse>(&holder.caller, Kind::Write, REVOKE, &request);
+            match revoked.await {
+                Ok(_) => tracing::info!(lease = id, "revoked a lease of the program"),
+                Err(status) if status.code() == Code::NotFound => {}
+                Err(status) => tracing::warn!(
+                    lease = id,
+                    error = status.message(),
+                    "could not revoke a lease of the program"
+                ),
+            }
+        };
+        stream::iter(held)
+            .for_each_concurrent(REVOCATIONS_IN_FLIGHT_MAX, revoke)
+            .await;
+    }
+}

@@ -1,0 +1,42 @@
+//! `quorate proxy`: serves the etcd API beside a client, and hides the failures of replicas from it. Nothing here is a stable
+//! interface. docs/proxy.md describes the behaviour.
+//!
+//! The proxy forwards HTTP/2 requests to one replica at a time. It decodes only the messages that it needs to continue a call
+//! at another replica.
+//!
+//! | Modules | Job |
+//! |---|---|
+//! | `replicas`, `selector` | Probe all replicas, and choose the one to use |
+//! | `upstream`, `connection` | Give each client its own connection to that replica |
+//! | `call`, `request_ids`, `tokens` | Resend unary calls, and keep logins valid at every replica |
+//! | `watch`, `keep_alive`, `contest`, `observe` | Continue streams, locks and elections |
+//! | `leases`, `fence` | End a program's leases when it exits, and set a deadline for it before they expire |
+//! | `routes`, `server` | Accept clients, and dispatch their requests |
+
+mod budget;
+mod call;
+mod caller;
+mod client;
+mod connection;
+mod contest;
+mod duplex;
+mod fence;
+mod gateway;
+mod grpc;
+mod keep_alive;
+mod leases;
+mod limits;
+mod metrics;
+mod observe;
+mod replicas;
+mod request_ids;
+mod responder;
+mod routes;
+mod selector;
+mod server;
+mod tokens;
+mod upstream;
+mod watch;
+mod watches;
+
+pub use server::{Error, Proxy, Settings};

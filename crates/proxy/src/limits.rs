@@ -1,0 +1,28 @@
+//! Bounds on what clients can make the proxy hold.
+
+use quorate_etcd::limits::{MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_CEILING};
+
+/// Client connections; more are closed at once. A low limit on open files allows fewer.
+pub(crate) const CONNECTIONS_MAX: usize = 1_024;
+/// Connections to the port for probes and metrics.
+pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
+/// Calls and streams of all clients; a further one is rejected as too many requests.
+pub(crate) const CALLS_MAX: u32 = 16_384;
+/// The largest message that any replica can be configured to read.
+pub(crate) const REQUEST_BYTES_MAX: usize = REQUEST_BYTES_CEILING + MESSAGE_OVERHEAD_BYTES;
+/// All requests that are being read or may be resent; a further one is rejected as too many requests.
+pub(crate) const REQUEST_BUDGET_BYTES: usize = 128 << 20;
+/// All responses that are held until they are complete. A further one is passed on as it arrives, and cannot be retried.
+pub(crate) const RESPONSE_BUDGET_BYTES: usize = 64 << 20;
+/// What a replica may send on one stream before the client has read it.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// The same for all streams of a client. It is much larger, so that stalled watches do not block keepalives.
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
+/// Tokens that are renewed. A further one is passed on as it is.
+pub(crate) const TOKENS_MAX: usize = 16_384;
+/// A longer token is not renewed either.
+pub(crate) const TOKEN_BYTES_MAX: usize = 2_048;
+/// Leases of a fenced program, each of which is renewed ten times per TTL. A further grant is rejected as too many requests.
+pub(crate) const FENCED_LEASES_MAX: usize = 256;
+/// Leases of a program that are remembered. A further one is left to the lease policy.
+pub(crate) const PROGRAM_LEASES_MAX: usize = 65_536;

@@ -1,0 +1,36 @@
+//! Serves the observer of an election, and continues with the current leader at the next replica.
+
+use quorate_api::v3electionpb::{LeaderRequest, LeaderResponse};
+use tonic::Status;
+
+use crate::duplex::Duplex;
+use crate::grpc;
+use crate::responder::Responder;
+
+pub(crate) const OBSERVE: &str = "/v3electionpb.Election/Observe";
+
+pub(crate) async fn serve(responder: Responder, request: LeaderRequest) -> Result<(), Status> {
+    let mut last = None;
+    loop {
+        let link = responder.client.upstream.link().await;
+        let mut stream = Duplex::open(link.clone(), OBSERVE, responder.caller.headers());
+        stream.send(&request);
+        stream.half_close();
+        let ended = loop {
+            let response = match stream.next().await {
+                Ok(response) => response,
+                Err(ended) => break ended,
+            };
+            // A new stream begins with the current leader, which the client may know.
+            let LeaderResponse { kv, .. } = grpc::decode(&response)?;
+            let version = kv.map(|kv| (kv.key.to_vec(), kv.mod_revision));
+            if version != last {
+                last = version;
+                responder.send(response).await?;
+            }
+        };
+        drop(stream);
+        ended.before_reopening(&link).await?;
+        responder.count_resumption();
+    }
+}

@@ -1,0 +1,318 @@
+//! Follows the membership, probes every replica, and publishes the [`Selector`]'s choice.
+//!
+//! A probe is a linearizable read. It therefore also fails at a replica that is cut off from its peers, lags or is stopping.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use http::{HeaderMap, Method};
+use http_body_util::{BodyExt, Full};
+use quorate_api::v1::{Topology, WatchTopologyRequest};
+use quorate_host::Network;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::body::Body;
+
+use crate::connection::{Connection, Lifetime};
+use crate::grpc;
+use crate::metrics::Metrics;
+use crate::selector::{Selector, Target};
+
+const PROBE: &str = "/readyz/linearizable_read";
+const TOPOLOGY: &str = "/quorate.v1.Cluster/WatchTopology";
+/// Between probes of a replica that is not needed at the moment.
+const SPARE_PROBE_EVERY: Duration = Duration::from_millis(500);
+const TOPOLOGY_EVERY: Duration = Duration::from_secs(1);
+/// A replica fails its probe sooner than this, unless it is frozen or unreachable.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
+const REDIAL_AFTER: Duration = Duration::from_millis(200);
+
+/// What calls and streams need to know.
+#[derive(Clone, Default)]
+struct View {
+    target: Option<Arc<Target>>,
+    is_failing: bool,
+    is_lost: bool,
+}
+
+impl View {
+    fn uses(&self, target: &Arc<Target>) -> bool {
+        self.target.as_ref().is_some_and(|used| Arc::ptr_eq(used, target))
+    }
+}
+
+pub(crate) struct Replicas {
+    pub(crate) network: Arc<dyn Network>,
+    seeds: Vec<String>,
+    state: Mutex<State>,
+    view: watch::Sender<View>,
+    metrics: Arc<Metrics>,
+}
+
+struct State {
+    selector: Selector,
+    members: Vec<String>,
+    /// Where other replicas reach a member. DNS may still return its previous address.
+    hints: BTreeMap<String, IpAddr>,
+}
+
+impl Replicas {
+    pub(crate) fn new(network: Arc<dyn Network>, seeds: Vec<String>, metrics: Arc<Metrics>) -> Self {
+        let state = State {
+            selector: Selector::new(Instant::now()),
+            members: Vec::new(),
+            hints: BTreeMap::new(),
+        };
+        Self {
+            network,
+            seeds,
+            state: Mutex::new(state),
+            view: watch::Sender::default(),
+            metrics,
+        }
+    }
+
+    /// Waits until there is a replica to use.
+    pub(crate) async fn target(&self) -> Arc<Target> {
+        let target = self.wait_for(|view| view.target.is_some()).await.target;
+        target.expect("it was waited for")
+    }
+
+    /// Waits until another replica is in use.
+    pub(crate) async fn replaced(&self, target: &Arc<Target>) {
+        self.wait_for(|view| view.target.is_some() && !view.uses(target))
+            .await;
+    }
+
+    /// Waits until no replica has served for longer than an election takes.
+    pub(crate) async fn lost(&self) {
+        self.wait_for(|view| view.is_lost).await;
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.state().selector.is_ready(Instant::now())
+    }
+
+    async fn wait_for(&self, condition: impl FnMut(&View) -> bool) -> View {
+        let mut views = self.view.subscribe();
+        let view = views.wait_for(condition).await;
+        view.expect("the sender is borrowed").clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the selector of an event, and publishes its decision.
+    fn update(&self, event: impl FnOnce(&mut Selector)) {
+        let (mut state, now) = (self.state(), Instant::now());
+        let selector = &mut state.selector;
+        event(selector);
+        let reason = selector.decide(now);
+        let new = View {
+            target: selector.target(),
+            is_failing: selector.is_failing(),
+            is_lost: selector.is_lost(now),
+        };
+        if let (Some(reason), Some(target)) = (reason, &new.target) {
+            tracing::info!(
+                address = target.address,
+                node = target.node,
+                reason,
+                "switched to a replica"
+            );
+            self.metrics.switches.get_or_create(&[("reason", reason)]).inc();
+        }
+        let node = new.target.as_ref().map_or(0, |target| target.node);
+        self.metrics.replica.set(node.cast_signed());
+        self.metrics.ready.set(selector.is_ready(now).into());
+        self.view.send_if_modified(|view| {
+            if new.is_lost && !view.is_lost {
+                tracing::warn!("no replica is ready; calls wait until their deadline");
+            }
+            let key = |view: &View| {
+                (
+                    view.target.as_ref().map(Arc::as_ptr),
+                    view.is_failing,
+                    view.is_lost,
+                )
+            };
+            key(&std::mem::replace(view, new)) != key(view)
+        });
+    }
+
+    /// Monitors every seed and every member, until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut monitors = BTreeMap::new();
+        let interval = self.state().selector.probe_interval();
+        loop {
+            let members = self.state().members.clone();
+            let addresses: BTreeSet<&String> = self.seeds.iter().chain(&members).collect();
+            self.update(|selector| {
+                monitors.retain(|address: &String, _| {
+                    let is_kept = addresses.contains(address);
+                    if !is_kept {
+                        selector.disconnected(address);
+                    }
+                    is_kept
+                });
+            });
+            for address in addresses {
+                monitors.entry(address.clone()).or_insert_with(|| {
+                    AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self).monitor(address.clone())))
+                });
+            }
+            sleep(interval).await;
+        }
+    }
+
+    async fn monitor(self: Arc<Self>, address: String) {
+        let (mut failures, mut last_error) = (0, String::new());
+        loop {
+            let error = match self.connect(&address, failures).await {
+                Ok((connection, target)) => {
+                    (failures, last_error) = (0, String::new());
+                    self.update(|selector| selector.connected(Arc::clone(&target)));
+                    let error = self.probe(&connection, &target).await;
+                    self.update(|selector| selector.disconnected(&address));
+                    error
+                }
+                Err(error) => {
+                    failures += 1;
+                    error
+                }
+            };
+            if error != last_error {
+                tracing::warn!(address, error, "no connection to a replica");
+                last_error = error;
+            }
+            sleep(REDIAL_AFTER).await;
+        }
+    }
+
+    /// Successive attempts alternate between the hint and the addresses from DNS.
+    async fn socket(&self, address: &str, attempt: usize) -> Result<SocketAddr, String> {
+        let hint = self.state().hints.get(address).copied();
+        let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let hint = hint.zip(port).map(SocketAddr::from);
+        if let Some(hint) = hint.filter(|_| attempt.is_multiple_of(2)) {
+            return Ok(hint);
+        }
+        let resolved = timeout(RESPONSE_TIMEOUT, self.network.resolve(address)).await;
+        let sockets = resolved
+            .map_err(|_| "DNS does not respond")?
+            .map_err(|error| error.to_string())?;
+        let turn = if hint.is_some() { attempt / 2 } else { attempt };
+        let socket = sockets.get(turn % sockets.len().max(1));
+        socket
+            .copied()
+            .ok_or_else(|| "the name has no address".to_owned())
+    }
+
+    async fn connect(&self, address: &str, attempt: usize) -> Result<(Connection, Arc<Target>), String> {
+        let socket = self.socket(address, attempt).await?;
+        let connection = Connection::open(&*self.network, address, socket, &Lifetime::default()).await;
+        let connection = connection.map_err(|error| error.to_string())?;
+        let topology = self.read_topology(&connection).await?;
+        let member = topology
+            .members
+            .iter()
+            .find(|member| member.client_address == address);
+        // An IP address may have passed to another member, whose own monitor will find it.
+        if member.is_some_and(|member| member.node_id != topology.node_id) && !self.is_seed(address) {
+            return Err(format!("node {} responds at {socket}", topology.node_id));
+        }
+        let target = Target {
+            address: address.to_owned(),
+            socket,
+            node: topology.node_id,
+            takes_request_ids: connection.takes_request_ids,
+            is_member_address: member.is_some_and(|member| member.node_id == topology.node_id),
+            cluster: topology.cluster_id,
+        };
+        Ok((connection, Arc::new(target)))
+    }
+
+    fn is_seed(&self, address: &str) -> bool {
+        self.seeds.iter().any(|seed| seed == address)
+    }
+
+    /// Probes until the connection fails, and returns why.
+    async fn probe(&self, connection: &Connection, target: &Arc<Target>) -> String {
+        let interval = self.state().selector.probe_interval();
+        let mut topology_read = Instant::now();
+        loop {
+            let sent = Instant::now();
+            let probe = async {
+                let response = connection.send(Method::GET, PROBE, HeaderMap::new(), Body::empty());
+                let (head, body) = response.await.ok()?.into_parts();
+                body.collect().await.ok()?;
+                Some(head.status.is_success())
+            };
+            let has_passed = match timeout(RESPONSE_TIMEOUT, probe).await {
+                Ok(Some(has_passed)) => has_passed,
+                Ok(None) => return "the connection broke".to_owned(),
+                Err(_) => return format!("no response within {RESPONSE_TIMEOUT:?}"),
+            };
+            self.update(|selector| selector.probed(&target.address, sent, Instant::now(), has_passed));
+            if topology_read.elapsed() >= TOPOLOGY_EVERY {
+                topology_read = Instant::now();
+                if let Err(error) = self.read_topology(connection).await {
+                    return error;
+                }
+            }
+            let is_needed = self.wait_for(|view| view.uses(target) || view.is_failing && !view.is_lost);
+            let _ = tokio::join!(sleep(interval), timeout(SPARE_PROBE_EVERY, is_needed));
+        }
+    }
+
+    /// Asks a replica for the members, and notes them. The hints come only when a stream opens, so each read opens one.
+    async fn read_topology(&self, connection: &Connection) -> Result<Topology, String> {
+        let read = async {
+            let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));
+            let response = connection.call(TOPOLOGY, HeaderMap::new(), request).await?;
+            let headers = response.headers().clone();
+            let message = grpc::responses(response)
+                .next()
+                .await
+                .ok_or_else(grpc::stopped)??;
+            Ok::<_, tonic::Status>((grpc::decode::<Topology>(&message)?, headers))
+        };
+        let read = timeout(RESPONSE_TIMEOUT, read).await;
+        let read = read.map_err(|_| format!("no response within {RESPONSE_TIMEOUT:?}"))?;
+        let (topology, headers) =
+            read.map_err(|status| format!("cannot read the members: {}", status.message()))?;
+        if topology.members.is_empty() {
+            return Err("it is not part of a cluster yet".to_owned());
+        }
+        let mut state = self.state();
+        let State {
+            selector,
+            members,
+            hints,
+        } = &mut *state;
+        if selector.accepts(&topology.cluster_id, Instant::now()) {
+            // Another replica may be cut off, and know an old membership.
+            let is_in_use = selector
+                .target()
+                .is_some_and(|target| target.node == topology.node_id);
+            if is_in_use || selector.is_failing() || members.is_empty() {
+                *members = topology
+                    .members
+                    .iter()
+                    .map(|member| member.client_address.clone())
+                    .collect();
+            }
+            hints.extend(headers.get_all("quorate-member-ip").iter().filter_map(|hint| {
+                let (address, ip) = hint.to_str().ok()?.split_once('=')?;
+                Some((address.to_owned(), ip.parse::<IpAddr>().ok()?))
+            }));
+            hints.retain(|address, _| members.contains(address));
+        }
+        Ok(topology)
+    }
+}

@@ -1,0 +1,237 @@
+//! Dispatches a client's request. Only etcd's API is forwarded: the proxy's certificate must not open any other to its clients.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::header::{CONTENT_TYPE, HOST};
+use http::request::Parts;
+use http::uri::{Authority, PathAndQuery};
+use http::{Request, Response, StatusCode, Version};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use quorate_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, MemberListResponse,
+};
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::call::Kind;
+use crate::caller::Caller;
+use crate::client::{Client, Shared};
+use crate::contest;
+use crate::gateway::{self, page};
+use crate::grpc::{self, GRANT, KEEP_ALIVE, Messages, REVOKE};
+use crate::keep_alive;
+use crate::observe::{self, OBSERVE};
+use crate::responder::Responder;
+use crate::watch::{self, WATCH};
+
+const TEXT: &str = "text/plain; charset=utf-8";
+const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// The beginnings of the paths of etcd's HTTP API.
+const HTTP_API: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health", "/livez", "/readyz"];
+
+/// How a call may be resent, or `None` if it is not part of etcd's API. A method of a later release is sent once.
+fn kind(path: &str) -> Option<Kind> {
+    let (service, method) = path.strip_prefix('/')?.split_once('/')?;
+    let (reads, writes): (&[&str], &[&str]) = match service {
+        // A replica ignores the request id of a transaction that only reads.
+        "etcdserverpb.KV" => (
+            &["Range", "RangeStream"],
+            &["Put", "DeleteRange", "Txn", "Compact"],
+        ),
+        "etcdserverpb.Lease" => (
+            &["LeaseTimeToLive", "LeaseLeases"],
+            &["LeaseGrant", "LeaseRevoke"],
+        ),
+        "etcdserverpb.Cluster" => (&["MemberList"], &[]),
+        "etcdserverpb.Maintenance" => (&["Status", "Hash", "HashKV", "Snapshot", "Defragment"], &[]),
+        "etcdserverpb.Auth" => (
+            &[
+                "Authenticate",
+                "AuthStatus",
+                "UserGet",
+                "UserList",
+                "RoleGet",
+                "RoleList",
+            ],
+            &[
+                "AuthEnable",
+                "AuthDisable",
+                "UserAdd",
+                "UserDelete",
+                "UserChangePassword",
+                "UserGrantRole",
+                "UserRevokeRole",
+                "RoleAdd",
+                "RoleDelete",
+                "RoleGrantPermission",
+                "RoleRevokePermission",
+            ],
+        ),
+        "v3lockpb.Lock" => (&[], &["Unlock"]),
+        "v3electionpb.Election" => (&["Leader"], &["Proclaim", "Resign"]),
+        "grpc.health.v1.Health" if method == "Check" => return Some(Kind::Read),
+        _ => return None,
+    };
+    Some(match (reads.contains(&method), writes.contains(&method)) {
+        (true, _) => Kind::Read,
+        (_, true) => Kind::Write,
+        _ => Kind::Once,
+    })
+}
+
+/// The proxy's own probes and metrics.
+pub(crate) fn own_page(shared: &Shared, path: &str) -> Option<Response<Body>> {
+    let is_ready = || shared.upstream.cluster.replicas.is_ready() && !shared.stopping.is_cancelled();
+    Some(match path {
+        "/metrics" => page(StatusCode::OK, OPENMETRICS, shared.metrics.text()),
+        "/readyz" if !is_ready() => page(
+            StatusCode::SERVICE_UNAVAILABLE,
+            TEXT,
+            "no replica is ready\n".to_owned(),
+        ),
+        "/livez" | "/readyz" => page(StatusCode::OK, TEXT, "ok\n".to_owned()),
+        _ => return None,
+    })
+}
+
+pub(crate) fn not_found() -> Response<Body> {
+    page(StatusCode::NOT_FOUND, TEXT, "not found\n".to_owned())
+}
+
+pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    let shared = Arc::clone(&client.shared);
+    let path = head.uri.path_and_query().map_or("", PathAndQuery::as_str);
+    let content_type = head.headers.get(CONTENT_TYPE);
+    let is_grpc = head.version == Version::HTTP_2
+        && content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+    if !is_grpc {
+        if let Some(page) = own_page(&shared, path) {
+            return page;
+        }
+        if !HTTP_API.iter().any(|prefix| path.starts_with(prefix)) {
+            return not_found();
+        }
+    }
+    shared.metrics.requests.inc();
+    let response = async {
+        let permit = Arc::clone(&shared.calls).try_acquire_owned().map_err(|_| {
+            shared.metrics.rejected.inc();
+            grpc::too_many_requests()
+        })?;
+        let mut caller = Caller::new(head.headers.clone());
+        caller.renewed = caller.token().and_then(|token| shared.tokens.renewed(token));
+        let response = match is_grpc {
+            true => grpc::response(call(client, caller, &head, body).await?),
+            false => {
+                let (request, url) = ((head.method.clone(), path), proxy_url(&shared, &head));
+                Box::pin(gateway::forward(&client, caller, request, body, &url)).await?
+            }
+        };
+        // The body holds the permit.
+        Ok(response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                let _held = &permit;
+                frame
+            }))
+        }))
+    };
+    response.await.unwrap_or_else(|status: Status| match is_grpc {
+        true => status.into_http(),
+        false => gateway::error(&status),
+    })
+}
+
+async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming) -> Result<Messages, Status> {
+    let (path, shared) = (head.uri.path(), Arc::clone(&client.shared));
+    let mut reservation = shared.requests.reservation();
+    if path == GRANT || path == KEEP_ALIVE {
+        client.uses_leases.store(true, Ordering::Relaxed);
+    }
+    if path == WATCH || path == KEEP_ALIVE {
+        let requests = grpc::requests(body, reservation);
+        return Ok(Responder::spawn(client, caller, |responder| match path {
+            WATCH => watch::serve(responder, requests).boxed(),
+            _ => keep_alive::serve(responder, requests).boxed(),
+        }));
+    }
+    let kind = kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;
+    let request = grpc::read_request(body, &mut reservation).await?;
+    match path {
+        OBSERVE => {
+            let request = grpc::decode(&request)?;
+            Ok(Responder::spawn(client, caller, |responder| {
+                observe::serve(responder, request).boxed()
+            }))
+        }
+        "/v3lockpb.Lock/Lock" => Ok(grpc::single(
+            &contest::lock(&shared, caller, grpc::decode(&request)?).await?,
+        )),
+        "/v3electionpb.Election/Campaign" => Ok(grpc::single(
+            &contest::campaign(&shared, caller, grpc::decode(&request)?).await?,
+        )),
+        GRANT => Box::pin(grant(&client, &caller, &request)).await,
+        _ => {
+            if let Some(leases) = shared.program_leases.as_ref().filter(|_| path == REVOKE) {
+                let LeaseRevokeRequest { id } = grpc::decode(&request)?;
+                leases.revoked(id);
+                if let Some(fence) = &shared.fence {
+                    fence.release(id);
+                }
+            }
+            let response = client.upstream.call(&caller, kind, path, request).await?;
+            match path {
+                "/etcdserverpb.Cluster/MemberList" => {
+                    with_client_url(response, &proxy_url(&shared, head)).await
+                }
+                _ => Ok(response),
+            }
+        }
+    }
+}
+
+async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Messages, Status> {
+    let mut request: LeaseGrantRequest = grpc::decode(request)?;
+    let response: LeaseGrantResponse = if let Some(fence) = &client.shared.fence {
+        fence.grant(caller, request).await?
+    } else {
+        if request.id == 0 {
+            request.id = contest::new_lease_id();
+        }
+        client
+            .upstream
+            .unary(caller, Kind::Write, GRANT, &request)
+            .await?
+    };
+    if let Some(leases) = &client.shared.program_leases {
+        leases.granted(response.id, response.ttl);
+    }
+    Ok(grpc::single(&response))
+}
+
+/// A client that takes its endpoints from the member list must stay with the proxy.
+async fn with_client_url(response: Messages, url: &str) -> Result<Messages, Status> {
+    let mut list: MemberListResponse = grpc::collect(response).await?;
+    // A member that has not started has none.
+    for member in list
+        .members
+        .iter_mut()
+        .filter(|member| !member.client_ur_ls.is_empty())
+    {
+        member.client_ur_ls = vec![url.to_owned()];
+    }
+    Ok(grpc::single(&list))
+}
+
+/// The address that the client dialled, which behind NAT is not the one that the proxy listens on.
+fn proxy_url(shared: &Shared, head: &Parts) -> String {
+    let host = || Authority::try_from(head.headers.get(HOST)?.as_bytes()).ok();
+    match head.uri.authority().cloned().or_else(host) {
+        Some(dialled) if dialled.port().is_some() => format!("http://{dialled}"),
+        _ => format!("http://{}", shared.address),
+    }
+}

@@ -1,0 +1,230 @@
+//! Chooses the replica to use, from the results of probes. No I/O and no clock.
+//!
+//! The proxy stays with a replica until it fails a probe or the failure detector suspects it. It then switches to one that
+//! has passed a probe since. During an election no replica passes one, so there is nowhere to go until it is over.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_replica::{Detector, Profile};
+use tokio::time::Instant;
+
+/// The cluster counts as lost when no replica has served for this long. An election is shorter.
+const LOST_AFTER: Duration = Duration::from_secs(3);
+/// An older probe does not show that a replica works.
+const PROBE_VALID_FOR: Duration = Duration::from_secs(1);
+/// A working replica is left only for one that has been better for this long,
+const BETTER_FOR: Duration = Duration::from_secs(2);
+/// and that was not itself left within this time.
+const NO_RETURN_FOR: Duration = Duration::from_secs(30);
+
+/// A replica, for as long as the proxy's probes have one connection to it.
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub(crate) address: String,
+    /// Clients are connected to the same IP address as the probes.
+    pub(crate) socket: SocketAddr,
+    pub(crate) cluster: Vec<u8>,
+    pub(crate) node: u64,
+    pub(crate) takes_request_ids: bool,
+    /// A seed that is not a member's address may be a load balancer, whose next connection leads to another replica.
+    pub(crate) is_member_address: bool,
+}
+
+struct Health {
+    target: Arc<Target>,
+    /// When the latest probe was sent, if it passed.
+    passed: Option<Instant>,
+    /// When a probe last passed.
+    heard: Option<Instant>,
+    /// The moving average of the probes.
+    latency: Duration,
+}
+
+impl Health {
+    fn rank(&self) -> (bool, bool) {
+        (self.target.takes_request_ids, self.target.is_member_address)
+    }
+
+    fn is_much_slower_than(&self, other: &Self) -> bool {
+        self.latency > other.latency * 3 + Duration::from_millis(25)
+    }
+}
+
+pub(crate) struct Selector {
+    detector: Detector,
+    /// The connected replicas, by address.
+    replicas: BTreeMap<String, Health>,
+    /// The latest choice. It may be disconnected.
+    chosen: Option<Arc<Target>>,
+    failing_since: Option<Instant>,
+    worse_since: Option<Instant>,
+    /// The replica that was left last, and when.
+    left: Option<(u64, Instant)>,
+    /// The address that was left for its silence, and its last response.
+    suspect: Option<(String, Instant)>,
+    started: Instant,
+    last_served: Option<Instant>,
+}
+
+impl Selector {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            detector: Detector::new(Profile::default().timing(), now),
+            replicas: BTreeMap::new(),
+            chosen: None,
+            failing_since: None,
+            worse_since: None,
+            left: None,
+            suspect: None,
+            started: now,
+            last_served: None,
+        }
+    }
+
+    pub(crate) fn probe_interval(&self) -> Duration {
+        self.detector.probe_interval()
+    }
+
+    pub(crate) fn connected(&mut self, target: Arc<Target>) {
+        let health = Health {
+            target,
+            passed: None,
+            heard: None,
+            latency: Duration::ZERO,
+        };
+        self.replicas.insert(health.target.address.clone(), health);
+    }
+
+    pub(crate) fn disconnected(&mut self, address: &str) {
+        self.replicas.remove(address);
+    }
+
+    pub(crate) fn probed(&mut self, address: &str, sent: Instant, now: Instant, has_passed: bool) {
+        let Some(health) = self.replicas.get_mut(address) else {
+            return;
+        };
+        health.passed = has_passed.then_some(sent);
+        if has_passed {
+            health.heard = Some(now);
+            health.latency = (health.latency * 3 + (now - sent)) / 4;
+            // A false suspicion raises the threshold.
+            if let Some((_, heard)) = self.suspect.take_if(|(suspect, _)| suspect == address) {
+                self.detector.record_gap(now - heard);
+            }
+        }
+    }
+
+    fn current(&self) -> Option<&Health> {
+        let chosen = self.chosen.as_ref()?;
+        let health = self.replicas.get(&chosen.address);
+        health.filter(|health| Arc::ptr_eq(&health.target, chosen))
+    }
+
+    /// The replica in use, unless it is disconnected.
+    pub(crate) fn target(&self) -> Option<Arc<Target>> {
+        self.current().map(|health| Arc::clone(&health.target))
+    }
+
+    /// Whether the proxy is looking for another replica.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failing_since.is_some()
+    }
+
+    pub(crate) fn is_lost(&self, now: Instant) -> bool {
+        now - self.last_served.unwrap_or(self.started) > LOST_AFTER
+    }
+
+    pub(crate) fn is_ready(&self, now: Instant) -> bool {
+        self.last_served.is_some() && !self.is_lost(now)
+    }
+
+    /// Whether the proxy may use a replica of this cluster. A stale DNS record can lead to another one, but a restored
+    /// cluster has a new id too. So the cluster changes only when nothing is left of the old one.
+    pub(crate) fn accepts(&self, cluster: &[u8], now: Instant) -> bool {
+        self.chosen.as_ref().is_none_or(|chosen| {
+            let mut connected = self.replicas.values();
+            chosen.cluster == cluster
+                || self.is_lost(now) && connected.all(|health| health.target.cluster != chosen.cluster)
+        })
+    }
+
+    /// Call it after each event, and at every probe interval. Returns the reason if it has chosen another replica.
+    pub(crate) fn decide(&mut self, now: Instant) -> Option<&'static str> {
+        let heard = self.current().and_then(|current| current.heard);
+        let is_silent = self.detector.tick(now, heard);
+        let failure = match self.current() {
+            None => Some("disconnected"),
+            Some(current) if current.passed.is_none() => Some("not_ready"),
+            Some(_) => is_silent.then_some("silent"),
+        };
+        let (next, reason) = match failure {
+            Some(reason) => (self.replacement(now)?, reason),
+            None => {
+                (self.failing_since, self.last_served) = (None, Some(now));
+                self.improvement(now)?
+            }
+        };
+        if let Some(old) = self.chosen.replace(next) {
+            self.left = Some((old.node, now));
+            self.suspect = heard
+                .filter(|_| is_silent)
+                .map(|heard| (old.address.clone(), heard));
+        }
+        // The silence of one replica is no gap between the responses of the next.
+        self.detector.tick(now, None);
+        (self.failing_since, self.worse_since) = (None, None);
+        Some(reason)
+    }
+
+    fn others(&self, now: Instant) -> impl Iterator<Item = &Health> {
+        let is_chosen = |health: &Health| {
+            self.chosen
+                .as_ref()
+                .is_some_and(|chosen| Arc::ptr_eq(chosen, &health.target))
+        };
+        let replicas = self.replicas.values();
+        replicas.filter(move |health| !is_chosen(health) && self.accepts(&health.target.cluster, now))
+    }
+
+    fn replacement(&mut self, now: Instant) -> Option<Arc<Target>> {
+        let since = *self.failing_since.get_or_insert(now);
+        let working = self.others(now).filter(|other| other.passed >= Some(since));
+        // Without a quorum, a replica still serves its status and serializable reads.
+        let last_resort = || {
+            self.others(now)
+                .find(|_| self.current().is_none() && self.is_lost(now))
+        };
+        let next = working.max_by_key(|other| other.rank()).or_else(last_resort);
+        next.map(|next| Arc::clone(&next.target))
+    }
+
+    fn improvement(&mut self, now: Instant) -> Option<(Arc<Target>, &'static str)> {
+        let current = self.current()?;
+        let was_left = |other: &Health| {
+            self.left
+                .is_some_and(|(node, at)| node == other.target.node && now - at < NO_RETURN_FOR)
+        };
+        let better = self.others(now).filter(|other| {
+            let works = other.passed.is_some_and(|sent| now - sent < PROBE_VALID_FOR);
+            let is_preferred = other.rank() > current.rank() && !other.is_much_slower_than(current);
+            works && !was_left(other) && (is_preferred || current.is_much_slower_than(other))
+        });
+        let best = better.max_by_key(|other| other.rank()).map(|best| {
+            let reason = if current.is_much_slower_than(best) {
+                "slow"
+            } else {
+                "preferred"
+            };
+            (Arc::clone(&best.target), reason)
+        });
+        self.worse_since = best.as_ref().map(|_| self.worse_since.unwrap_or(now));
+        best.filter(|_| self.worse_since.is_some_and(|since| now - since >= BETTER_FOR))
+    }
+}
+
+#[cfg(test)]
+#[path = "selector_tests.rs"]
+mod tests;

@@ -1,0 +1,126 @@
+use super::*;
+
+const STEP: Duration = Duration::from_millis(20);
+const FAST: Option<u64> = Some(1);
+const FROZEN: Option<u64> = None;
+
+struct Scene {
+    selector: Selector,
+    now: Instant,
+    /// When the probe in flight to each replica was sent.
+    sent: [Instant; 2],
+}
+
+fn target(node: u64) -> Target {
+    Target {
+        address: node.to_string(),
+        socket: ([127, 0, 0, 1], 1).into(),
+        cluster: vec![1],
+        node,
+        takes_request_ids: true,
+        is_member_address: true,
+    }
+}
+
+impl Scene {
+    /// Replica 0 is in use.
+    fn with(first: Target, second: Target) -> Self {
+        let now = Instant::now();
+        let mut scene = Self {
+            selector: Selector::new(now),
+            now,
+            sent: [now + STEP; 2],
+        };
+        scene.selector.connected(Arc::new(first));
+        assert_eq!(scene.run(100, [FAST, FROZEN]), ["disconnected"]);
+        scene.selector.connected(Arc::new(second));
+        scene.sent[1] = scene.now;
+        scene
+    }
+
+    fn new() -> Self {
+        Self::with(target(0), target(1))
+    }
+
+    /// Runs for `ms`, while each replica takes so many milliseconds for a probe. Returns the reasons of the switches.
+    fn run(&mut self, ms: u32, latencies_ms: [Option<u64>; 2]) -> Vec<&'static str> {
+        let mut reasons = Vec::new();
+        for _ in 0..ms / 20 {
+            self.now += STEP;
+            for (node, latency_ms) in latencies_ms.into_iter().enumerate() {
+                let sent = self.sent[node];
+                if let Some(due) = latency_ms
+                    .map(|ms| sent + Duration::from_millis(ms))
+                    .filter(|due| *due <= self.now)
+                {
+                    self.selector
+                        .probed(&node.to_string(), sent, due.max(self.now - STEP), true);
+                    self.sent[node] = self.now;
+                }
+            }
+            reasons.extend(self.selector.decide(self.now));
+        }
+        reasons
+    }
+
+    fn node(&self) -> Option<u64> {
+        self.selector.target().map(|target| target.node)
+    }
+}
+
+#[test]
+fn a_frozen_replica_is_left_at_the_detectors_threshold_and_not_returned_to() {
+    let mut scene = Scene::new();
+    assert!(scene.run(5_000, [FAST, FAST]).is_empty());
+    assert!(scene.run(80, [FROZEN, FAST]).is_empty());
+    assert_eq!(scene.run(80, [FROZEN, FAST]), ["silent"]);
+    assert!(scene.run(60_000, [FAST, FAST]).is_empty());
+    assert_eq!(scene.node(), Some(1));
+}
+
+#[test]
+fn without_a_quorum_the_proxy_stays_and_reports_the_loss() {
+    let mut scene = Scene::new();
+    scene.run(1_000, [FAST, FAST]);
+    assert!(scene.run(2_000, [FROZEN, FROZEN]).is_empty());
+    assert!(scene.selector.is_ready(scene.now));
+    assert!(scene.run(2_000, [FROZEN, FROZEN]).is_empty());
+    assert!(scene.selector.is_lost(scene.now));
+    assert!(scene.run(100, [FAST, FAST]).is_empty());
+    assert!(scene.selector.is_ready(scene.now));
+}
+
+#[test]
+fn a_persistently_slow_replica_is_left_but_a_briefly_slow_one_is_not() {
+    let mut scene = Scene::new();
+    assert!(scene.run(1_000, [Some(60), FAST]).is_empty());
+    assert!(scene.run(1_000, [FAST, FAST]).is_empty());
+    assert!(scene.run(5_000, [Some(60), Some(60)]).is_empty());
+    assert_eq!(scene.run(3_000, [Some(60), FAST]), ["slow"]);
+    // The load that the proxy brings along must not drive it back at once.
+    assert!(scene.run(20_000, [FAST, Some(60)]).is_empty());
+}
+
+#[test]
+fn a_replica_that_knows_request_ids_is_preferred() {
+    let old = Target {
+        takes_request_ids: false,
+        ..target(0)
+    };
+    assert_eq!(
+        Scene::with(old, target(1)).run(3_000, [FAST, FAST]),
+        ["preferred"]
+    );
+}
+
+#[test]
+fn another_cluster_is_used_only_when_nothing_is_left_of_the_first() {
+    let foreign = Target {
+        cluster: vec![2],
+        ..target(1)
+    };
+    let mut scene = Scene::with(target(0), foreign);
+    assert!(scene.run(10_000, [FROZEN, FAST]).is_empty());
+    scene.selector.disconnected("0");
+    assert_eq!(scene.run(40, [FROZEN, FAST]), ["disconnected"]);
+}

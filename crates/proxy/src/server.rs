@@ -1,0 +1,310 @@
+//! Starts and stops the proxy, and serves its connections.
+
+use std::convert::Infallible;
+use std::error::Error as _;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use quorate_host::{BoxFuture, Listener, Monitored, NO_PING_TIMEOUT, Network, Stream, Tcp, open_files_max};
+use quorate_server::{Protocol, accept, detect};
+use quorate_tls::{ClientFiles, ClientTls};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::body::Body;
+
+use crate::budget::Budget;
+use crate::client::{Client, Shared};
+use crate::fence::Fence;
+use crate::leases::ProgramLeases;
+use crate::limits::{
+    CALLS_MAX, CONNECTIONS_MAX, HTTP_CONNECTIONS_MAX, REQUEST_BUDGET_BYTES, RESPONSE_BUDGET_BYTES,
+};
+use crate::metrics::Metrics;
+use crate::replicas::Replicas;
+use crate::request_ids::WriteIds;
+use crate::routes;
+use crate::tokens::Tokens;
+use crate::upstream::{Cluster, Upstream};
+
+/// The interval of pings, and their timeout for a client that uses leases, as at a replica.
+const PING_EVERY: Duration = Duration::from_secs(2);
+/// The timeout for other clients, which is etcd's.
+const PATIENT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
+const HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
+const HTTP1_HEAD_BYTES_MAX: usize = 16 << 10;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// A client's own socket, one to its replica, and one to the replica that it has just left.
+const FILES_PER_CLIENT: usize = 3;
+
+/// The settings of a proxy.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The `host:port` for clients.
+    pub listen: String,
+    /// A further `host:port` that serves only probes and metrics.
+    pub http: Option<String>,
+    /// The `host:port` of some replicas.
+    pub seeds: Vec<String>,
+    /// TLS to the replicas.
+    pub tls: Option<ClientFiles>,
+    /// Whether [`Proxy::revoke_program_leases`] will be called.
+    pub has_program: bool,
+    /// The TTL of the program's leases in whole seconds, if the program is fenced by [`Proxy::deadlines`].
+    pub fence_ttl: Option<Duration>,
+}
+
+/// Why a proxy did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A TLS file cannot be used.
+    #[error("{0}")]
+    Tls(String),
+    /// An address cannot be bound.
+    #[error("cannot listen on {0}: {1}")]
+    Listen(String, #[source] io::Error),
+}
+
+/// A running proxy. It needs a current-thread runtime: a client's end must reach its connections before they send more.
+pub struct Proxy {
+    shared: Arc<Shared>,
+    /// Aborted when the proxy is dropped.
+    _background: JoinSet<()>,
+}
+
+impl Proxy {
+    /// Listens, and connects to the cluster in the background.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn start(settings: Settings) -> BoxFuture<'static, Result<Self, Error>> {
+        Box::pin(Self::launch(settings))
+    }
+
+    async fn launch(settings: Settings) -> Result<Self, Error> {
+        let mut background = JoinSet::new();
+        let mut network: Arc<dyn Network> = Arc::new(Tcp);
+        if let Some(files) = &settings.tls {
+            let tls = ClientTls::load(files);
+            let tls =
+                tls.map_err(|error| Error::Tls(format!("--{}: {}", error.file().setting(), error.line())))?;
+            network = tls.network(network);
+            background.spawn(tls.keep_fresh());
+        }
+        let (listener, address) = listen(&settings.listen).await?;
+        let metrics = Arc::new(Metrics::default());
+        let replicas = Arc::new(Replicas::new(network, settings.seeds, Arc::clone(&metrics)));
+        background.spawn(Arc::clone(&replicas).run());
+        let upstream = Arc::new(Upstream::new(Arc::new(Cluster {
+            replicas,
+            write_ids: WriteIds::new(),
+            responses: Budget::new(RESPONSE_BUDGET_BYTES),
+            metrics: Arc::clone(&metrics),
+        })));
+        let shared = Arc::new(Shared {
+            address,
+            tokens: Arc::new(Tokens::new(Arc::clone(&upstream))),
+            fence: (settings.fence_ttl).map(|ttl| Arc::new(Fence::new(ttl, Arc::clone(&upstream)))),
+            upstream,
+            program_leases: settings.has_program.then(ProgramLeases::default),
+            requests: Budget::new(REQUEST_BUDGET_BYTES),
+            calls: Arc::new(Semaphore::new(CALLS_MAX as usize)),
+            metrics,
+            stopping: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+        });
+        if let Some(http) = &settings.http {
+            let ((listener, _), shared) = (listen(http).await?, Arc::clone(&shared));
+            let stop = shared.stopping.clone();
+            let serve = move |stream| serve_probes(Arc::clone(&shared), stream);
+            background.spawn(accept(
+                listener,
+                HTTP_CONNECTIONS_MAX,
+                TaskTracker::new(),
+                stop,
+                serve,
+            ));
+        }
+        let files = open_files_max().saturating_sub(2 * HTTP_CONNECTIONS_MAX);
+        let connections_max = (files / FILES_PER_CLIENT).clamp(1, CONNECTIONS_MAX);
+        let (tasks, stop, served) = (shared.tasks.clone(), shared.stopping.clone(), Arc::clone(&shared));
+        let serve = move |stream| serve_client(Arc::clone(&served), stream).boxed();
+        background.spawn(accept(listener, connections_max, tasks, stop, serve));
+        tracing::info!(address = shared.address, "serving the etcd API");
+        Ok(Self {
+            shared,
+            _background: background,
+        })
+    }
+
+    /// When the program must be killed. There is no deadline without fencing, or while the program has no lease.
+    #[must_use]
+    pub fn deadlines(&self) -> watch::Receiver<Option<Instant>> {
+        match &self.shared.fence {
+            Some(fence) => fence.deadlines(),
+            None => watch::channel(None).1,
+        }
+    }
+
+    /// Revokes the leases of a program that has exited. It gives up after a few seconds.
+    pub fn revoke_program_leases(&self) -> BoxFuture<'_, ()> {
+        if let Some(fence) = &self.shared.fence {
+            fence.release_all();
+        }
+        Box::pin(async move {
+            if let Some(leases) = &self.shared.program_leases
+                && timeout(STOP_TIMEOUT, leases.revoke(&self.shared.upstream))
+                    .await
+                    .is_err()
+            {
+                tracing::warn!("timed out revoking the leases of the program");
+            }
+        })
+    }
+
+    /// Closes the listener, finishes the calls in flight, and ends the streams in a way that costs no lease.
+    pub async fn stop(self) {
+        self.shared.stopping.cancel();
+        self.shared.tasks.close();
+        if timeout(STOP_TIMEOUT, self.shared.tasks.wait()).await.is_err() {
+            tracing::info!("some client connections did not close in time");
+        }
+    }
+}
+
+async fn listen(address: &str) -> Result<(Listener, String), Error> {
+    let failed = |error| Error::Listen(address.to_owned(), error);
+    let listener = Tcp.listen(address).await.map_err(failed)?;
+    let bound = listener.local_address().map_err(failed)?;
+    Ok((listener, bound))
+}
+
+fn http1_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(HTTP1_IDLE_MAX)
+        .max_buf_size(HTTP1_HEAD_BYTES_MAX)
+        // As etcd writes them, for clients that compare `Transfer-Encoding` literally.
+        .title_case_headers(true)
+        .auto_date_header(false);
+    builder
+}
+
+async fn serve_probes(shared: Arc<Shared>, stream: Stream) {
+    let service = service_fn(move |request| {
+        let page = routes::own_page(&shared, request.uri().path());
+        std::future::ready(Ok::<_, Infallible>(page.unwrap_or_else(routes::not_found)))
+    });
+    let connection = http1_builder()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service);
+    let _ = timeout(PROBE_TIMEOUT, connection).await;
+}
+
+/// Serves the requests of one client connection.
+struct Requests(Arc<Client>);
+
+impl Service<Request<Incoming>> for Requests {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        Box::pin(routes::handle(Arc::clone(&self.0), request).map(Ok))
+    }
+}
+
+async fn serve_client(shared: Arc<Shared>, stream: Stream) {
+    let socket = stream.socket();
+    let Some(Some((protocol, stream))) = shared.stopping.run_until_cancelled(detect(stream)).await else {
+        return;
+    };
+    let upstream = Upstream::new(Arc::clone(&shared.upstream.cluster));
+    let lifetime = upstream.lifetime.clone();
+    let uses_leases = Arc::new(AtomicBool::new(false));
+    let client = Arc::new(Client {
+        shared: Arc::clone(&shared),
+        upstream,
+        uses_leases: Arc::clone(&uses_leases),
+    });
+    let (service, stopping) = (Requests(client), &shared.stopping);
+    shared.metrics.connections.inc();
+    let is_silent = match protocol {
+        Protocol::Http1 => {
+            let mut connection = Box::pin(http1_builder().serve_connection(TokioIo::new(stream), service));
+            let _ = run(connection.as_mut(), stopping, |connection| {
+                connection.graceful_shutdown()
+            })
+            .await;
+            false
+        }
+        Protocol::Http2 => {
+            // `Monitored` adds at least 400 ms to the timeout.
+            let (ping_every, prompt) = match &shared.fence {
+                Some(fence) => (fence.ttl / 10, fence.ttl / 2),
+                None => (PING_EVERY, PING_EVERY),
+            };
+            let is_prompt = Arc::clone(&uses_leases);
+            let ping_timeout = move || match is_prompt.load(Ordering::Relaxed) {
+                true => prompt,
+                false => PATIENT_PING_TIMEOUT,
+            };
+            let io = TokioIo::new(Monitored::new(stream, socket, ping_every, ping_timeout));
+            let connection = http2::Builder::new(TokioExecutor::new())
+                .timer(TokioTimer::new())
+                .auto_date_header(false)
+                // Above our own limit, so that a further call is rejected and does not wait in the client.
+                .max_concurrent_streams(2 * CALLS_MAX)
+                .max_pending_accept_reset_streams(CALLS_MAX as usize)
+                .keep_alive_interval(ping_every)
+                .keep_alive_timeout(NO_PING_TIMEOUT)
+                .serve_connection(io, service);
+            let mut connection = Box::pin(connection);
+            let ended = run(connection.as_mut(), stopping, |connection| {
+                connection.graceful_shutdown()
+            })
+            .await;
+            ended.is_err_and(|error| {
+                let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+                cause.is_some_and(|cause| cause.kind() == io::ErrorKind::TimedOut)
+            })
+        }
+    };
+    shared.metrics.connections.dec();
+    if let Some(fence) = &shared.fence
+        && is_silent
+        && uses_leases.load(Ordering::Relaxed)
+    {
+        fence.stop_program("it does not respond to pings");
+    }
+    // A client that the proxy sends away is alive.
+    if !stopping.is_cancelled() {
+        lifetime.end(is_silent);
+    }
+}
+
+/// Runs a connection to its end, and shuts it down when the proxy stops.
+async fn run<C: Future>(
+    mut connection: Pin<&mut C>,
+    stopping: &CancellationToken,
+    shut_down: impl FnOnce(Pin<&mut C>),
+) -> C::Output {
+    tokio::select! {
+        ended = &mut connection => return ended,
+        () = stopping.cancelled() => shut_down(connection.as_mut()),
+    }
+    connection.await
+}

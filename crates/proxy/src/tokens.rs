@@ -1,0 +1,108 @@
+//! Keeps the clients' tokens valid at every replica.
+//!
+//! Using a token extends its lifetime only at the replica that saw it, so an old token would fail after a switch. The proxy
+//! therefore exchanges each token for a new one, for as long as the client uses it or has a stream open with it.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::HeaderValue;
+use quorate_etcd::proxy::{RENEW_TOKEN, TOKEN, TOKEN_TTL_MS};
+use tokio::time::sleep;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::caller::{Caller, Token};
+use crate::grpc;
+use crate::limits::{TOKEN_BYTES_MAX, TOKENS_MAX};
+use crate::upstream::Upstream;
+
+const RENEWALS_PER_TTL: u32 = 3;
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// Between attempts while authentication is off, or the replica cannot renew tokens.
+const UNSUPPORTED_RETRY_AFTER: Duration = Duration::from_secs(10);
+
+pub(crate) struct Tokens {
+    upstream: Arc<Upstream>,
+    /// By the token that the client sends.
+    tokens: Mutex<HashMap<HeaderValue, Arc<Token>>>,
+}
+
+impl Tokens {
+    pub(crate) fn new(upstream: Arc<Upstream>) -> Self {
+        Self {
+            upstream,
+            tokens: Mutex::default(),
+        }
+    }
+
+    fn tokens(&self) -> MutexGuard<'_, HashMap<HeaderValue, Arc<Token>>> {
+        self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What stands for a client's token from now on.
+    pub(crate) fn renewed(self: &Arc<Self>, original: &HeaderValue) -> Option<Arc<Token>> {
+        let mut tokens = self.tokens();
+        if let Some(token) = tokens.get(original) {
+            return Some(Arc::clone(token));
+        }
+        if tokens.len() >= TOKENS_MAX || original.len() > TOKEN_BYTES_MAX {
+            return None;
+        }
+        // A copy, because a header keeps the connection's read buffer alive.
+        let original = HeaderValue::from_bytes(original.as_bytes()).ok()?;
+        let token = Arc::new(Token::new(original.clone()));
+        tokens.insert(original.clone(), Arc::clone(&token));
+        let (this, kept) = (Arc::clone(self), Arc::clone(&token));
+        tokio::spawn(async move {
+            this.keep(&kept).await;
+            this.tokens().remove(&original);
+        });
+        Some(token)
+    }
+
+    /// Returns when the token is invalid, or has not been used for its lifetime.
+    async fn keep(&self, token: &Arc<Token>) {
+        'renew: loop {
+            token.was_used.store(false, Ordering::Relaxed);
+            let interval = match self.renew(token).await {
+                Ok(Some(ttl)) => ttl / RENEWALS_PER_TTL,
+                Ok(None) => UNSUPPORTED_RETRY_AFTER,
+                Err(status) if status.code() == Code::Unimplemented => UNSUPPORTED_RETRY_AFTER,
+                Err(status) if status.code() == Code::Unavailable => {
+                    sleep(RETRY_AFTER).await;
+                    continue;
+                }
+                Err(_) => return,
+            };
+            for _ in 0..RENEWALS_PER_TTL {
+                sleep(interval.max(RETRY_AFTER)).await;
+                // The table and this task hold two references. Calls and streams hold the others.
+                if token.was_used.load(Ordering::Relaxed) || Arc::strong_count(token) > 2 {
+                    continue 'renew;
+                }
+            }
+            return;
+        }
+    }
+
+    /// Returns the lifetime of the new token, if there is one.
+    async fn renew(&self, token: &Token) -> Result<Option<Duration>, Status> {
+        let link = self.upstream.link().await;
+        let headers = Caller::with_token(token.get()).headers();
+        let response = tokio::select! {
+            response = link.connection.call(RENEW_TOKEN, headers, Body::empty()) => response?,
+            () = link.replaced() => return Err(grpc::timed_out()),
+        };
+        let headers = response.headers();
+        grpc::check_status(headers)?;
+        let renewed = || {
+            let ttl_ms = headers.get(TOKEN_TTL_MS)?.to_str().ok()?.parse().ok()?;
+            token.set(HeaderValue::from_bytes(headers.get(TOKEN)?.as_bytes()).ok()?);
+            Some(Duration::from_millis(ttl_ms))
+        };
+        Ok(renewed())
+    }
+}

@@ -1,0 +1,61 @@
+//! Serves a watch stream, and resumes its watches at the next replica.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use quorate_api::etcdserverpb::WatchRequest;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tonic::Status;
+
+use crate::duplex::{Duplex, Ended};
+use crate::grpc::{self, Messages};
+use crate::responder::Responder;
+use crate::watches::{Step, Watches};
+
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Result<(), Status> {
+    let mut watches = Watches::default();
+    let mut ticks = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // As in etcd, watches go on after the client has closed its side.
+    let mut is_half_closed = false;
+    loop {
+        let link = responder.client.upstream.link().await;
+        let mut stream = Duplex::open(link.clone(), WATCH, responder.caller.headers());
+        watches.resume();
+        let ended = loop {
+            for request in watches.outbox.drain(..) {
+                stream.send(&WatchRequest {
+                    request_union: Some(request),
+                });
+            }
+            tokio::select! {
+                response = stream.next() => match response {
+                    Ok(response) => match watches.response(grpc::decode(&response)?)? {
+                        Step::Deliver(responses) => {
+                            for response in responses {
+                                responder.send(grpc::encode(&response)).await?;
+                            }
+                        }
+                        Step::Reopen => break Ended::Replaced,
+                    },
+                    Err(ended) => break ended,
+                },
+                request = requests.next(), if !is_half_closed && watches.takes_request() => match request {
+                    Some(request) => {
+                        if let Some(request) = grpc::decode::<WatchRequest>(&request?)?.request_union {
+                            watches.request(request);
+                        }
+                    }
+                    None => is_half_closed = true,
+                },
+                _ = ticks.tick() => watches.ask_for_progress(),
+            }
+        };
+        drop(stream);
+        ended.before_reopening(&link).await?;
+        responder.count_resumption();
+    }
+}

@@ -1,0 +1,267 @@
+//! The watches of one client stream, and how far each has come. No I/O.
+//!
+//! A watch has the same id at the replica as at the client. The proxy chooses the ids that a replica would choose, because
+//! the next replica would begin at zero again.
+//!
+//! The proxy asks for progress regularly. Otherwise a quiet watch would resume at an old revision, which may be compacted.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
+use quorate_api::etcdserverpb::{
+    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse,
+};
+use tonic::Status;
+
+/// In a progress response: all watches of the stream.
+const ALL: i64 = -1;
+
+struct Watch {
+    request: WatchCreateRequest,
+    /// The client has all events up to this revision.
+    delivered: i64,
+    /// Whether to resume at `delivered`, and drop its events. A replica reports no progress for a stream with a watch that
+    /// begins in the future, as one from `delivered + 1` does in an idle cluster.
+    overlaps: bool,
+}
+
+impl Watch {
+    fn advance(&mut self, revision: i64) {
+        if revision >= self.delivered {
+            (self.delivered, self.overlaps) = (revision, true);
+        }
+    }
+}
+
+/// The client's request that has no response yet.
+enum Pending {
+    Create {
+        request: WatchCreateRequest,
+        has_chosen_id: bool,
+    },
+    Cancel(i64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Asker {
+    Client,
+    Proxy,
+}
+
+/// What follows from a replica's response.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Step {
+    Deliver(Vec<WatchResponse>),
+    Reopen,
+}
+
+#[derive(Default)]
+pub(crate) struct Watches {
+    /// The requests to send to the replica.
+    pub(crate) outbox: Vec<RequestUnion>,
+    live: BTreeMap<i64, Watch>,
+    /// The replica keeps the id of a compacted watch until the client cancels it.
+    compacted: BTreeSet<i64>,
+    next_id: i64,
+    /// Created again, and not confirmed yet, in order.
+    resuming: VecDeque<i64>,
+    pending: Option<Pending>,
+    /// Held until the last one, so that a switch does not split a revision.
+    fragments: Vec<WatchResponse>,
+    progress_in_flight: Option<Asker>,
+    is_progress_wanted: bool,
+}
+
+impl Watches {
+    /// Requests are taken one at a time, because an id depends on the result of the request before.
+    pub(crate) fn takes_request(&self) -> bool {
+        self.pending.is_none()
+    }
+
+    fn has(&self, id: i64) -> bool {
+        self.live.contains_key(&id) || self.compacted.contains(&id)
+    }
+
+    pub(crate) fn request(&mut self, request: RequestUnion) {
+        match request {
+            RequestUnion::CreateRequest(mut request) => {
+                let has_chosen_id = request.watch_id == 0;
+                if has_chosen_id {
+                    // Zero asks the replica to choose. That happens once per stream, so it chooses zero.
+                    request.watch_id = (self.next_id..i64::MAX)
+                        .find(|id| !self.has(*id))
+                        .unwrap_or(i64::MAX);
+                }
+                self.pending = Some(Pending::Create {
+                    request,
+                    has_chosen_id,
+                });
+            }
+            RequestUnion::CancelRequest(cancel) => self.pending = Some(Pending::Cancel(cancel.watch_id)),
+            RequestUnion::ProgressRequest(_) => {
+                self.is_progress_wanted = !self.live.is_empty();
+                // The response to an earlier request may be too old for this one.
+                if self.progress_in_flight.is_none() {
+                    self.ask_for_progress();
+                }
+            }
+        }
+        self.send_pending();
+    }
+
+    fn send_pending(&mut self) {
+        match &self.pending {
+            Some(Pending::Create { request, .. }) => {
+                self.outbox.push(RequestUnion::CreateRequest(request.clone()))
+            }
+            Some(Pending::Cancel(id)) if self.has(*id) => {
+                self.outbox
+                    .push(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: *id }));
+            }
+            // A replica does not respond to the cancellation of an unknown watch.
+            Some(Pending::Cancel(_)) | None => self.pending = None,
+        }
+    }
+
+    /// Also repeats the client's request, which a replica may have left without a response.
+    pub(crate) fn ask_for_progress(&mut self) {
+        let is_for_client =
+            std::mem::take(&mut self.is_progress_wanted) || self.progress_in_flight == Some(Asker::Client);
+        self.progress_in_flight = None;
+        if !self.live.is_empty() {
+            self.progress_in_flight = Some(if is_for_client {
+                Asker::Client
+            } else {
+                Asker::Proxy
+            });
+            self.outbox
+                .push(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        }
+    }
+
+    /// Starts over on a new stream.
+    pub(crate) fn resume(&mut self) {
+        self.fragments.clear();
+        self.compacted.clear();
+        self.resuming = self.live.keys().copied().collect();
+        let creations = self.live.values().map(|watch| {
+            RequestUnion::CreateRequest(WatchCreateRequest {
+                start_revision: watch.delivered.saturating_add(i64::from(!watch.overlaps)),
+                ..watch.request.clone()
+            })
+        });
+        self.outbox = creations.collect();
+        self.send_pending();
+        self.ask_for_progress();
+    }
+
+    pub(crate) fn response(&mut self, mut response: WatchResponse) -> Result<Step, Status> {
+        let (id, revision) = (
+            response.watch_id,
+            response.header.map_or(0, |header| header.revision),
+        );
+        let nothing = Ok(Step::Deliver(Vec::new()));
+        if response.created {
+            if self.resuming.pop_front().is_none() {
+                self.created(&response, revision);
+            } else if response.canceled {
+                // etcd's clients then create their watches again, with a new login if that is what failed.
+                let reason = response.cancel_reason;
+                return Err(Status::unavailable(format!(
+                    "etcdserver: cannot resume a watch: {reason}"
+                )));
+            } else {
+                return nothing;
+            }
+        } else if response.canceled {
+            if self.may_resume_later(id, response.compact_revision) {
+                return Ok(Step::Reopen);
+            }
+            self.cancelled(id, response.compact_revision);
+        } else if !response.events.is_empty() {
+            let Some(watch) = self.live.get_mut(&id) else {
+                return nothing;
+            };
+            let revision_of =
+                |event: &quorate_api::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+            response
+                .events
+                .retain(|event| revision_of(event) > watch.delivered);
+            let Some(last) = response.events.last().map(revision_of) else {
+                return nothing;
+            };
+            if response.fragment {
+                self.fragments.push(response);
+                return nothing;
+            }
+            watch.advance(last);
+        } else if id == ALL {
+            self.live.values_mut().for_each(|watch| watch.advance(revision));
+            let asker = self.progress_in_flight.take();
+            if self.is_progress_wanted {
+                self.ask_for_progress();
+            }
+            if asker != Some(Asker::Client) {
+                return nothing;
+            }
+        } else if let Some(watch) = self.live.get_mut(&id) {
+            watch.advance(revision);
+        }
+        self.fragments.push(response);
+        Ok(Step::Deliver(std::mem::take(&mut self.fragments)))
+    }
+
+    fn created(&mut self, response: &WatchResponse, revision: i64) {
+        let Some(Pending::Create {
+            request,
+            has_chosen_id,
+        }) = self.pending.take()
+        else {
+            return;
+        };
+        if response.canceled {
+            return;
+        }
+        if has_chosen_id {
+            self.next_id = response.watch_id.saturating_add(1);
+        }
+        let (delivered, overlaps) = match request.start_revision {
+            0 => (revision, true),
+            start => (start - 1, false),
+        };
+        let watch = Watch {
+            request,
+            delivered,
+            overlaps,
+        };
+        self.live.insert(response.watch_id, watch);
+    }
+
+    /// Whether a compaction has taken only the revision by which this watch overlaps. If so, none overlaps it any more.
+    fn may_resume_later(&mut self, id: i64, compacted: i64) -> bool {
+        let is_hit = |watch: &Watch| watch.overlaps && compacted > 0 && watch.delivered == compacted - 1;
+        let may_resume = self.live.get(&id).is_some_and(is_hit);
+        if may_resume {
+            self.live
+                .values_mut()
+                .filter(|watch| is_hit(watch))
+                .for_each(|watch| watch.overlaps = false);
+        }
+        may_resume
+    }
+
+    fn cancelled(&mut self, id: i64, compacted: i64) {
+        self.live.remove(&id);
+        if compacted > 0 {
+            self.compacted.insert(id);
+        } else {
+            self.compacted.remove(&id);
+            self.pending
+                .take_if(|pending| matches!(pending, Pending::Cancel(cancelled) if *cancelled == id));
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "watches_tests.rs"]
+mod tests;

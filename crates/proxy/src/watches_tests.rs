@@ -1,0 +1,156 @@
+use quorate_api::etcdserverpb::ResponseHeader;
+use quorate_api::mvccpb::{Event, KeyValue};
+
+use super::*;
+
+const PROGRESS: RequestUnion = RequestUnion::ProgressRequest(WatchProgressRequest {});
+
+fn response(watch_id: i64, revision: i64) -> WatchResponse {
+    let header = ResponseHeader {
+        revision,
+        ..ResponseHeader::default()
+    };
+    WatchResponse {
+        header: Some(header),
+        watch_id,
+        ..WatchResponse::default()
+    }
+}
+
+fn created(watch_id: i64, revision: i64) -> WatchResponse {
+    WatchResponse {
+        created: true,
+        ..response(watch_id, revision)
+    }
+}
+
+fn cancelled(watch_id: i64, compact_revision: i64) -> WatchResponse {
+    WatchResponse {
+        canceled: true,
+        compact_revision,
+        ..response(watch_id, 0)
+    }
+}
+
+fn events(revisions: &[i64], fragment: bool) -> WatchResponse {
+    let event = |&mod_revision| Event {
+        kv: Some(KeyValue {
+            mod_revision,
+            ..KeyValue::default()
+        }),
+        ..Event::default()
+    };
+    WatchResponse {
+        events: revisions.iter().map(event).collect(),
+        fragment,
+        ..response(0, 99)
+    }
+}
+
+fn create(watch_id: i64, start_revision: i64) -> RequestUnion {
+    RequestUnion::CreateRequest(WatchCreateRequest {
+        watch_id,
+        start_revision,
+        ..WatchCreateRequest::default()
+    })
+}
+
+fn delivered(watches: &mut Watches, response: WatchResponse) -> Vec<WatchResponse> {
+    match watches.response(response).unwrap() {
+        Step::Deliver(responses) => responses,
+        Step::Reopen => panic!("the stream is reopened"),
+    }
+}
+
+/// One watch, created at revision 5.
+fn one(start_revision: i64) -> Watches {
+    let mut watches = Watches::default();
+    watches.request(create(0, start_revision));
+    assert_eq!(delivered(&mut watches, created(0, 5)), [created(0, 5)]);
+    watches.outbox.clear();
+    watches
+}
+
+fn resume_at(watches: &mut Watches, revision: i64) {
+    watches.resume();
+    assert_eq!(
+        std::mem::take(&mut watches.outbox),
+        [create(0, revision), PROGRESS]
+    );
+    assert_eq!(delivered(watches, created(0, 99)), []);
+}
+
+#[test]
+fn a_watch_resumes_without_a_gap_or_a_duplicate() {
+    resume_at(&mut one(3), 3);
+    resume_at(&mut one(50), 50);
+    let mut watches = one(0);
+    resume_at(&mut watches, 5);
+    assert_eq!(
+        delivered(&mut watches, events(&[5, 6, 7], false)),
+        [events(&[6, 7], false)]
+    );
+    resume_at(&mut watches, 7);
+    assert_eq!(delivered(&mut watches, events(&[7], false)), []);
+    assert_eq!(delivered(&mut watches, response(ALL, 20)), []);
+    resume_at(&mut watches, 20);
+}
+
+#[test]
+fn a_switch_between_fragments_delivers_the_revision_once() {
+    let mut watches = one(0);
+    assert_eq!(delivered(&mut watches, events(&[6, 6], true)), []);
+    resume_at(&mut watches, 5);
+    assert_eq!(delivered(&mut watches, events(&[6], true)), []);
+    let whole = [events(&[6], true), events(&[6, 6], false)];
+    assert_eq!(delivered(&mut watches, events(&[6, 6], false)), whole);
+}
+
+#[test]
+fn a_compaction_cancels_a_resumed_watch_only_if_it_took_a_missing_revision() {
+    let mut watches = one(0);
+    resume_at(&mut watches, 5);
+    assert_eq!(watches.response(cancelled(0, 6)).unwrap(), Step::Reopen);
+    resume_at(&mut watches, 6);
+    assert_eq!(delivered(&mut watches, cancelled(0, 7)), [cancelled(0, 7)]);
+    watches.resume();
+    assert_eq!(watches.outbox, []);
+}
+
+#[test]
+fn ids_and_requests_in_flight_carry_over() {
+    let mut watches = one(0);
+    watches.request(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
+    assert!(!watches.takes_request());
+    assert_eq!(delivered(&mut watches, cancelled(0, 0)), [cancelled(0, 0)]);
+    watches.request(create(0, 0));
+    watches.resume();
+    assert_eq!(watches.outbox, [create(1, 0)]);
+    assert_eq!(delivered(&mut watches, created(1, 8)), [created(1, 8)]);
+    assert!(watches.takes_request());
+}
+
+#[test]
+fn the_client_gets_only_the_progress_that_it_asked_for() {
+    let mut watches = one(0);
+    watches.ask_for_progress();
+    watches.request(PROGRESS);
+    assert_eq!(delivered(&mut watches, response(ALL, 6)), []);
+    assert_eq!(watches.outbox, [PROGRESS, PROGRESS]);
+    resume_at(&mut watches, 6);
+    assert_eq!(delivered(&mut watches, response(ALL, 7)), [response(ALL, 7)]);
+}
+
+#[test]
+fn a_watch_that_may_not_resume_ends_the_stream_so_that_the_client_retries() {
+    let mut watches = one(0);
+    watches.resume();
+    let denied = WatchResponse {
+        canceled: true,
+        ..created(-1, 5)
+    };
+    assert_eq!(
+        watches.response(denied).unwrap_err().code(),
+        tonic::Code::Unavailable
+    );
+}

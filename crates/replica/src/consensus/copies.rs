@@ -1,0 +1,55 @@
+//! Keeps copies of a data directory out of the calls between peers. See [`super::membership::copy_check`].
+
+use quorate_types::{Index, NodeId};
+use tonic::Status;
+
+use super::handle::Consensus;
+use super::membership::copy_check::record_stored_indexes;
+use super::transport::caller::Caller;
+use super::transport::identify::MemberRecord;
+use super::transport::wire;
+
+impl Consensus {
+    /// What this replica knows of each of these members.
+    pub(crate) fn member_records(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<MemberRecord> {
+        record_stored_indexes(&self.raft, &self.peer_table);
+        let record = |node| MemberRecord {
+            node,
+            stored_index: self.peer_table.stored_indexes.of(node),
+            live_boot: self.peer_table.live_boot(node),
+        };
+        nodes.map(record).collect()
+    }
+
+    /// Rejects a call from a second process of a member. Stops this replica if its log ends before the stored
+    /// index that the caller knows.
+    pub(crate) fn reject_copies(&self, caller: Caller, own_stored_index: Index) -> Result<(), Status> {
+        if let Some(copied) = self.copy_check.rolled_back(own_stored_index) {
+            self.faults.raise(copied.into());
+            return Err(Status::unavailable(copied.to_string()));
+        }
+        match self.peer_table.live_boot(caller.from) {
+            Some(live) if live != caller.boot => Err(Status::unavailable(format!(
+                "another process of node {} is running",
+                caller.from
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects a candidate that was rolled back. This voter may itself lack the entries that the candidate
+    /// has lost.
+    pub(crate) fn reject_rolled_back(
+        &self,
+        candidate: NodeId,
+        request: &wire::VoteRequest,
+    ) -> Result<(), Status> {
+        let log_end = Index(request.last.map_or(0, |last| last.index));
+        if log_end < self.peer_table.stored_indexes.of(candidate) {
+            return Err(Status::permission_denied(format!(
+                "node {candidate} lacks entries that it has acknowledged"
+            )));
+        }
+        Ok(())
+    }
+}

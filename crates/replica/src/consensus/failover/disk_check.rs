@@ -1,0 +1,98 @@
+//! Transfers leadership away from a stalled disk, if the other voters have faster ones.
+//!
+//! A leader commits through its followers' disks and its heartbeats go on, so no timeout would replace it.
+//! But where all disks are slow, as on shared storage, a transfer only adds an outage. The leader tells the
+//! two cases apart by timing an entry that changes nothing: only a majority with faster disks can commit it
+//! long before the leader has synced.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use quorate_machine::Command;
+use quorate_store::Store;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::transfer::Transfers;
+use crate::base::leadership::Leadership;
+use crate::base::profile::Timing;
+use crate::consensus::raft::types::Raft;
+use crate::consensus::raft::workarounds::submit::{Submitted, submit};
+
+/// How long a transfer may take before the check is repeated.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A write that waits for more than this many election timeouts is stalled. That is well before a client
+/// gives up.
+const STALL_TIMEOUTS: u32 = 4;
+/// How many times faster the other voters must be. Equal disks differ by up to two, because a write can wait
+/// for the sync before its own.
+const FASTER_BY: u32 = 4;
+
+/// The task that watches the leader's disk.
+pub(crate) struct DiskCheck {
+    pub(crate) raft: Raft,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) timing: Timing,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) transfers: Transfers,
+}
+
+impl DiskCheck {
+    /// Checks until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        while stop.run_until_cancelled(self.check()).await.is_some() {}
+    }
+
+    async fn check(&self) {
+        sleep(self.timing.heartbeat).await;
+        if self.stalled_for().is_none() {
+            return;
+        }
+        let Some(commit) = self.time_a_commit().await else {
+            return;
+        };
+        let Some(stall) = self.stalled_for().filter(|stall| *stall > commit * FASTER_BY) else {
+            tracing::warn!(
+                commit_ms = commit.as_millis(),
+                "the disk is slow, but the other voters' disks are not much faster; keeping the leadership"
+            );
+            // The entry is a slow write too, and must not cause the next check.
+            return sleep(commit.min(self.stall_limit() * FASTER_BY)).await;
+        };
+        tracing::error!(
+            "a log write has been stalled on disk for {} ms, and the other voters are faster; transferring \
+             leadership",
+            stall.as_millis()
+        );
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        if let Err(error) = self.transfers.hand_over(None, deadline).await {
+            tracing::error!(%error, "could not transfer leadership away from a stalled disk");
+        }
+    }
+
+    fn stall_limit(&self) -> Duration {
+        self.timing.election_max * STALL_TIMEOUTS
+    }
+
+    /// The age of the oldest unsynced write, if this replica leads and the write is stalled.
+    fn stalled_for(&self) -> Option<Duration> {
+        if !self.leadership.borrow().is_me {
+            return None;
+        }
+        let age = self.store.stats().oldest_unfinished;
+        age.filter(|age| *age > self.stall_limit())
+    }
+
+    /// `None` if this replica cannot commit, or no longer leads.
+    async fn time_a_commit(&self) -> Option<Duration> {
+        let began = Instant::now();
+        // Every release applies this as nothing, and the timestamp leaves log time as it is.
+        let entry = Command::EvictClients { clients: Vec::new() }.encode(0, None);
+        let Submitted::Appended(mut results) = submit(&self.raft, vec![entry]).await else {
+            return None;
+        };
+        results.next().await?.pop()?.map(|_| began.elapsed())
+    }
+}

@@ -1,0 +1,74 @@
+//! Lets a leader notice that no majority acknowledges it.
+//!
+//! After one lease period openraft pauses its heartbeats so that the others can elect, and replication pauses
+//! too. After two the leader is *isolated*: it stops reporting itself as the leader, and waiting requests
+//! fail so that clients try elsewhere.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, ServerState};
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use super::observations::Observations;
+use crate::base::profile::Timing;
+use crate::consensus::raft::types::{Raft, leader_term_of};
+
+/// The task that watches the leader's acknowledgements.
+pub(crate) struct QuorumCheck {
+    pub(crate) raft: Raft,
+    pub(crate) observed: Arc<Observations>,
+    pub(crate) timing: Timing,
+    pub(crate) replication_paused: watch::Sender<bool>,
+    pub(crate) isolated: watch::Sender<bool>,
+}
+
+impl QuorumCheck {
+    /// Checks until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let mut leading_since = None;
+        let mut ticks = interval(self.timing.heartbeat);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+            let silence = self.silence(&mut leading_since);
+            let paused = silence > self.timing.election_max && !self.is_transferring();
+            self.replication_paused
+                .send_if_modified(|old| std::mem::replace(old, paused) != paused);
+            let isolated = silence > self.timing.election_max * 2;
+            self.isolated.send_if_modified(|old| {
+                if isolated && !*old {
+                    tracing::warn!(
+                        "this leader cannot reach a majority; it no longer reports itself as the leader"
+                    );
+                }
+                std::mem::replace(old, isolated) != isolated
+            });
+        }
+    }
+
+    /// How long ago a majority last acknowledged this leader. Zero on a follower and on the only voter.
+    fn silence(&self, leading_since: &mut Option<Instant>) -> Duration {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state != ServerState::Leader {
+            *leading_since = None;
+            return Duration::ZERO;
+        }
+        // A new leader has no acknowledgement yet.
+        let since = *leading_since.get_or_insert_with(Instant::now);
+        match metrics.last_quorum_acked {
+            _ if metrics.membership_config.voter_ids().count() == 1 => Duration::ZERO,
+            Some(acked) => acked.elapsed(),
+            None => since.elapsed(),
+        }
+    }
+
+    /// A transfer stops the heartbeats for good, and its target may still need entries.
+    fn is_transferring(&self) -> bool {
+        let leader_term = leader_term_of(&self.raft.server_metrics().borrow_watched().vote);
+        leader_term.is_some_and(|leader_term| self.observed.transfer_of(leader_term).is_some())
+    }
+}

@@ -1,0 +1,105 @@
+//! Decides how a member's name, client address and liveness address follow its configuration. No I/O.
+//!
+//! The peer address never does, because it distinguishes a member from a copy of its data directory.
+
+use quorate_types::Member;
+
+use super::MemberError;
+use super::plan::View;
+use crate::base::config::Listed;
+
+/// The entry that a replica with this configuration should have in place of `stored`.
+pub(crate) fn wanted(stored: &Member, configured: &Listed, etcd_membership: bool) -> Member {
+    let mut wanted = stored.clone();
+    wanted.name.clone_from(&configured.name);
+    if etcd_membership {
+        wanted.client_address.clone_from(&configured.client_address);
+    }
+    if configured.liveness_address == configured.peer_address {
+        wanted.liveness_address.clone_from(&stored.peer_address);
+    } else if stored.liveness_address == stored.peer_address
+        && let Some((host, _)) = stored.peer_address.rsplit_once(':')
+        && let Some((_, port)) = configured.liveness_address.rsplit_once(':')
+    {
+        wanted.liveness_address = format!("{host}:{port}");
+    }
+    wanted
+}
+
+/// Whether the leader has to write `wanted`.
+pub(crate) fn needs_write(view: &View, wanted: &Member) -> Result<bool, MemberError> {
+    let stored = view.members.get(&wanted.node);
+    let stored = stored.ok_or(MemberError::NotMember(wanted.node))?;
+    // The request was built from an older membership.
+    if stored.peer_address != wanted.peer_address || stored.incarnation != wanted.incarnation {
+        return Err(MemberError::Busy);
+    }
+    // The leader would take a learner for the replacement of the voter with its name.
+    if stored.name != wanted.name && view.members.values().any(|other| other.name == wanted.name) {
+        return Err(MemberError::Address(format!(
+            "another member is named {}",
+            wanted.name
+        )));
+    }
+    Ok(stored != wanted)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_types::{MemberName, NodeId};
+
+    use super::*;
+
+    /// From the name, and the peer, liveness and client addresses.
+    fn member(node: u64, text: &str) -> Member {
+        let fields: Vec<_> = text.split(' ').collect();
+        Member {
+            node: NodeId(node),
+            name: MemberName::new(fields[0]).expect("a valid name"),
+            peer_address: fields[1].to_owned(),
+            liveness_address: fields[2].to_owned(),
+            client_address: fields[3].to_owned(),
+            ..Member::default()
+        }
+    }
+
+    #[test]
+    fn everything_but_the_peer_address_follows_the_configuration() {
+        let cases = [
+            ("a h:1 h:2 h:3", "b x:1 x:1 x:9", true, "b h:1 h:1 x:9"),
+            ("a h:1 h:2 h:3", "a x:1 x:5 x:9", false, "a h:1 h:2 h:3"),
+            ("a h:1 h:1 h:3", "a x:1 x:2 x:3", false, "a h:1 h:2 h:3"),
+        ];
+        for (stored, configured, etcd_membership, want) in cases {
+            let configured = member(1, configured);
+            let configured = Listed {
+                name: configured.name,
+                peer_address: configured.peer_address,
+                liveness_address: configured.liveness_address,
+                client_address: configured.client_address,
+            };
+            assert_eq!(
+                wanted(&member(1, stored), &configured, etcd_membership),
+                member(1, want)
+            );
+        }
+    }
+
+    #[test]
+    fn the_leader_writes_only_a_current_request_with_a_free_name() {
+        let members = [member(1, "a a:1 a:1 a:2"), member(2, "b b:1 b:1 b:2")];
+        let view = View {
+            members: members.map(|member| (member.node, member)).into(),
+            ..View::default()
+        };
+        for (node, text, want) in [
+            (1, "a a:1 a:1 a:2", Some(false)),
+            (1, "c a:1 a:1 c:2", Some(true)),
+            (1, "b a:1 a:1 a:2", None),
+            (1, "a c:1 c:1 a:2", None),
+            (3, "c c:1 c:1 c:2", None),
+        ] {
+            assert_eq!(needs_write(&view, &member(node, text)).ok(), want, "{text}");
+        }
+    }
+}

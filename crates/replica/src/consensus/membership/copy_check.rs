@@ -1,0 +1,175 @@
+//! Detects that this replica's data directory is a copy: another process has its identity, or it was rolled
+//! back.
+//!
+//! Either would break Raft, because the replica could vote twice or without entries that it has acknowledged.
+//! Only its peers can know. A replica asks them before it starts Raft, and then once a second, in case it
+//! could not reach them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use openraft::async_runtime::WatchReceiver;
+use quorate_store::Store;
+use quorate_types::{Index, Member};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::base::fault::{Fault, Faults};
+use crate::consensus::liveness::Identity;
+use crate::consensus::liveness::peer_table::{LIVE_FOR, PeerTable};
+use crate::consensus::raft::types::Raft;
+use crate::consensus::transport::client::Peers;
+use crate::consensus::transport::identify::MemberRecord;
+use crate::consensus::transport::wire;
+
+/// The pause between two rounds of requests, and their timeout.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// From this uptime on, another live process cannot be this one's predecessor. The margin allows for clock
+/// rates.
+const PREDECESSOR_GONE_AFTER: Duration = LIVE_FOR.saturating_mul(2);
+
+/// Why a replica must not take part in its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Copied {
+    #[error(
+        "another process is running with this replica's identity, so this one takes no part in the cluster. Stop one of \
+         the two, and restart this one if it is to be the member. To make copied data directories a cluster of their own, \
+         run `quorate fork`"
+    )]
+    Duplicate,
+    #[error(
+        "the data directory is an older copy: its log ends at index {log_end}, but this replica has acknowledged index \
+         {stored_index}, so it takes no part in the cluster. Start it on its current directory, or on an empty one to \
+         rejoin as a new member. To make copied data directories a cluster of their own, run `quorate fork`"
+    )]
+    RolledBack { log_end: Index, stored_index: Index },
+}
+
+impl From<Copied> for Fault {
+    fn from(copied: Copied) -> Self {
+        let why = copied.to_string();
+        Self::Formation { why }
+    }
+}
+
+/// What the peers' records show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Finding {
+    NoCopy,
+    /// A peer has just heard from another process, which may be this one's predecessor.
+    Undecided,
+    Copy(Copied),
+}
+
+/// Compares this process and its log with what the peers know.
+#[derive(Clone)]
+pub(crate) struct CopyCheck {
+    pub(crate) me: Identity,
+    pub(crate) started: Instant,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) peer_table: Arc<PeerTable>,
+}
+
+impl CopyCheck {
+    /// Evaluates the peers' `records`, which were requested at `requested` or later.
+    pub(crate) fn evaluate(&self, records: &[MemberRecord], requested: Instant) -> Finding {
+        for record in records {
+            self.peer_table
+                .stored_indexes
+                .raise(record.node, record.stored_index);
+        }
+        let own = records.iter().filter(|record| record.node == self.me.node);
+        if own
+            .filter_map(|record| record.live_boot)
+            .any(|boot| boot != self.me.boot)
+        {
+            return match requested - self.started < PREDECESSOR_GONE_AFTER {
+                true => Finding::Undecided,
+                false => Finding::Copy(Copied::Duplicate),
+            };
+        }
+        let stored_index = self.peer_table.stored_indexes.of(self.me.node);
+        self.rolled_back(stored_index)
+            .map_or(Finding::NoCopy, Finding::Copy)
+    }
+
+    /// Checks the log against this replica's stored index, as a peer knows it.
+    pub(crate) fn rolled_back(&self, stored_index: Index) -> Option<Copied> {
+        // A received snapshot is stored before the log is moved up to it.
+        let snapshot = self.store.snapshot().and_then(|snapshot| snapshot.meta.last);
+        let ends = [self.store.log_state().last, snapshot].into_iter().flatten();
+        let log_end = ends.map(|position| position.index).max().unwrap_or(Index(0));
+        (log_end < stored_index).then_some(Copied::RolledBack {
+            log_end,
+            stored_index,
+        })
+    }
+}
+
+/// On the leader, records what each member has synced of the committed log.
+pub(crate) fn record_stored_indexes(raft: &Raft, peer_table: &PeerTable) {
+    let metrics = raft.data_metrics();
+    let metrics = metrics.borrow_watched();
+    let Some(committed) = &metrics.local_committed else {
+        return;
+    };
+    for (node, matched) in metrics.replication.iter().flatten() {
+        if let Some(matched) = matched {
+            let index = Index(matched.index().min(committed.index()));
+            peer_table.stored_indexes.raise(*node, index);
+        }
+    }
+}
+
+/// Repeats the check while Raft runs, and stops the replica if it fails.
+pub(crate) struct CopyCheckTask {
+    pub(crate) check: CopyCheck,
+    pub(crate) raft: Raft,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+    pub(crate) faults: Faults,
+}
+
+impl CopyCheckTask {
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        stop.run_until_cancelled(join(self.check_regularly(), self.record_on_link_changes()))
+            .await;
+    }
+
+    async fn check_regularly(&self) {
+        loop {
+            sleep(INTERVAL).await;
+            let (members, requested) = (self.members.borrow().clone(), Instant::now());
+            let others = members.iter().filter(|member| member.node != self.check.me.node);
+            let responses = join_all(others.map(|member| self.records_of(member))).await;
+            let records: Vec<_> = responses.into_iter().flatten().flatten().collect();
+            if let Finding::Copy(copied) = self.check.evaluate(&records, requested) {
+                return self.faults.raise(copied.into());
+            }
+        }
+    }
+
+    /// A link breaks when its member stops, so the index is current before the leader calls that member's
+    /// next process.
+    async fn record_on_link_changes(&self) {
+        let mut links = self.check.peer_table.subscribe();
+        while links.changed().await.is_ok() {
+            record_stored_indexes(&self.raft, &self.check.peer_table);
+        }
+    }
+
+    async fn records_of(&self, member: &Member) -> Option<Vec<MemberRecord>> {
+        let peer = self.peers.get(member).ok()?;
+        let name = member.name.to_string();
+        let (mut client, request) = (peer.urgent(), peer.request(wire::IdentifyRequest { name }));
+        let response = timeout(INTERVAL, client.identify(request))
+            .await
+            .ok()?
+            .ok()?
+            .into_inner();
+        let is_same_cluster = response.cluster_id == self.check.me.cluster.to_bytes()[..];
+        is_same_cluster.then(|| response.records.iter().map(MemberRecord::from).collect())
+    }
+}

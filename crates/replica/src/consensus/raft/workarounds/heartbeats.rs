@@ -1,0 +1,127 @@
+//! Responds to heartbeats without waiting for the disk.
+//!
+//! openraft responds only when all earlier entries are synced, so slow disks at the followers would stall
+//! reads and depose a healthy leader. Here a follower responds from its store's state, and passes the
+//! heartbeat on in the background.
+//!
+//! Such a response claims no entry. It only shows that the follower had not voted for a later candidate when
+//! the heartbeat arrived, which is all that a read needs: the store has a vote before any peer learns of it.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, stream};
+use openraft::errors::Fatal;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use quorate_store::{LogState, Store};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::snapshot_install::Installs;
+use crate::consensus::raft::types::{LogId, Raft, TypeConfig};
+
+type Request = AppendEntriesRequest<TypeConfig>;
+
+/// No log reaches this index.
+const BEYOND_THE_LOG: u64 = u64::MAX / 2;
+/// How long to wait for openraft before the lease is renewed again. Not longer than any heartbeat interval.
+const RENEWAL_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The responses to a stream of heartbeats.
+pub(crate) fn respond(
+    raft: Raft,
+    store: Arc<dyn Store>,
+    installs: Installs,
+    requests: impl Stream<Item = Request>,
+) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
+    let (latest, accepted) = watch::channel(None);
+    // It ends with the stream, or with Raft.
+    tokio::spawn(pass_on(raft.clone(), installs, accepted));
+    requests.flat_map(move |request| {
+        if is_acceptable(&store.log_state(), &request) && latest.send(Some(request.clone())).is_ok() {
+            return stream::iter([Ok(Ok(None))]).boxed();
+        }
+        raft.stream_append(stream::iter([request])).boxed()
+    })
+}
+
+/// False if openraft has a later vote or missing entries to report.
+fn is_acceptable(log: &LogState, request: &Request) -> bool {
+    let leader = &request.vote.leader_id;
+    let is_current = log
+        .vote
+        .is_none_or(|vote| (vote.term.0, vote.node) <= (leader.term, leader.node_id));
+    let has_previous = request.prev_log_id.map(|id| id.index()) <= log.last.map(|last| last.index.0);
+    request.entries.is_empty() && is_current && has_previous
+}
+
+/// Gives openraft the latest heartbeat, from which it takes the leader's lease and the commit index.
+async fn pass_on(raft: Raft, installs: Installs, mut latest: watch::Receiver<Option<Request>>) -> Option<()> {
+    loop {
+        let request = next(&mut latest).await?;
+        let mut synced = pin!(async {
+            installs.finished().await;
+            raft.append_entries(request).await
+        });
+        // openraft keeps each response in memory until the sync, so a stalled disk must not collect them. It
+        // rejects a heartbeat that does not match the log at once, and still renews the lease.
+        loop {
+            let mut request = tokio::select! {
+                biased;
+                response = &mut synced => break response.ok().map(drop)?,
+                request = next(&mut latest) => request?,
+            };
+            request.prev_log_id = Some(LogId::new(request.vote.leader_id, BEYOND_THE_LOG));
+            let _ = timeout(RENEWAL_TIMEOUT, raft.append_entries(request)).await;
+        }
+    }
+}
+
+async fn next(latest: &mut watch::Receiver<Option<Request>>) -> Option<Request> {
+    latest.changed().await.ok()?;
+    latest.borrow_and_update().clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_types::{Index, NodeId, Position, Term};
+
+    use super::*;
+    use crate::consensus::raft::types;
+
+    #[test]
+    fn a_later_vote_and_a_shorter_log_are_left_to_raft() {
+        let at = |index| Position {
+            term: Term(4),
+            leader: NodeId(2),
+            index: Index(index),
+        };
+        let heartbeat = Request {
+            vote: types::vote(Term(4), NodeId(2), true),
+            prev_log_id: Some(types::log_id(at(9))),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        for (name, (term, node), last, want) in [
+            ("the same leader", (4, 2), Some(9), true),
+            ("a longer log", (4, 2), Some(12), true),
+            ("an earlier vote", (3, 3), Some(9), true),
+            ("a later candidate of the term", (4, 3), Some(9), false),
+            ("a later term", (5, 1), Some(9), false),
+            ("a shorter log", (4, 2), Some(8), false),
+            ("an empty log", (4, 2), None, false),
+        ] {
+            let log = LogState {
+                vote: Some(quorate_store::Vote {
+                    term: Term(term),
+                    node: NodeId(node),
+                    committed: false,
+                }),
+                last: last.map(at),
+                ..LogState::default()
+            };
+            assert_eq!(is_acceptable(&log, &heartbeat), want, "{name}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Makes copies of a cluster's data directories a cluster of their own.
+//!
+//! Copies that were taken at different times cannot run Raft together: each may have forgotten votes and
+//! entries that the others count on. So one of them, the source, is recovered into a new cluster, with a
+//! pending voter for each of the other replicas. Those set their data aside, and join when they start.
+
+use std::path::PathBuf;
+
+use quorate_machine::{Command, FEATURE_LEVEL_MAX, NewMember};
+use quorate_store::Store;
+use quorate_types::limits::GROUP_SIZES;
+use quorate_types::{ClusterId, Member, MemberName};
+
+use super::{RecoverError, Recovery};
+use crate::base::config::{ConfigError, Listed};
+
+/// The result of a fork on one data directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Forked {
+    /// The id of the new cluster, if this directory is its source. Otherwise the directory is empty now.
+    pub cluster: Option<ClusterId>,
+    /// Where the previous contents of the directory are kept.
+    pub kept: Option<PathBuf>,
+}
+
+/// Why a fork failed. The directory is unchanged unless the error says otherwise.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ForkError {
+    /// The list cannot form a cluster.
+    #[error(transparent)]
+    List(#[from] ConfigError),
+    /// No listed copy has the source's name.
+    #[error("the source {0} must be both in the list of replicas and a member of the copied cluster")]
+    UnknownSource(MemberName),
+    /// The new cluster would contact the old one.
+    #[error(
+        "{address} is the address of {member} in this directory's cluster, so the directory is an original or has been \
+         forked already; a fork needs other addresses for all replicas"
+    )]
+    AddressInUse {
+        /// The listed address.
+        address: String,
+        /// The member that has it.
+        member: MemberName,
+    },
+    /// The directory could not be rewritten.
+    #[error(transparent)]
+    Recover(#[from] RecoverError),
+}
+
+impl Recovery {
+    /// Prepares this copy for the new cluster of the `listed` replicas, which gets the data of the copy named
+    /// `source`. Call it on every copy with the same arguments. It uses no network, and parts of it block the
+    /// calling thread.
+    ///
+    /// # Errors
+    /// [`ForkError`] if the arguments do not fit the directory, or the directory cannot be written.
+    pub async fn fork(self, listed: &[Listed], source: &MemberName) -> Result<Forked, ForkError> {
+        let own = check(&self.identity.name, listed, source, &self.members)?;
+        if own.name != *source {
+            return Ok(self.set_aside().await?);
+        }
+        // Pending members need a recent feature level, and this binary is the only member.
+        let mut commands = vec![Command::RaiseFeatureLevel {
+            level: FEATURE_LEVEL_MAX,
+        }];
+        let others = listed.iter().filter(|other| other.name != *source);
+        commands.extend(others.map(|other| {
+            Command::AddPendingMember(NewMember {
+                name: other.name.to_string(),
+                peer_address: other.peer_address.clone(),
+                promote: true,
+            })
+        }));
+        let recovered = self.run_with(Some(own), &commands).await?;
+        Ok(Forked {
+            cluster: Some(recovered.cluster),
+            kept: recovered.kept,
+        })
+    }
+
+    async fn set_aside(self) -> Result<Forked, RecoverError> {
+        let empty = self.directory.clear()?;
+        // Opening creates every part of a directory, so that every old part is replaced.
+        empty.open().await?.close().await;
+        let kept = empty.finish().map_err(RecoverError::Place)?;
+        Ok(Forked { cluster: None, kept })
+    }
+}
+
+/// Checks the arguments against the copied cluster's `members`, and returns the list's entry for `name`.
+fn check<'a>(
+    name: &MemberName,
+    listed: &'a [Listed],
+    source: &MemberName,
+    members: &[Member],
+) -> Result<&'a Listed, ForkError> {
+    if !GROUP_SIZES.contains(&listed.len()) {
+        return Err(ConfigError::GroupSize(listed.len()).into());
+    }
+    for (index, entry) in listed.iter().enumerate() {
+        if listed[..index].iter().any(|earlier| earlier.name == entry.name) {
+            return Err(ConfigError::NameTwice(entry.name.clone()).into());
+        }
+        let has_address = |member: &&Member| member.peer_address.eq_ignore_ascii_case(&entry.peer_address);
+        if let Some(member) = members.iter().find(has_address) {
+            return Err(ForkError::AddressInUse {
+                address: entry.peer_address.clone(),
+                member: member.name.clone(),
+            });
+        }
+    }
+    let was_member = source == name || members.iter().any(|member| member.name == *source);
+    if !was_member || listed.iter().all(|entry| entry.name != *source) {
+        return Err(ForkError::UnknownSource(source.clone()));
+    }
+    let own = listed.iter().find(|entry| entry.name == *name);
+    own.ok_or_else(|| ConfigError::NotListed(name.clone()).into())
+}

@@ -1,0 +1,176 @@
+//! Holds a restarting replica back while its data directory may be a copy.
+//!
+//! A replica that is held here runs no Raft, opens no liveness link and returns no hello on one. So it cannot
+//! vote or lead, and no peer takes it as a hint. It passes when it is at its address in the membership, and
+//! its peers know of no second process and of no entries that it has lost.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_format::raft::{Membership, Small};
+use quorate_host::Network;
+use quorate_store::{EntryKind, StoreError};
+use quorate_types::Member;
+use quorate_types::limits::APPEND_BYTES_MAX;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Formation, ROUND_PAUSE};
+use crate::base::fault::Fault;
+use crate::base::profile::Timing;
+use crate::consensus::membership::copy_check::{CopyCheck, Finding};
+use crate::consensus::transport::caller::Caller;
+use crate::consensus::transport::identify::{MemberRecord, ask};
+use crate::recover::applied_members;
+
+/// The pause before an address that did not respond is tried again.
+const ADDRESS_RETRY: Duration = Duration::from_secs(1);
+/// The least time that the peers get to respond. One that is down delays the start by this much.
+const PEER_TIMEOUT_MIN: Duration = Duration::from_millis(250);
+
+/// Where an address leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Destination {
+    ThisProcess,
+    /// Another process with this data directory's incarnation.
+    Original,
+    Unknown,
+}
+
+/// The checks before a replica starts Raft on an existing data directory.
+pub(crate) struct CopyGate<'a> {
+    pub(crate) formation: &'a Formation,
+    pub(crate) check: &'a CopyCheck,
+    pub(crate) network: &'a Arc<dyn Network>,
+    pub(crate) timing: Timing,
+}
+
+impl CopyGate<'_> {
+    /// Returns when the replica may take part in its cluster, which for a copy is never.
+    pub(crate) async fn pass(&self) -> Result<(), Fault> {
+        quorate_types::sabotage!(CopyAccepted => return Ok(()););
+        let node = self.check.me.node;
+        let members = self.stored_members().await.map_err(Fault::Store)?;
+        let (own, peers): (Vec<_>, Vec<_>) = members.into_iter().partition(|member| member.node == node);
+        // A replica that is not a member yet dials no peer. One that is the only member has none to disturb,
+        // and none that could move it.
+        let Some(own) = own.first().filter(|_| !peers.is_empty()) else {
+            return Ok(());
+        };
+        tokio::select! {
+            biased;
+            () = self.reached_at(&own.peer_address) => {}
+            () = self.called_here() => {}
+        }
+        self.cleared_by(&peers).await;
+        Ok(())
+    }
+
+    /// Returns when `address` leads to this process.
+    async fn reached_at(&self, address: &str) {
+        loop {
+            let destination = self.destination(address).await;
+            if destination == Destination::ThisProcess {
+                return;
+            }
+            let configured = &self.formation.own().peer_address;
+            let original = match destination {
+                Destination::Original => ", where another process with its identity responded",
+                _ => "",
+            };
+            self.hold(format!(
+                "this replica is not at its address in the membership, so it takes no part in the cluster: it is \
+                 configured as {configured}, and the membership has {address}{original}. If it has moved, run `etcdctl \
+                 member update ID --peer-urls http://{configured}` against another member. If its data directory is a \
+                 copy, make the copies a cluster of their own with `quorate fork`, or with the Helm chart's values \
+                 recover.id and recover.from"
+            ));
+            if destination == Destination::Original {
+                return pending().await;
+            }
+            sleep(ADDRESS_RETRY).await;
+        }
+    }
+
+    /// Returns when a member has called this replica. The member has no hint for it, so its address in the
+    /// current membership leads here: after `member update`, or through NAT.
+    async fn called_here(&self) {
+        let is_for_me = |call: &Option<Caller>| call.is_some_and(|caller| caller.to == self.check.me.node);
+        // The sender lives as long as the formation.
+        let _ = self.formation.early_call.subscribe().wait_for(is_for_me).await;
+    }
+
+    fn is_configured(&self, address: &str) -> bool {
+        address.eq_ignore_ascii_case(&self.formation.own().peer_address)
+    }
+
+    async fn destination(&self, address: &str) -> Destination {
+        // Without a lookup: the name of a replaced pod is stale for a while.
+        if self.is_configured(address) {
+            return Destination::ThisProcess;
+        }
+        match ask(&self.formation.name, address, self.network).await {
+            Ok(found) if found.boot == Some(self.check.me.boot) => Destination::ThisProcess,
+            Ok(found) if found.incarnation == self.formation.incarnation => Destination::Original,
+            _ => Destination::Unknown,
+        }
+    }
+
+    /// Returns unless a peer that responds knows that this directory is a copy. That finding is final:
+    /// otherwise a copy would step in whenever the original restarts.
+    async fn cleared_by(&self, peers: &[Member]) {
+        loop {
+            let requested = Instant::now();
+            let responses = join_all(peers.iter().map(|peer| self.records_of(peer))).await;
+            let records: Vec<_> = responses.into_iter().flatten().flatten().collect();
+            match self.check.evaluate(&records, requested) {
+                Finding::NoCopy => return,
+                Finding::Undecided => sleep(ROUND_PAUSE).await,
+                Finding::Copy(copied) => {
+                    self.hold(copied.to_string());
+                    return pending().await;
+                }
+            }
+        }
+    }
+
+    async fn records_of(&self, peer: &Member) -> Option<Vec<MemberRecord>> {
+        let request = ask(&peer.name, &peer.peer_address, self.network);
+        let response = timeout(self.timing.election_min.max(PEER_TIMEOUT_MIN), request).await;
+        let response = response.ok()?.ok()?;
+        (response.cluster == Some(self.check.me.cluster)).then_some(response.records)
+    }
+
+    /// Reports the reason in the log and in `/readyz`.
+    fn hold(&self, why: String) {
+        if self.formation.waiting.send_replace(why.clone()) != why {
+            tracing::warn!("{why}");
+        }
+    }
+
+    /// The latest membership in the data directory. The applied one is taken if it has this replica where it
+    /// is configured, which saves reading the log. It can be older, as after a crash during the log's replay.
+    async fn stored_members(&self) -> Result<Vec<Member>, StoreError> {
+        let store = &self.check.store;
+        let mut members = applied_members(&store.facts().memberships, store.snapshot().as_ref());
+        let is_here =
+            |member: &Member| member.node == self.check.me.node && self.is_configured(&member.peer_address);
+        if members.iter().any(is_here) {
+            return Ok(members);
+        }
+        let mut next = 0;
+        loop {
+            let entries = store.read(next, u64::MAX, APPEND_BYTES_MAX).await?;
+            let Some(last) = entries.last() else {
+                return Ok(members);
+            };
+            next = last.position.index.0 + 1;
+            let latest = entries.iter().rfind(|entry| entry.kind == EntryKind::Membership);
+            // Raft reports an entry that cannot be decoded.
+            if let Some(Ok(membership)) = latest.map(|entry| Membership::open(&entry.payload)) {
+                members = membership.members;
+            }
+        }
+    }
+}

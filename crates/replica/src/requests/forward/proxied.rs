@@ -1,0 +1,54 @@
+//! Forwards a write under a request id that a proxy chose, so that the proxy can resend it through another
+//! replica.
+
+use quorate_machine::{Command, Outcome, Refusal, RequestId};
+use tokio::time::Instant;
+
+use super::Forwarder;
+use super::retry::Next;
+use crate::base::unavailable::Unavailable;
+
+impl Forwarder {
+    /// See [`crate::Replica::propose_proxied`]. The outcome is [`Refusal::ClientUnknown`] if the id can no
+    /// longer be used.
+    pub(crate) async fn propose_proxied(
+        &self,
+        command: &Command,
+        request: RequestId,
+        deadline: Instant,
+    ) -> Result<Outcome, Unavailable> {
+        let entry = self.encode(command, Some(request));
+        let _permit = self.admission.admit(entry.len())?;
+        let (mut entry, mut is_registered) = (Some(entry), false);
+        let client = request.client;
+        loop {
+            match self
+                .send_with_retries(command, &|| Some(request), entry.take(), &mut false, deadline)
+                .await
+            {
+                Next::Respond { index, outcome } => {
+                    return self.await_applied(index, outcome, request, deadline).await;
+                }
+                Next::GiveUp(why) => return Err(why),
+                Next::NewRequestId | Next::Retry if is_registered => {
+                    return Ok(Err(Refusal::ClientUnknown { client }));
+                }
+                Next::NewRequestId | Next::Retry => is_registered = true,
+            }
+            // An evicted client cannot register again, so this never revives an id whose results were
+            // forgotten.
+            let register = Command::RegisterClient { client };
+            match self
+                .send_with_retries(&register, &|| None, None, &mut false, deadline)
+                .await
+            {
+                Next::Respond {
+                    outcome: Some(Err(refusal)),
+                    ..
+                } => return Ok(Err(refusal)),
+                Next::GiveUp(why) => return Err(why),
+                Next::Respond { .. } | Next::NewRequestId | Next::Retry => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! When the lessor expires leases, on a paused clock.
+
+use quorate_machine::{Machine, OpenSession, Worker, WorkerKind};
+use quorate_types::Index;
+use quorate_types::limits::SESSION_TTL_MS_MIN;
+use tokio::time::advance;
+
+use super::*;
+
+fn with_sessions(count: u64) -> Image {
+    let mut machine = Machine::genesis();
+    for number in 0..count {
+        let open = Command::OpenSession(OpenSession {
+            worker: Worker {
+                kind: WorkerKind::Proxy,
+                name: format!("w{number}"),
+                address: "10.0.0.1:1".to_owned(),
+                zone: String::new(),
+                resource_group: String::new(),
+                capacity: Default::default(),
+            },
+            ttl_ms: SESSION_TTL_MS_MIN,
+        });
+        let applied = machine
+            .apply(Index(number), &open.encode(1, None))
+            .expect("applies");
+        assert!(applied.outcome.is_ok());
+    }
+    machine.image()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lease_policy_neither_shortens_nor_extends_a_fenced_lease() {
+    const TTL: Duration = Duration::from_secs(10);
+    let (fenced, follower) = (crate::fenced_lease_id(u64::MAX), NodeId(2));
+    // Whether the connection breaks, the silent replicas, and when an ordinary lease ends.
+    let cases = [
+        (true, vec![], Duration::from_secs(1)),
+        (false, vec![follower], TTL + SILENT_REPLICA_EXTENSION),
+    ];
+    for (breaks, silent, ordinary_end) in cases {
+        for (lease, end) in [(1, ordinary_end), (fenced, TTL)] {
+            let mut machine = Machine::genesis();
+            let lessor = Lessor::new(Some(Duration::from_secs(1)), OrphanCounters::default());
+            lessor.claim(Term(1), &machine.image());
+            let ttl_s = TTL.as_secs();
+            let level = quorate_machine::FEATURE_LEVEL_MAX;
+            let commands = [
+                Command::RaiseFeatureLevel { level },
+                Command::GrantKvLease { lease, ttl_s },
+            ];
+            for (index, command) in (0..).zip(commands) {
+                let applied = machine.apply(Index(index), &command.encode(1, None));
+                assert!(applied.expect("applies").outcome.is_ok());
+            }
+            let (leases, now) = (machine.image().kv_leases(), Instant::now());
+            let broke = breaks.then_some(LeaseAction::Broke { at: now, host: 1 });
+            for action in [LeaseAction::Renew].into_iter().chain(broke) {
+                let request = LeaseRequest {
+                    lease,
+                    connection: 1,
+                    action,
+                };
+                lessor.serve_confirmed(&leases, &[request], Some(follower), now);
+            }
+            advance(end - Duration::from_millis(1)).await;
+            assert_eq!(lessor.take_due(&silent), [], "{lease} {end:?}");
+            advance(Duration::from_millis(2)).await;
+            assert_eq!(lessor.take_due(&silent).len(), 1, "{lease} {end:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_waited_through_an_election_does_not_end_its_lease() {
+    let image = with_sessions(1);
+    let session = image.leases().next().expect("a session").id;
+    let (lessor, arrived) = (Lessor::new(None, OrphanCounters::default()), Instant::now());
+    let ttl = Duration::from_millis(SESSION_TTL_MS_MIN);
+    advance(2 * ttl).await;
+    lessor.claim(Term(2), &image);
+    assert_eq!(lessor.renew(session, arrived), Some(ttl));
+    advance(ttl - Duration::from_millis(1)).await;
+    assert_eq!(lessor.take_due(&[]), []);
+    advance(Duration::from_millis(2)).await;
+    assert_eq!(lessor.take_due(&[]), [Leased::Session(session)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_session_expires_while_others_are_still_resuming() {
+    const COUNT: u64 = 500;
+    let image = with_sessions(COUNT);
+    let leases: Vec<_> = image.leases().collect();
+    let lessor = Lessor::new(None, OrphanCounters::default());
+    lessor.claim(Term(1), &image);
+    let reconnect_period = resume_within(COUNT) * RECONNECT_PERIODS;
+    // The sessions return one by one, which takes far longer than a TTL.
+    for lease in &leases[..10] {
+        advance(reconnect_period - Duration::from_millis(1)).await;
+        assert!(lessor.renew(lease.id, Instant::now()).is_some());
+        assert_eq!(lessor.take_due(&[]), []);
+        lessor.suspect(leases[10], Duration::ZERO);
+        assert_eq!(
+            lessor.take_due(&[]),
+            [],
+            "its stream broke during the reconnect period"
+        );
+    }
+    assert!((reconnect_period * 9).as_millis() > 2 * u128::from(SESSION_TTL_MS_MIN));
+    advance(reconnect_period).await;
+    let ended = lessor.take_due(&[]);
+    assert!(ended.contains(&Leased::Session(leases[10].id)), "now it is dead");
+    assert!(
+        !ended.contains(&Leased::Session(leases[9].id)),
+        "it came back last"
+    );
+    assert!(ended.len() as u64 > COUNT - 11);
+
+    assert!(lessor.renew(leases[9].id, Instant::now()).is_some());
+    lessor.suspect(leases[9], Duration::ZERO);
+    assert_eq!(
+        lessor.take_due(&[]),
+        [Leased::Session(leases[9].id)],
+        "a second renewal does not restart the reconnect period"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_reconnect_periods_do_not_keep_a_session_alive() {
+    const COUNT: u64 = 500;
+    let image = with_sessions(COUNT);
+    let lessor = Lessor::new(None, OrphanCounters::default());
+    let began = Instant::now();
+    let reconnect_period = resume_within(COUNT) * RECONNECT_PERIODS;
+    for term in 1.. {
+        lessor.claim(Term(term), &image);
+        lessor.inherit(&lessor.idle_in(Term(term - 1)).expect("an earlier term"));
+        advance(reconnect_period / 2).await;
+        lessor.confirmed(Instant::now());
+        if !lessor.take_due(&[]).is_empty() {
+            break;
+        }
+        assert!(began.elapsed() < RECONNECT_WAIT_MAX * 2, "no session has expired");
+        lessor.renounce();
+    }
+    assert!(
+        began.elapsed() > RECONNECT_WAIT_MAX,
+        "the reconnect period gave no protection"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_time_adds_up_when_a_leader_keeps_losing_its_majority() {
+    let image = with_sessions(1);
+    let lessor = Lessor::new(None, OrphanCounters::default());
+    let mut due = Vec::new();
+    for _ in 0..3 {
+        lessor.claim(Term(2), &image);
+        advance(Duration::from_millis(SESSION_TTL_MS_MIN * 2 / 5)).await;
+        lessor.confirmed(Instant::now());
+        due.push(lessor.take_due(&[]).len());
+        lessor.renounce();
+        advance(Duration::from_secs(60)).await;
+    }
+    assert_eq!(due, [0, 0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_that_restart_within_a_term_ignore_the_previous_leader() {
+    let image = with_sessions(1);
+    let session = image.leases().next().expect("a session").id;
+    let lessor = Lessor::new(None, OrphanCounters::default());
+    lessor.claim(Term(2), &image);
+    assert_eq!(lessor.idle_in(Term(2)), None, "it may still renew");
+    let ttl = lessor.renew(session, Instant::now()).expect("it lives");
+    lessor.claim(Term(2), &image);
+    lessor.inherit(&[(Leased::Session(session), ttl)]);
+    advance(ttl / 2).await;
+    assert_eq!(lessor.take_due(&[]), []);
+}

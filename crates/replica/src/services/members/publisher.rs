@@ -1,0 +1,91 @@
+//! Keeps this replica's entry in the membership in line with its configuration. See [`attributes`].
+
+use std::time::Duration;
+
+use quorate_types::{BootId, Member};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+
+use super::manager::MemberManager;
+use crate::base::config::Listed;
+use crate::base::leadership::Leadership;
+use crate::consensus::Consensus;
+use crate::consensus::membership::{MemberError, attributes, member_messages};
+use crate::consensus::transport::convert::to_member;
+use crate::requests::routing::connection_to;
+
+/// The pause between two attempts, unless the leader or the membership changes.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The task that publishes this replica's name and addresses.
+pub(crate) struct Publisher {
+    pub(crate) configured: Listed,
+    pub(crate) etcd_membership: bool,
+    pub(crate) boot: BootId,
+    pub(crate) local: MemberManager,
+    pub(crate) consensus: Consensus,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+}
+
+impl Publisher {
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        stop.run_until_cancelled(self.publish_changes()).await;
+    }
+
+    /// Returns only when the replica is gone.
+    async fn publish_changes(&mut self) -> Option<()> {
+        let mut logged = None;
+        loop {
+            let Some(wanted) = self.difference() else {
+                self.members.changed().await.ok()?;
+                continue;
+            };
+            self.leadership.mark_unchanged();
+            match self.publish(wanted).await {
+                Err(error @ MemberError::Address(_)) if logged.as_ref() != Some(&error) => {
+                    tracing::warn!(%error, "cannot publish this replica's configured name and addresses; retrying");
+                    logged = Some(error);
+                }
+                result => tracing::debug!(?result, "sent this replica's name and addresses to the leader"),
+            }
+            tokio::select! {
+                biased;
+                changed = self.members.changed() => changed.ok()?,
+                changed = self.leadership.changed() => changed.ok()?,
+                () = sleep(RETRY_AFTER) => {}
+            }
+        }
+    }
+
+    /// The entry that this replica should have, if it has another.
+    fn difference(&mut self) -> Option<Member> {
+        let members = self.members.borrow_and_update();
+        let stored = members.iter().find(|member| member.node == self.consensus.me)?;
+        let wanted = attributes::wanted(stored, &self.configured, self.etcd_membership);
+        (wanted != *stored).then_some(wanted)
+    }
+
+    async fn publish(&self, wanted: Member) -> Result<(), MemberError> {
+        let leader = self.leadership.borrow().leader.as_ref().map(|leader| leader.node);
+        let leader = leader.ok_or(MemberError::NotLeader)?;
+        if leader == self.consensus.me {
+            return self.local.publish(wanted, self.boot).await;
+        }
+        let connection = connection_to(leader, &self.members.borrow(), &self.consensus.peers);
+        let (_, peer) = connection.ok_or(MemberError::NotLeader)?;
+        let (mut client, request) = (peer.forwarding(), peer.request(to_member(&wanted, false)));
+        match timeout(REQUEST_TIMEOUT, client.publish_member(request)).await {
+            Ok(Ok(response)) => member_messages::from_changed(response.into_inner())
+                .unwrap_or(Err(MemberError::OutcomeUnknown))
+                .map(drop),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(MemberError::Address(
+                "the leader's release cannot do that; upgrade it".to_owned(),
+            )),
+            _ => Err(MemberError::OutcomeUnknown),
+        }
+    }
+}

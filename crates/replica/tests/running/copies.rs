@@ -1,0 +1,244 @@
+//! Copies of data directories take no part in the original cluster: at another address, beside the original,
+//! or in its place.
+
+use std::time::Duration;
+
+use quorate_replica::Readiness;
+use tokio::time::sleep;
+
+use crate::harness::until;
+use crate::paused::run;
+use crate::pods::{Pods, SERVICE, host};
+
+const ALL: [usize; 3] = [0, 1, 2];
+/// A copy of pod `n` has the slot `COPY + n`.
+const COPY: usize = 10;
+/// On a paused clock. Longer than any timeout or period of the checks.
+const A_WHILE: Duration = Duration::from_secs(5);
+
+async fn formed() -> Pods {
+    let mut pods = Pods::default();
+    pods.form(3).await;
+    pods
+}
+
+fn leader(pods: &Pods) -> usize {
+    let leads = |ordinal: &usize| pods.replica(*ordinal).leadership().borrow().is_me;
+    ALL.into_iter().find(leads).unwrap()
+}
+
+/// Asserts that the process runs no Raft, and returns the reason that it gives.
+#[track_caller]
+fn held_back(pods: &Pods, slot: usize) -> String {
+    assert_eq!(pods.replica(slot).identity(), None);
+    match pods.replica(slot).readiness() {
+        Readiness::NotReady { why } => why,
+        Readiness::Ready => panic!("slot {slot} is ready"),
+    }
+}
+
+async fn fault(pods: &Pods, slot: usize) -> String {
+    let fault = until("a fault", || pods.replica(slot).fault().borrow().clone()).await;
+    fault.to_string()
+}
+
+/// Drops, or stops dropping, new connections between `slot` and each of `others`.
+fn cut(pods: &Pods, slot: usize, others: &[usize], is_cut: bool) {
+    for other in others {
+        let (one, other) = (pods.ips[&slot], pods.ips[other]);
+        for pair in [(one, other), (other, one)] {
+            match is_cut {
+                true => pods.net().dropped.insert(pair),
+                false => pods.net().dropped.remove(&pair),
+            };
+        }
+    }
+}
+
+/// Stops `ordinal` after a write, and gives it its volume from before that write.
+async fn roll_back(pods: &mut Pods, ordinal: usize) {
+    pods.copy_volume(ordinal, COPY);
+    pods.write(ordinal, "forgotten").await;
+    sleep(A_WHILE).await;
+    pods.stop(ordinal).await;
+    pods.copy_volume(COPY, ordinal);
+}
+
+#[test]
+fn copies_in_another_namespace_stay_out_while_the_originals_restart() {
+    run(async {
+        let mut pods = formed().await;
+        for ordinal in ALL {
+            pods.copy_volume(ordinal, COPY + ordinal);
+            let ip = pods.schedule(COPY + ordinal);
+            pods.net().dns.insert(format!("q-{ordinal}.drill.svc"), vec![ip]);
+        }
+        // The copy of this replica finds no process at its address.
+        pods.stop(0).await;
+        for ordinal in ALL {
+            let config = pods.config(ordinal, &ALL, false, "drill.svc");
+            pods.start_as(COPY + ordinal, config).await;
+        }
+        // Even a hint at a copy leads nowhere.
+        pods.net().source = Some(pods.ips[&(COPY + 1)]);
+        for (returning, leaving) in [(0, 1), (1, 2), (2, 0)] {
+            pods.start(returning).await;
+            pods.ready(&ALL).await;
+            pods.stop(leaving).await;
+            sleep(A_WHILE).await;
+            pods.write(returning, &format!("without_{leaving}")).await;
+            assert_eq!(pods.replica(returning).client_ips().len(), 1);
+        }
+        for ordinal in ALL {
+            let why = held_back(&pods, COPY + ordinal);
+            for part in [
+                "not at its address",
+                &host(ordinal),
+                "member update",
+                "quorate fork",
+            ] {
+                assert!(why.contains(part), "{why}");
+            }
+        }
+    });
+}
+
+#[test]
+fn another_spelling_of_the_own_address_works() {
+    run(async {
+        let mut pods = formed().await;
+        for ordinal in ALL {
+            pods.stop(ordinal).await;
+        }
+        // No member runs that could call it.
+        for ordinal in ALL {
+            let config = pods.config(ordinal, &ALL, false, "peers.svc.cluster.local");
+            pods.start_as(ordinal, config).await;
+        }
+        pods.ready(&ALL).await;
+
+        // Behind NAT, a host may be unable to reach its own public address.
+        pods.stop(0).await;
+        cut(&pods, 0, &[0], true);
+        pods.start_as(0, pods.config(0, &ALL, false, "private")).await;
+        pods.ready(&[0]).await;
+        pods.write(0, "behind_nat").await;
+    });
+}
+
+#[test]
+fn a_clone_stays_out_even_when_the_original_stops() {
+    run(async {
+        let mut pods = formed().await;
+        for original in ALL {
+            pods.copy_volume(original, COPY);
+            pods.start_as(COPY, pods.config(original, &ALL, false, SERVICE))
+                .await;
+            sleep(A_WHILE).await;
+            pods.stop(original).await;
+            sleep(A_WHILE).await;
+            let why = held_back(&pods, COPY);
+            assert!(why.contains("another process is running"), "{why}");
+            pods.start(original).await;
+            pods.ready(&ALL).await;
+            pods.stop(COPY).await;
+        }
+    });
+}
+
+#[test]
+fn a_clone_that_started_out_of_reach_stops_when_it_reaches_a_peer() {
+    run(async {
+        let mut pods = formed().await;
+        let term = pods.replica(0).leadership().borrow().term;
+        pods.copy_volume(0, COPY);
+        pods.schedule(COPY);
+        cut(&pods, COPY, &ALL, true);
+        pods.start_as(COPY, pods.config(0, &ALL, false, SERVICE)).await;
+        sleep(A_WHILE).await;
+        assert!(pods.replica(COPY).identity().is_some(), "it cannot know yet");
+        cut(&pods, COPY, &ALL, false);
+        let why = fault(&pods, COPY).await;
+        assert!(why.contains("another process is running"), "{why}");
+        pods.write(0, "undisturbed").await;
+        assert_eq!(pods.replica(0).leadership().borrow().term, term);
+    });
+}
+
+#[test]
+fn a_rolled_back_replica_stays_out_until_it_rejoins_empty() {
+    for was_leader in [false, true] {
+        run(async {
+            let mut pods = formed().await;
+            let old = (leader(&pods) + usize::from(!was_leader)) % 3;
+            roll_back(&mut pods, old).await;
+            pods.start(old).await;
+            sleep(A_WHILE).await;
+            let why = held_back(&pods, old);
+            assert!(why.contains("an older copy"), "{why}");
+            pods.write((old + 1) % 3, "without_it").await;
+
+            pods.stop(old).await;
+            pods.wipe(old);
+            pods.start(old).await;
+            pods.ready(&ALL).await;
+        });
+    }
+}
+
+#[test]
+fn the_peers_remember_a_stored_index_across_a_rolling_restart() {
+    run(async {
+        let mut pods = formed().await;
+        roll_back(&mut pods, 0).await;
+        for ordinal in [1, 2] {
+            pods.stop(ordinal).await;
+            pods.start(ordinal).await;
+            sleep(A_WHILE).await;
+            pods.ready(&[1, 2]).await;
+        }
+        pods.start(0).await;
+        sleep(A_WHILE).await;
+        assert!(held_back(&pods, 0).contains("an older copy"));
+    });
+}
+
+#[test]
+fn a_rolled_back_replica_that_cannot_ask_stops_at_the_first_call() {
+    run(async {
+        let mut pods = formed().await;
+        let leader = leader(&pods);
+        let old = (leader + 1) % 3;
+        roll_back(&mut pods, old).await;
+        for other in ALL {
+            let pair = (pods.ips[&old], pods.ips[&other]);
+            pods.net().dropped.insert(pair);
+        }
+        pods.start(old).await;
+        let why = fault(&pods, old).await;
+        assert!(why.contains("an older copy"), "{why}");
+        pods.write(leader, "the_leader_stays").await;
+    });
+}
+
+#[test]
+fn a_rolled_back_replica_elects_no_follower_that_lacks_an_acknowledged_write() {
+    run(async {
+        let mut pods = formed().await;
+        let leader = leader(&pods);
+        let (old, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+        pods.stop(behind).await;
+        roll_back(&mut pods, old).await;
+        // It can call the leader, but the leader cannot send it entries.
+        let pair = (pods.ips[&leader], pods.ips[&behind]);
+        pods.net().dropped.insert(pair);
+        pods.start(behind).await;
+        sleep(A_WHILE).await;
+        pods.stop(leader).await;
+
+        pods.start(old).await;
+        sleep(A_WHILE).await;
+        assert!(held_back(&pods, old).contains("an older copy"));
+        assert!(!pods.replica(behind).leadership().borrow().is_me);
+    });
+}

@@ -1,0 +1,58 @@
+//! Published attributes and forgotten learners. Times are those of a paused clock.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::harness::until;
+use crate::paused::run;
+use crate::pods::{Pods, SERVICE};
+
+const ALL: [usize; 3] = [0, 1, 2];
+const COPY: usize = 10;
+
+fn is_advertised(pods: &Pods, address: &str) -> bool {
+    let members = pods.replica(0).status().members;
+    members.iter().any(|(member, _)| member.client_address == address)
+}
+
+#[test]
+fn a_member_publishes_its_client_address_and_a_copy_does_not() {
+    run(async {
+        let mut pods = Pods::default();
+        pods.form(3).await;
+        let advertising = |pods: &Pods, address: &str, domain| {
+            let mut config = pods.config(2, &ALL, false, domain);
+            config.etcd_membership = true;
+            address.clone_into(&mut config.listed[2].client_address);
+            config
+        };
+        pods.stop(2).await;
+        pods.copy_volume(2, COPY);
+        pods.start_as(COPY, advertising(&pods, "copy:1", "drill")).await;
+        sleep(Duration::from_secs(5)).await;
+        assert!(!is_advertised(&pods, "copy:1"));
+
+        pods.start_as(2, advertising(&pods, "new:1", SERVICE)).await;
+        until("the new address", || is_advertised(&pods, "new:1").then_some(())).await;
+        pods.ready(&ALL).await;
+    });
+}
+
+#[test]
+fn a_learner_has_started_once_it_has_caught_up_and_warns_when_it_stays_one() {
+    run(async {
+        let mut pods = Pods::default();
+        pods.form(3).await;
+        let warns = |pods: &Pods| {
+            let warnings = pods.replica(3).status().warnings;
+            warnings.iter().any(|warning| warning.contains("still a learner"))
+        };
+        pods.start(3).await;
+        pods.refresh_dns();
+        pods.replica(3).started().await.unwrap();
+        assert!(!warns(&pods));
+        sleep(Duration::from_secs(5 * 60)).await;
+        assert!(warns(&pods));
+    });
+}

@@ -1,0 +1,84 @@
+//! When to ping a client, and how long it has to respond.
+
+use std::time::Duration;
+
+use quorate_host::{Connection, Monitored, NO_PING_TIMEOUT, Socket};
+
+use crate::limits::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, PING_EVERY, PING_EVERY_MAX, PING_LATER};
+
+/// etcd's keepalive settings: a client may be silent for their sum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Keepalive {
+    interval: Duration,
+    timeout: Duration,
+}
+
+impl Default for Keepalive {
+    fn default() -> Self {
+        Self::new(KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT)
+    }
+}
+
+impl Keepalive {
+    /// Raises each value to at least one second.
+    #[must_use]
+    pub fn new(interval: Duration, timeout: Duration) -> Self {
+        let [interval, timeout] =
+            [interval, timeout].map(|time| time.clamp(Duration::from_secs(1), NO_PING_TIMEOUT));
+        Self { interval, timeout }
+    }
+
+    /// The idle time before a new connection is pinged, given the replica's number of connections and calls.
+    pub(crate) fn ping_after(self, tasks: usize) -> Duration {
+        let for_load = PING_LATER.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+        for_load.clamp(PING_EVERY, PING_EVERY_MAX).min(self.interval)
+    }
+
+    pub(crate) fn monitor<S>(
+        self,
+        stream: S,
+        socket: Socket,
+        ping_after: Duration,
+        connection: Connection,
+    ) -> Monitored<S> {
+        let ping_timeout = move || self.ping_timeout(ping_after, connection.needs_prompt_pongs());
+        Monitored::new(stream, socket, ping_after, ping_timeout)
+    }
+
+    fn ping_timeout(self, ping_after: Duration, needs_prompt_pongs: bool) -> Duration {
+        let rest = self.interval + self.timeout - ping_after;
+        match needs_prompt_pongs {
+            true => rest.min(ping_after),
+            false => rest,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_clients_get_fewer_pings() {
+        for (tasks, want_s) in [(0, 2), (1_000, 2), (4_000, 8), (10_000, 20), (usize::MAX, 20)] {
+            let ping_after = Keepalive::default().ping_after(tasks);
+            assert_eq!(ping_after, Duration::from_secs(want_s), "{tasks} tasks");
+        }
+    }
+
+    #[test]
+    fn silence_limit_is_interval_plus_timeout_except_under_the_lease_policy() {
+        let keepalive_of =
+            |interval, timeout| Keepalive::new(Duration::from_secs(interval), Duration::from_secs(timeout));
+        for (keepalive, want_s) in [
+            (Keepalive::default(), [7_220, 4]),
+            (keepalive_of(10, 5), [15, 4]),
+            (keepalive_of(1, 30), [31, 2]),
+            (keepalive_of(0, 0), [2, 2]),
+        ] {
+            let ping_after = keepalive.ping_after(0);
+            let silence_s = |prompt| (ping_after + keepalive.ping_timeout(ping_after, prompt)).as_secs();
+            assert_eq!([false, true].map(silence_s), want_s, "{keepalive:?}");
+        }
+    }
+}

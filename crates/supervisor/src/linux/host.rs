@@ -1,0 +1,179 @@
+//! What the supervisor watches on its own host in every state: signals, the configuration file, the network and host checks.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use super::channel::Cause;
+use super::check::{Checks, Health};
+use super::notifier::{Notifier, State};
+use super::process::Children;
+use super::signals::{Signals, is_terminating};
+use super::{address, link, preflight};
+use crate::settings::{Load, Service, Settings};
+
+const NETWORK_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Event {
+    /// Stop the service with this signal, and end the supervisor.
+    Terminate(i32),
+    /// Pass this signal to the program.
+    Forward(i32),
+    /// The settings or the health may have changed.
+    Changed,
+}
+
+pub(super) struct Host {
+    pub(super) settings: Rc<Settings>,
+    pub(super) signals: Signals,
+    reload: Option<Load<Settings>>,
+    /// Reloaded settings that take effect once the service has stopped.
+    replacement: Option<Settings>,
+    is_exiting: bool,
+    notifier: Notifier,
+    checks: Checks,
+    network_error: Option<String>,
+    next_poll: Instant,
+}
+
+impl Host {
+    pub(super) fn new(
+        settings: Settings,
+        reload: Option<Load<Settings>>,
+        signals: Signals,
+        notifier: Notifier,
+        children: &Children,
+    ) -> Self {
+        let mut host = Self {
+            settings: Rc::new(settings),
+            signals,
+            reload,
+            replacement: None,
+            is_exiting: false,
+            notifier,
+            checks: Checks::new(children),
+            network_error: None,
+            next_poll: Instant::now(),
+        };
+        host.update_checks();
+        host
+    }
+
+    fn update_checks(&mut self) {
+        let checks = self.settings.checks.iter().filter(|check| check.is_host_check);
+        self.checks.set(checks.cloned());
+    }
+
+    /// Why this host must not hold the role.
+    pub(super) fn fault(&self) -> Option<Cause> {
+        match (&self.network_error, self.checks.health()) {
+            (Some(error), _) => Some(Cause::Network(error.clone())),
+            (None, Health::Failing(error)) => Some(Cause::Failed(error)),
+            (None, _) => None,
+        }
+    }
+
+    pub(super) fn is_eligible(&self) -> bool {
+        self.network_error.is_none() && self.checks.health() == Health::Passing
+    }
+
+    /// The configured priority, less the weights of the failing checks.
+    pub(super) fn priority(&self) -> u32 {
+        self.settings.priority.saturating_sub(self.checks.penalty())
+    }
+
+    pub(super) fn notify(&mut self, state: State, token: Option<u64>) {
+        self.notifier.notify(&self.settings, state, token);
+    }
+
+    /// `token` is the grant under which the service may be running. Cancel-safe.
+    pub(super) async fn next_event(&mut self, token: Option<u64>) -> Event {
+        loop {
+            let service = &self.settings.service;
+            tokio::select! {
+                biased;
+                signal = self.signals.next() => return self.on_signal(signal),
+                () = sleep_until(self.next_poll), if !service.vips.is_empty() => {
+                    if self.poll_network(token) {
+                        return Event::Changed;
+                    }
+                }
+                () = self.checks.changed(service, token) => return Event::Changed,
+            }
+        }
+    }
+
+    /// Returns whether the network's state has changed.
+    pub(super) fn poll_network(&mut self, token: Option<u64>) -> bool {
+        self.next_poll = Instant::now() + NETWORK_POLL_INTERVAL;
+        let error = check_network(&self.settings.service, token.is_some()).err();
+        if error == self.network_error {
+            return false;
+        }
+        match &error {
+            Some(error) => tracing::warn!("not eligible for the role: {error}"),
+            None => tracing::info!("the interface works"),
+        }
+        self.network_error = error;
+        true
+    }
+
+    fn on_signal(&mut self, signal: i32) -> Event {
+        if is_terminating(signal) {
+            self.is_exiting = true;
+            return Event::Terminate(signal);
+        }
+        let Some(reload) = self.reload.as_ref().filter(|_| signal == libc::SIGHUP) else {
+            return Event::Forward(signal);
+        };
+        let reloaded = reload().and_then(|settings| self.accept(settings));
+        reloaded.unwrap_or_else(|error| {
+            tracing::error!("keeping the current settings: {error}");
+            Event::Changed
+        })
+    }
+
+    fn accept(&mut self, settings: Settings) -> Result<Event, String> {
+        let old = &self.settings;
+        let is_same_service =
+            (&old.service, old.ttl, old.probe) == (&settings.service, settings.ttl, settings.probe);
+        if is_same_service && self.replacement.is_none() {
+            self.settings = Rc::new(settings);
+            self.update_checks();
+            tracing::info!("reloaded the settings");
+            return Ok(Event::Changed);
+        }
+        preflight::validate(&settings)?;
+        tracing::info!("restarting, because the settings of the service have changed");
+        self.replacement = Some(settings);
+        Ok(Event::Terminate(libc::SIGTERM))
+    }
+
+    /// Switches to the settings for which the service was stopped. Returns false if the supervisor is to exit.
+    pub(super) fn restart(&mut self) -> bool {
+        let Some(settings) = self.replacement.take().filter(|_| !self.is_exiting) else {
+            return false;
+        };
+        self.settings = Rc::new(settings);
+        self.update_checks();
+        true
+    }
+}
+
+/// Checks the carrier, and keeps the addresses off a standby.
+fn check_network(service: &Service, is_holder: bool) -> Result<(), String> {
+    if service.vips.is_empty() {
+        return Ok(());
+    }
+    let name = &service.interface;
+    if !is_holder && address::remove_strays(service)? {
+        tracing::warn!("removed an address of the role that another program had added to {name}");
+    }
+    match link::is_running(name) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(format!("{name} is down or has no carrier")),
+        Err(error) => Err(format!("cannot read the state of {name}: {error}")),
+    }
+}

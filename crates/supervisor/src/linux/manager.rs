@@ -1,0 +1,160 @@
+//! Runs one supervisor process for each role of a configuration file.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::Duration;
+use std::{env, io};
+
+use rustix::process::Signal;
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{Instant, sleep_until};
+
+use super::process::{Children, Group, Status, own_group};
+use super::signals::{Signals, is_terminating};
+use super::title;
+use crate::settings::{Error, Load, Restart, Settings};
+
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+
+/// Starts this command again with `--role` for each role, passes signals on, and follows the file on SIGHUP. Returns the
+/// highest exit code once all supervisors have ended. Must be polled on the main thread.
+///
+/// # Errors
+/// If the file is invalid at the start.
+pub async fn run_roles(load: Load<Vec<Settings>>) -> Result<u8, Error> {
+    let failed = |error: io::Error| Error::Setup(format!("cannot supervise processes: {error}"));
+    let mut signals = Signals::install().map_err(failed)?;
+    let mut exits = unix::signal(SignalKind::child()).map_err(failed)?;
+    let mut manager = Manager {
+        arguments: env::args_os().skip(1).collect(),
+        children: Children::new().map_err(failed)?,
+        wanted: BTreeMap::new(),
+        running: BTreeMap::new(),
+        code: 0,
+    };
+    manager.want(load().map_err(Error::Setup)?);
+    if let Err(error) = title::hide_arguments() {
+        tracing::warn!("cannot hide the command line from `pgrep -f`: {error}");
+    }
+    let mut is_exiting = false;
+    loop {
+        manager.collect_exits();
+        let next_start = manager.start_due();
+        if manager.wanted.is_empty() && manager.running.is_empty() {
+            return Ok(manager.code);
+        }
+        let signal = tokio::select! {
+            signal = signals.next() => signal,
+            _ = exits.recv() => continue,
+            () = sleep_until(next_start.unwrap_or_else(Instant::now)), if next_start.is_some() => continue,
+        };
+        if is_terminating(signal) {
+            is_exiting = true;
+            manager.wanted.clear();
+        } else if signal == libc::SIGHUP && !is_exiting {
+            match load() {
+                Ok(roles) => manager.want(roles),
+                Err(error) => {
+                    tracing::error!("keeping the current settings: {error}");
+                    continue;
+                }
+            }
+        }
+        manager.pass_on(signal);
+    }
+}
+
+struct Manager {
+    arguments: Vec<OsString>,
+    children: Children,
+    /// The roles that should run: their restart policy, and the earliest time of their next start.
+    wanted: BTreeMap<String, (Restart, Instant)>,
+    running: BTreeMap<String, Process>,
+    code: u8,
+}
+
+struct Process {
+    group: Group,
+    /// Whether its role has left the file since it started.
+    is_removed: bool,
+}
+
+impl Manager {
+    fn want(&mut self, roles: Vec<Settings>) {
+        let entry = |settings: Settings| (settings.service.role, (settings.restart, Instant::now()));
+        self.wanted = roles.into_iter().map(entry).collect();
+    }
+
+    /// A reload stops the supervisors of the roles that it removed.
+    fn pass_on(&mut self, signal: i32) {
+        for (role, process) in &mut self.running {
+            let is_removed = signal == libc::SIGHUP && !self.wanted.contains_key(role);
+            process.is_removed |= is_removed;
+            if let Some(signal) = Signal::from_named_raw(if is_removed { libc::SIGTERM } else { signal }) {
+                process.group.signal_leader(signal);
+            }
+        }
+    }
+
+    fn collect_exits(&mut self) {
+        self.running.retain(|role, process| {
+            let Some(status) = process.group.status() else {
+                return true;
+            };
+            let is_final = |restart| match status {
+                Status::Exited(code) => code == 0 || restart == Restart::Never,
+                Status::Killed(_) => false,
+            };
+            match self.wanted.get_mut(role) {
+                _ if process.is_removed => {}
+                Some((restart, next_start)) if !is_final(*restart) => {
+                    tracing::warn!(
+                        role,
+                        "the supervisor {status}, and starts again in {RESTART_DELAY:?}"
+                    );
+                    *next_start = Instant::now() + RESTART_DELAY;
+                }
+                _ => {
+                    self.wanted.remove(role);
+                    self.code = self.code.max(status.code());
+                }
+            }
+            false
+        });
+        // Reaps them, and the orphans of a supervisor that was killed.
+        let _ = self.children.running();
+    }
+
+    /// Starts the supervisors that are due, and returns when the next one is.
+    fn start_due(&mut self) -> Option<Instant> {
+        for (role, (_, next_start)) in &mut self.wanted {
+            if self.running.contains_key(role) || *next_start > Instant::now() {
+                continue;
+            }
+            // This path is our own version even after an upgrade has replaced the file.
+            let mut command = Command::new("/proc/self/exe");
+            command
+                .arg0("quorate")
+                .args(&self.arguments)
+                .arg(format!("--role={role}"));
+            own_group(&mut command, Signal::TERM);
+            match self.children.spawn(&mut command) {
+                Ok(group) => {
+                    let is_removed = false;
+                    self.running.insert(role.clone(), Process { group, is_removed });
+                }
+                Err(error) => {
+                    tracing::error!(role, "cannot start the supervisor: {error}");
+                    *next_start = Instant::now() + RESTART_DELAY;
+                }
+            }
+        }
+        let waiting = self
+            .wanted
+            .iter()
+            .filter(|(role, _)| !self.running.contains_key(*role));
+        waiting.map(|(_, (_, next_start))| *next_start).min()
+    }
+}

@@ -1,0 +1,13 @@
+# Add this to compose.yaml to run Milvus behind `quorate proxy`. See docs/milvus-deployment.md.
+services:
+  milvus:
+    image: milvus-quorate:compose
+    build:
+      # Relative to the first compose file.
+      context: milvus
+      args:
+        QUORATE_IMAGE: ${QUORATE_IMAGE:-quorate:0.3.0}
+        MILVUS_IMAGE: ${MILVUS_IMAGE:-milvusdb/milvus:v2.6.15}
+    environment:
+      QUORATE_SEEDS: a:2379,b:2379,c:2379
+      ETCD_ENDPOINTS: 127.0.0.1:2379

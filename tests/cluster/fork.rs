@@ -1,0 +1,128 @@
+//! `quorate fork` turns copies of a cluster's data directories into a separate cluster at other addresses.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+
+use quorate_client::Client;
+use quorate_local::Process;
+
+use crate::disaster::{create_database, expect_failure, has_database, json, kill_all, list, text};
+use crate::support::{LONG, Running, test_dir, until};
+
+/// The arguments of `quorate fork`, without `--yes`.
+fn fork<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Path) -> [&'a str; 9] {
+    [
+        "fork",
+        "--from",
+        source,
+        "--name",
+        name,
+        "--replicas",
+        replicas,
+        "--data-dir",
+        text(data_dir),
+    ]
+}
+
+/// Listens on the peer and liveness ports of a stopped replica.
+fn occupy(process: &Process) -> [TcpListener; 2] {
+    [process.peer_address(), process.liveness_address()].map(|address| {
+        let listener = TcpListener::bind(address).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        listener
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original() {
+    let volumes = test_dir();
+    let original = Running::start(3).await;
+    let client = original.client().unwrap();
+    create_database(&client, "copied").await;
+    client.close().await;
+    original.agree().await;
+    let original_id = json(&["status", "--seeds", &original.seeds().join(",")])["cluster_id"].clone();
+    kill_all(&original).await;
+    let original_list = list(original.processes());
+    let original_ports: Vec<_> = original.processes().iter().flat_map(occupy).collect();
+    for process in original.processes() {
+        fs::rename(process.data_dir(), volumes.path().join(process.name())).unwrap();
+    }
+    drop(original);
+
+    let drill = Running::start(3).await;
+    kill_all(&drill).await;
+    for process in drill.processes() {
+        fs::remove_dir_all(process.data_dir()).unwrap();
+        fs::rename(volumes.path().join(process.name()), process.data_dir()).unwrap();
+        process.start().unwrap();
+        until(async || {
+            process
+                .log_tail()
+                .contains("not at its address in the membership")
+        })
+        .await;
+    }
+    let (source, replicas) = (drill.processes()[1].name(), list(drill.processes()));
+    let running = drill.processes()[0].data_dir();
+    let stderr = expect_failure(1, &fork(source, drill.processes()[0].name(), &replicas, &running));
+    assert!(stderr.contains("is in use by process"), "{stderr}");
+    kill_all(&drill).await;
+    // Discard the connections with which each copy checked its original address.
+    for port in &original_ports {
+        while port.accept().is_ok() {}
+    }
+
+    for process in drill.processes() {
+        let (name, data_dir) = (process.name(), process.data_dir());
+        let identity = fs::read(data_dir.join("IDENTITY")).unwrap();
+        let rejected = |source, replicas, part: &str| {
+            let stderr = expect_failure(
+                2,
+                &[&fork(source, name, replicas, &data_dir)[..], &["--yes"]].concat(),
+            );
+            assert!(stderr.contains(part), "{stderr}");
+        };
+        rejected(
+            source,
+            &original_list,
+            "is an original or has been forked already",
+        );
+        rejected("typo", &replicas, "the source typo");
+        rejected(
+            source,
+            replicas.rsplit_once(',').unwrap().0,
+            "2 replicas are listed",
+        );
+        let arguments = fork(source, name, &replicas, &data_dir);
+        assert!(expect_failure(2, &arguments).contains("add --yes"));
+
+        let forked = json(&[&arguments[..], &["--yes"]].concat());
+        assert_eq!(forked["cluster_id"].is_string(), name == source, "{forked}");
+        let kept = Path::new(forked["kept"].as_str().unwrap());
+        assert_eq!(fs::read(kept.join("IDENTITY")).unwrap(), identity);
+    }
+    for process in drill.processes() {
+        process.start().unwrap();
+    }
+    let client = Client::builder(drill.seeds()).deadline(LONG).connect().unwrap();
+    client.ready().await.unwrap();
+    until(async || client.members().iter().filter(|member| member.voter).count() == 3).await;
+    drill.agree().await;
+    let status = json(&["status", "--seeds", &drill.seeds().join(",")]);
+    assert_ne!(status["cluster_id"], original_id);
+    assert!(has_database(&client, "copied").await);
+    create_database(&client, "drill").await;
+    client.close().await;
+    for port in &original_ports {
+        assert!(port.accept().is_err(), "{:?} was dialled", port.local_addr());
+    }
+
+    kill_all(&drill).await;
+    for process in drill.processes() {
+        let data_dir = process.data_dir();
+        let again = fork(source, process.name(), &replicas, &data_dir);
+        assert!(expect_failure(2, &[&again[..], &["--yes"]].concat()).contains("has been forked already"));
+    }
+}

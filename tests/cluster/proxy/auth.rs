@@ -1,0 +1,224 @@
+//! Logins, TLS and request ids.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::authpb::Permission;
+use quorate_api::authpb::permission::Type;
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::request_op::Request as Op;
+use quorate_api::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
+    AuthUserGrantRoleRequest, AuthenticateRequest, PutRequest, RequestOp, TxnRequest,
+};
+use quorate_api::v1;
+use quorate_host::{Tcp, channel_endpoint, connect_lazy};
+use quorate_local::{Cluster, Plan};
+use quorate_testkit::certificates::{Authority, Wanted};
+use quorate_tls::{ClientFiles, ClientTls};
+use tokio::time::sleep;
+use tonic::Code;
+use tonic::transport::Channel;
+
+use super::process::{Proxy, channel, free_address, http};
+use super::{freeze, get, next, put, range, watch, with_headers};
+use crate::support::{LONG, PROGRAM, Running, test_dir};
+
+const REQUEST_ID: &str = "quorate-request-id";
+
+/// Adds root, and a user `limited` that may read and write `open` and only write `secret`.
+pub(super) async fn enable_auth(channel: Channel) {
+    let mut auth = AuthClient::new(channel);
+    for name in ["root", "limited"].map(str::to_owned) {
+        let user = AuthUserAddRequest {
+            name: name.clone(),
+            password: name.clone(),
+            ..Default::default()
+        };
+        auth.user_add(user).await.unwrap();
+        auth.role_add(AuthRoleAddRequest { name: name.clone() })
+            .await
+            .unwrap();
+        let (user, role) = (name.clone(), name);
+        auth.user_grant_role(AuthUserGrantRoleRequest { user, role })
+            .await
+            .unwrap();
+    }
+    for (key, access) in [("open", Type::Readwrite), ("secret", Type::Write)] {
+        let permission = Permission {
+            perm_type: access.into(),
+            key: key.into(),
+            ..Default::default()
+        };
+        let (name, perm) = ("limited".to_owned(), Some(permission));
+        auth.role_grant_permission(AuthRoleGrantPermissionRequest { name, perm })
+            .await
+            .unwrap();
+    }
+    auth.auth_enable(AuthEnableRequest {}).await.unwrap();
+}
+
+pub(super) async fn login(channel: Channel, user: &str) -> String {
+    let (name, password) = (user.to_owned(), user.to_owned());
+    let response = AuthClient::new(channel)
+        .authenticate(AuthenticateRequest { name, password })
+        .await;
+    response.unwrap().into_inner().token
+}
+
+fn swap(key: &str, value: &str) -> PutRequest {
+    PutRequest {
+        value: value.to_owned().into(),
+        prev_kv: true,
+        ..put(key)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_id_is_applied_once_at_any_replica_and_clients_cannot_set_one() {
+    let cluster = Running::start(3).await;
+    for seed in cluster.seeds() {
+        let request = with_headers(put("key"), &[(REQUEST_ID, "abc/1/1")]);
+        let response = KvClient::new(channel(&seed)).put(request).await.unwrap();
+        assert_eq!(response.into_inner().header.unwrap().revision, 2);
+    }
+    let mut kv = KvClient::new(channel(&cluster.seeds()[0]));
+    kv.put(with_headers(put("other"), &[(REQUEST_ID, "abc/2/2")]))
+        .await
+        .unwrap();
+    for (id, code) in [("abc/1/1", Code::Unavailable), ("abc/3", Code::InvalidArgument)] {
+        let error = kv
+            .put(with_headers(put("key"), &[(REQUEST_ID, id)]))
+            .await
+            .unwrap_err();
+        assert_eq!(error.code(), code, "{id}");
+    }
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    assert_eq!(get(&proxy.channel(), "key").await.unwrap().version, 1);
+    let request = with_headers(put("key"), &[(REQUEST_ID, "abc/2/2")]);
+    KvClient::new(proxy.channel()).put(request).await.unwrap();
+    assert_eq!(get(&proxy.channel(), "key").await.unwrap().version, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
+    let cluster = Running::start(1).await;
+    let direct = channel(&cluster.seeds()[0]);
+    enable_auth(direct.clone()).await;
+    let (root, limited) = (
+        login(direct.clone(), "root").await,
+        login(direct.clone(), "limited").await,
+    );
+    let mut kv = KvClient::new(direct);
+    let first = with_headers(swap("secret", "hidden"), &[("token", &root)]);
+    kv.put(first).await.unwrap();
+    let roots = with_headers(
+        swap("secret", "hidden"),
+        &[("token", &root), (REQUEST_ID, "abc/1/1")],
+    );
+    assert!(kv.put(roots).await.unwrap().into_inner().prev_kv.is_some());
+
+    // Another user's write with the same request id is a separate write. Its value is too large for a cached
+    // result.
+    let large = swap("open", &"x".repeat(100_000));
+    let same_id = with_headers(large, &[("token", &limited), (REQUEST_ID, "abc/1/1")]);
+    assert_eq!(kv.put(same_id).await.unwrap().into_inner().prev_kv, None);
+
+    // A replica rebuilds such a result from the history, and must not do so for another transaction.
+    let txn = |first: PutRequest| {
+        let ops = [Op::RequestPut(first), Op::RequestRange(range("open"))];
+        let txn = TxnRequest {
+            success: ops.map(|op| RequestOp { request: Some(op) }).into(),
+            ..TxnRequest::default()
+        };
+        with_headers(txn, &[("token", &limited), (REQUEST_ID, "abc/2/2")])
+    };
+    let response = kv.txn(txn(put("secret"))).await.unwrap().into_inner();
+    assert!(kv.txn(txn(put("secret"))).await.unwrap().into_inner() == response);
+    assert!(kv.txn(txn(swap("open", ""))).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_token_and_its_watch_survive_a_switch() {
+    const TOKEN_TTL: Duration = Duration::from_secs(3);
+    let cluster = Running::with(3, |plan| plan.argument("--auth-token-ttl=3")).await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    enable_auth(proxy.channel()).await;
+    let mut kv = KvClient::new(proxy.channel());
+    let unused = login(proxy.channel(), "limited").await;
+    kv.put(with_headers(put("open"), &[("token", &unused)]))
+        .await
+        .unwrap();
+    let token = login(proxy.channel(), "limited").await;
+    let mut events = watch(proxy.channel(), "open", &[("token", &token)]).await;
+    sleep(TOKEN_TTL * 2).await;
+
+    freeze(&cluster, &proxy).await;
+    kv.put(with_headers(put("open"), &[("token", &token)]))
+        .await
+        .unwrap();
+    assert_eq!(next(&mut events).await.events.len(), 1);
+    let denied = kv
+        .range(with_headers(range("secret"), &[("token", &token)]))
+        .await;
+    assert_eq!(denied.unwrap_err().code(), Code::PermissionDenied);
+    let expired = kv.put(with_headers(put("open"), &[("token", &unused)])).await;
+    assert_eq!(expired.unwrap_err().code(), Code::Unauthenticated);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_client_becomes_the_user_of_the_proxys_certificate() {
+    let directory = test_dir();
+    let wanted = Wanted {
+        name: "root",
+        ..Wanted::LOOPBACK
+    };
+    let paths = Authority::new("ca").write(&directory.path().join("tls"), &wanted);
+    let flags = [
+        ("cert", &paths.cert),
+        ("key", &paths.key),
+        ("ca", &paths.ca),
+        ("client-ca", &paths.ca),
+    ];
+    let flags = flags.map(|(name, path)| format!("--tls-{name}={}", path.display()));
+    let plan = Plan::new(PROGRAM, directory.path())
+        .replicas(1)
+        .argument("--auth-client-cert-user=true");
+    let cluster = Cluster::start(flags.iter().fold(plan, Plan::argument))
+        .await
+        .unwrap();
+    let proxy = Proxy::spawn(
+        free_address(),
+        &cluster.seeds(),
+        &[&flags[0], &flags[1], &flags[2]],
+    );
+    let proxy = proxy.ready().await;
+    enable_auth(proxy.channel()).await;
+
+    let files = ClientFiles {
+        ca: paths.ca,
+        identity: Some((paths.cert, paths.key)),
+    };
+    let network = ClientTls::load(&files).unwrap().network(Arc::new(Tcp));
+    let certified = connect_lazy(&channel_endpoint(&cluster.seeds()[0], LONG).unwrap(), network);
+    KvClient::new(certified)
+        .put(put("secret"))
+        .await
+        .expect("the certificate is root's");
+
+    let mut kv = KvClient::new(proxy.channel());
+    const ANONYMOUS: &str = "etcdserver: user name is empty";
+    assert_eq!(kv.put(put("secret")).await.unwrap_err().message(), ANONYMOUS);
+    assert_eq!(kv.range(range("secret")).await.unwrap_err().message(), ANONYMOUS);
+    let response = http(&proxy.address, "POST /v3/kv/range", r#"{"key": "c2VjcmV0"}"#).await;
+    assert!(response.contains(ANONYMOUS), "{response}");
+    let native = v1::root_client::RootClient::new(proxy.channel())
+        .list_databases(v1::ListDatabasesRequest::default())
+        .await;
+    assert_eq!(native.unwrap_err().code(), Code::Unimplemented);
+    let token = login(proxy.channel(), "limited").await;
+    kv.put(with_headers(put("open"), &[("token", &token)]))
+        .await
+        .unwrap();
+}

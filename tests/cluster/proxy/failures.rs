@@ -1,0 +1,211 @@
+//! Clients behind the proxy do not notice replica failures.
+
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::cluster_client::ClusterClient;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::{CompactionRequest, MemberListRequest};
+use quorate_local::Plan;
+use tokio::time::{sleep, timeout};
+
+use super::process::{Proxy, channel, free_address, http};
+use super::traffic::Traffic;
+use super::{freeze, get, in_use, next, put, watch, with_headers};
+use crate::support::{LONG, PROGRAM, Running, ended, test_dir, until};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
+    let cluster = Running::start(3).await;
+    // The proxy has to discover the other replicas.
+    let proxy = Proxy::start(&cluster.seeds()[..1]).await;
+    let traffic = Traffic::start(&proxy).await;
+    for fault in ["kill", "freeze", "stop"] {
+        for hits_leader in [false, true] {
+            let victim = match hits_leader {
+                true => cluster.leader().await,
+                false => in_use(&cluster, &proxy).await,
+            };
+            match fault {
+                "kill" => victim.kill().unwrap(),
+                "freeze" => victim.pause().unwrap(),
+                _ => victim.terminate().unwrap(),
+            }
+            proxy.replica(victim.node().0).await;
+            traffic.progress().await;
+            if fault == "freeze" {
+                victim.resume().unwrap();
+            } else {
+                ended(victim).await;
+                victim.start().unwrap();
+            }
+            cluster.ready(LONG).await.unwrap();
+            traffic.progress().await;
+        }
+    }
+    traffic.check(&proxy).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_watch_survives_a_compaction_and_a_switch() {
+    let cluster = Running::start(3).await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    let mut kv = KvClient::new(proxy.channel());
+    let mut quiet = watch(proxy.channel(), "quiet", &[]).await;
+    let mut revision = 0;
+    for _ in 0..5 {
+        revision = kv
+            .put(put("busy"))
+            .await
+            .unwrap()
+            .into_inner()
+            .header
+            .unwrap()
+            .revision;
+    }
+    let physical = false;
+    kv.compact(CompactionRequest { revision, physical })
+        .await
+        .unwrap();
+    // Four of the proxy's progress intervals.
+    sleep(Duration::from_secs(2)).await;
+    freeze(&cluster, &proxy).await;
+    kv.put(put("quiet")).await.unwrap();
+    let response = next(&mut quiet).await;
+    assert_eq!(response.events.len(), 1, "{response:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_quorum_only_streams_that_require_a_leader_end() {
+    let cluster = Running::start(3).await;
+    let probes = free_address();
+    let proxy = Proxy::spawn(free_address(), &cluster.seeds(), &["--http", &probes])
+        .ready()
+        .await;
+    let mut plain = watch(proxy.channel(), "key", &[]).await;
+    let mut requires_leader = watch(proxy.channel(), "key", &[("hasleader", "true")]).await;
+    for process in cluster.processes() {
+        process.kill().unwrap();
+        ended(process).await;
+    }
+    let error = timeout(LONG, requires_leader.message())
+        .await
+        .unwrap()
+        .unwrap_err();
+    assert_eq!(error.message(), "etcdserver: no leader");
+    assert!(http(&probes, "GET /readyz", "").await.contains(" 503 "));
+    assert!(http(&probes, "GET /livez", "").await.contains(" 200 "));
+    assert!(http(&probes, "POST /v3/kv/range", "{}").await.contains(" 404 "));
+
+    let mut kv = KvClient::new(proxy.channel());
+    let held =
+        tokio::spawn(async move { kv.put(with_headers(put("key"), &[("grpc-timeout", "60S")])).await });
+    for process in cluster.processes() {
+        process.start().unwrap();
+    }
+    held.await.unwrap().unwrap();
+    assert_eq!(next(&mut plain).await.events.len(), 1);
+    proxy.until_ready_is(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_member_list_names_only_the_proxy() {
+    let cluster = Running::start(3).await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    let url = format!("http://{}", proxy.address);
+    let list = ClusterClient::new(proxy.channel())
+        .member_list(MemberListRequest::default())
+        .await;
+    let urls = list
+        .unwrap()
+        .into_inner()
+        .members
+        .into_iter()
+        .flat_map(|member| member.client_ur_ls);
+    assert_eq!(Vec::from_iter(urls), [url.as_str(); 3]);
+    let list = http(&proxy.address, "POST /v3/cluster/member/list", "{}").await;
+    assert_eq!(
+        list.matches(&format!(r#""clientURLs":["{url}"]"#)).count(),
+        3,
+        "{list}"
+    );
+}
+
+/// `tests/full upgrade` selects this module by its name.
+mod upgrade {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs the released binary; run tests/full upgrade"]
+    async fn a_write_is_never_resent_to_a_replica_without_request_ids() {
+        let directory = test_dir();
+        let program = directory.path().join("quorate");
+        let released = std::env::var_os("QUORATE_RELEASED_BINARY").expect("the released binary");
+        std::os::unix::fs::symlink(released, &program).unwrap();
+        let plan = Plan::new(&program, directory.path());
+        let cluster = Running::within(directory, 3, |_| plan).await;
+        // The proxy supports no earlier release, and later ones have request ids.
+        let status = cluster
+            .client()
+            .unwrap()
+            .cluster()
+            .status(cluster.processes()[0].node())
+            .await;
+        if status.unwrap().version != "0.2.0" {
+            return;
+        }
+        let proxy = Proxy::start(&cluster.seeds()).await;
+        let (mut kv, mut events) = (
+            KvClient::new(proxy.channel()),
+            watch(proxy.channel(), "key", &[]).await,
+        );
+        kv.put(put("key")).await.unwrap();
+
+        // The write waits in the frozen replica's socket, and is applied there or not at all.
+        let frozen = in_use(&cluster, &proxy).await;
+        frozen.pause().unwrap();
+        let mut writer = kv.clone();
+        let write = tokio::spawn(async move { writer.put(put("key")).await });
+        proxy.replica(frozen.node().0).await;
+        kv.put(put("other")).await.unwrap();
+        assert_eq!(get(&proxy.channel(), "key").await.unwrap().version, 1);
+        frozen.resume().unwrap();
+        write.await.unwrap().unwrap();
+        assert_eq!(
+            get(&channel(&frozen.client_address()), "key")
+                .await
+                .unwrap()
+                .version,
+            2
+        );
+        for version in [1, 2] {
+            assert_eq!(
+                next(&mut events).await.events[0].kv.as_ref().unwrap().version,
+                version
+            );
+        }
+
+        // The proxy moves to the first upgraded replica. From the second on, it can resend.
+        std::fs::remove_file(&program).unwrap();
+        std::os::unix::fs::symlink(PROGRAM, &program).unwrap();
+        let old = in_use(&cluster, &proxy).await;
+        for process in cluster
+            .processes()
+            .iter()
+            .filter(|process| process.node() != old.node())
+        {
+            process.terminate().unwrap();
+            ended(process).await;
+            process.start().unwrap();
+            cluster.ready(LONG).await.unwrap();
+            until(async || proxy.replica(0).await != old.node().0).await;
+        }
+        let traffic = Traffic::start(&proxy).await;
+        old.terminate().unwrap();
+        ended(old).await;
+        old.start().unwrap();
+        cluster.ready(LONG).await.unwrap();
+        freeze(&cluster, &proxy).await;
+        traffic.progress().await;
+        traffic.check(&proxy).await;
+    }
+}

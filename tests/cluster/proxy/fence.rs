@@ -1,0 +1,206 @@
+//! `quorate proxy --fence-ttl`: the program is dead before its leases end.
+
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::auth_client::AuthClient;
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::lease_client::LeaseClient;
+use quorate_api::etcdserverpb::{
+    AuthRoleAddRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+    PutRequest,
+};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::sleep;
+use tonic::Code;
+use tonic::transport::Channel;
+
+use super::auth::{enable_auth, login};
+use super::process::{Proxy, channel, free_address};
+use super::program::{HOLDS_AT, runs};
+use super::{freeze, get, next, put, with_headers};
+use crate::support::{Running, test_dir, until};
+
+/// Long enough that a busy machine does not trip the fence.
+const FENCE_TTL: Duration = Duration::from_secs(6);
+/// Longer than any test waits.
+const TTL_S: i64 = 600;
+const KILLED: Option<i32> = Some(128 + 9);
+
+/// Grants a lease and renews it once.
+async fn keep(channel: &Channel, ttl: i64, headers: &[(&'static str, &str)]) -> i64 {
+    let mut leases = LeaseClient::new(channel.clone());
+    let grant = with_headers(LeaseGrantRequest { id: 0, ttl }, headers);
+    let granted = leases.lease_grant(grant).await.unwrap().into_inner();
+    let renewal = futures_util::stream::iter([LeaseKeepAliveRequest { id: granted.id }]);
+    let renewed = leases.lease_keep_alive(with_headers(renewal, headers)).await;
+    let renewed = next(&mut renewed.unwrap().into_inner()).await;
+    assert_eq!((granted.ttl, renewed.ttl), (ttl, ttl));
+    granted.id
+}
+
+async fn exists(address: &str, id: i64, headers: &[(&'static str, &str)]) -> bool {
+    let request = with_headers(LeaseTimeToLiveRequest { id, keys: false }, headers);
+    let time = LeaseClient::new(channel(address))
+        .lease_time_to_live(request)
+        .await;
+    time.unwrap().into_inner().ttl >= 0
+}
+
+/// `tests/full` skips the test by its name.
+#[tokio::test]
+#[ignore = "other tests start it as a process"]
+async fn keeps_a_lease_until_it_is_killed() {
+    let channel = channel(&std::env::var(HOLDS_AT).unwrap());
+    let request = PutRequest {
+        lease: keep(&channel, TTL_S, &[]).await,
+        value: std::process::id().to_string().into(),
+        ..put("active")
+    };
+    KvClient::new(channel.clone()).put(request).await.unwrap();
+    std::future::pending::<()>().await;
+}
+
+fn fenced(cluster: &Running, address: String, program: &[&str]) -> Proxy {
+    let flag = format!("--fence-ttl={FENCE_TTL:?}");
+    Proxy::spawn(address, &cluster.seeds(), &[&[&flag, "--"], program].concat())
+}
+
+/// A fenced program that holds the key `active`.
+struct Active {
+    proxy: Proxy,
+    program: Pid,
+    lease: i64,
+}
+
+impl Active {
+    async fn start(cluster: &Running) -> Self {
+        let (address, test_program) = (free_address(), std::env::current_exe().unwrap());
+        let holds_at = format!("{HOLDS_AT}={address}");
+        let test = "proxy::fence::keeps_a_lease_until_it_is_killed";
+        let program = [
+            "env",
+            &holds_at,
+            test_program.to_str().unwrap(),
+            "--exact",
+            test,
+            "--ignored",
+        ];
+        let proxy = fenced(cluster, address, &program);
+        let direct = channel(&cluster.seeds()[0]);
+        until(async || get(&direct, "active").await.is_some()).await;
+        let key = get(&direct, "active").await.unwrap();
+        let pid = str::from_utf8(&key.value).unwrap().parse().unwrap();
+        Self {
+            proxy,
+            program: Pid::from_raw(pid).unwrap(),
+            lease: key.lease,
+        }
+    }
+
+    fn watchdog(&self) -> Pid {
+        let proxy = self.proxy.pid().as_raw_pid();
+        let children = std::fs::read_to_string(format!("/proc/{proxy}/task/{proxy}/children"));
+        Pid::from_raw(children.unwrap().trim().parse().unwrap()).unwrap()
+    }
+}
+
+/// Starts a cluster whose grace period is far shorter than the fencing TTL.
+async fn cluster(replicas: usize) -> Running {
+    Running::with(replicas, |plan| plan.argument("--lease-orphan-grace=800ms")).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_program_is_dead_when_its_lease_ends_whichever_process_fails() {
+    let cluster = cluster(1).await;
+    let direct = channel(&cluster.seeds()[0]);
+    for (victim, signal) in [
+        ("program", Signal::STOP),
+        ("proxy", Signal::STOP),
+        ("proxy", Signal::KILL),
+        ("watchdog", Signal::KILL),
+    ] {
+        let mut active = Active::start(&cluster).await;
+        let pid = match victim {
+            "program" => active.program,
+            "proxy" => active.proxy.pid(),
+            _ => active.watchdog(),
+        };
+        kill_process(pid, signal).unwrap();
+        until(async || get(&direct, "active").await.is_none()).await;
+        assert!(!runs(active.program), "{victim} {signal:?}");
+        active.proxy.signal(Signal::CONT);
+        let code = KILLED.filter(|_| (victim, signal) != ("proxy", Signal::KILL));
+        assert_eq!(active.proxy.exited().await.code(), code, "{victim} {signal:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_program_survives_one_failed_replica_but_not_two_even_with_a_frozen_watchdog() {
+    let cluster = cluster(3).await;
+    let mut active = Active::start(&cluster).await;
+    let frozen = freeze(&cluster, &active.proxy).await;
+    sleep(FENCE_TTL * 3 / 2).await;
+    assert!(runs(active.program));
+    assert!(exists(&active.proxy.address, active.lease, &[]).await);
+
+    kill_process(active.watchdog(), Signal::STOP).unwrap();
+    let mut others = cluster.processes().iter();
+    others
+        .find(|other| other.node() != frozen.node())
+        .unwrap()
+        .pause()
+        .unwrap();
+    assert_eq!(active.proxy.exited().await.code(), KILLED);
+    assert!(!runs(active.program));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_program_is_killed_if_another_client_revokes_its_lease() {
+    let cluster = cluster(1).await;
+    let mut active = Active::start(&cluster).await;
+    let mut leases = LeaseClient::new(channel(&cluster.seeds()[0]));
+    leases
+        .lease_revoke(LeaseRevokeRequest { id: active.lease })
+        .await
+        .unwrap();
+    assert_eq!(active.proxy.exited().await.code(), KILLED);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lease_that_the_program_revokes_or_lets_expire_does_not_kill_it() {
+    let (cluster, directory) = (cluster(1).await, test_dir());
+    let direct = &cluster.seeds()[0];
+    enable_auth(channel(direct)).await;
+    let stop = directory.path().join("stop");
+    let script = format!("until [ -e {} ]; do sleep 0.1; done; exit 7", stop.display());
+    let mut proxy = fenced(&cluster, free_address(), &["sh", "-c", &script])
+        .ready()
+        .await;
+    let channel = proxy.channel();
+    let token = login(channel.clone(), "root").await;
+    let headers = [("token", token.as_str())];
+    let mut leases = LeaseClient::new(channel.clone());
+    let chosen = leases.lease_grant(with_headers(LeaseGrantRequest { id: 1, ttl: TTL_S }, &headers));
+    assert_eq!(chosen.await.unwrap_err().code(), Code::InvalidArgument);
+
+    let kept = keep(&channel, TTL_S, &headers).await;
+    let id = keep(&channel, TTL_S, &headers).await;
+    leases
+        .lease_revoke(with_headers(LeaseRevokeRequest { id }, &headers))
+        .await
+        .unwrap();
+    let expiring = keep(&channel, 2, &headers).await;
+    // A change of the users and roles does not end the login that the proxy renews with.
+    let role = with_headers(
+        AuthRoleAddRequest {
+            name: "new".to_owned(),
+        },
+        &headers,
+    );
+    AuthClient::new(channel.clone()).role_add(role).await.unwrap();
+    until(async || !exists(direct, expiring, &headers).await).await;
+    sleep(FENCE_TTL).await;
+    assert!(exists(direct, kept, &headers).await);
+    std::fs::write(stop, "").unwrap();
+    assert_eq!(proxy.exited().await.code(), Some(7));
+}

@@ -1,0 +1,168 @@
+//! The lease policy behind a proxy.
+//!
+//! To show that a lease survives, a test disconnects another holder afterwards and waits until that lease is
+//! revoked. This proves that enough time has passed.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::lease_client::LeaseClient;
+use quorate_api::etcdserverpb::{
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest,
+};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use tonic::Streaming;
+use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
+
+use super::process::{Proxy, channel};
+use super::{freeze, get, next, put};
+use crate::support::{Running, until};
+
+/// Longer than any test waits.
+const TTL_S: i64 = 600;
+/// A lease is bound to its keepalive stream after a second.
+const BIND_TIME: Duration = Duration::from_secs(2);
+
+async fn cluster() -> Running {
+    Running::with(3, |plan| {
+        plan.argument("--lease-orphan-grace=1s")
+            .argument("--lease-silent-after=3s")
+    })
+    .await
+}
+
+/// Grants a lease with a key of its own.
+pub(super) async fn grant(address: &str, id: i64) {
+    let channel = channel(address);
+    LeaseClient::new(channel.clone())
+        .lease_grant(LeaseGrantRequest { id, ttl: TTL_S })
+        .await
+        .unwrap();
+    let put = PutRequest {
+        lease: id,
+        ..put(&format!("kept/{id}"))
+    };
+    KvClient::new(channel).put(put).await.unwrap();
+}
+
+pub(super) async fn lease_exists(address: &str, lease: i64) -> bool {
+    get(&channel(address), &format!("kept/{lease}")).await.is_some()
+}
+
+async fn wait_until_revoked(address: &str, lease: i64) {
+    until(async || !lease_exists(address, lease).await).await;
+}
+
+/// Keeps a lease on a connection of its own, which closes when this is dropped.
+pub(super) struct Holder {
+    lease: i64,
+    requests: mpsc::Sender<LeaseKeepAliveRequest>,
+    responses: Streaming<LeaseKeepAliveResponse>,
+}
+
+impl Holder {
+    pub(super) async fn new(address: &str, lease: i64) -> Self {
+        grant(address, lease).await;
+        let (requests, queued) = mpsc::channel(1);
+        let opened = LeaseClient::new(channel(address))
+            .lease_keep_alive(ReceiverStream::new(queued))
+            .await;
+        let responses = opened.unwrap().into_inner();
+        let mut holder = Self {
+            lease,
+            requests,
+            responses,
+        };
+        holder.renew().await;
+        holder
+    }
+
+    async fn renew(&mut self) {
+        self.requests
+            .send(LeaseKeepAliveRequest { id: self.lease })
+            .await
+            .unwrap();
+        let response = next(&mut self.responses).await;
+        assert_eq!((response.id, response.ttl), (self.lease, TTL_S));
+    }
+}
+
+async fn wait_for_control_revocation(address: &str, lease: i64) {
+    let holder = Holder::new(address, lease).await;
+    sleep(BIND_TIME).await;
+    drop(holder);
+    wait_until_revoked(address, lease).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_client_that_dies_loses_its_lease_also_after_a_switch() {
+    let cluster = cluster().await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    let address = &proxy.address;
+    let (dying, mut living) = (Holder::new(address, 1).await, Holder::new(address, 2).await);
+    sleep(BIND_TIME).await;
+    // The freeze is too brief for the replica to distrust the connections that close meanwhile. Neither
+    // client renews afterwards.
+    freeze(&cluster, &proxy).await.resume().unwrap();
+    wait_for_control_revocation(address, 3).await;
+    assert!(lease_exists(address, 1).await);
+    drop(dying);
+    wait_until_revoked(address, 1).await;
+    living.renew().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_proxy_costs_no_lease_and_a_killed_one_counts_as_a_dead_client() {
+    let cluster = cluster().await;
+    let (mut stopped, killed) = (
+        Proxy::start(&cluster.seeds()).await,
+        Proxy::start(&cluster.seeds()).await,
+    );
+    let mut holder = Holder::new(&stopped.address, 1).await;
+    let _other = Holder::new(&killed.address, 2).await;
+    sleep(BIND_TIME).await;
+    stopped.signal(Signal::TERM);
+    let error = holder.responses.message().await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: server stopped");
+    assert!(stopped.exited().await.success());
+    killed.signal(Signal::KILL);
+    let direct = &cluster.seeds()[0];
+    wait_until_revoked(direct, 2).await;
+    wait_for_control_revocation(direct, 3).await;
+    assert!(lease_exists(direct, 1).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; `tests/full cluster` runs it"]
+async fn a_frozen_client_keeps_its_lease_for_as_long_as_without_a_proxy() {
+    let cluster = cluster().await;
+    let proxy = Proxy::start(&cluster.seeds()).await;
+    let mut client = Command::new(std::env::current_exe().unwrap())
+        .args(super::program::HOLDER)
+        .env(super::program::HOLDS_AT, &proxy.address)
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(client.stdout.take().unwrap()).lines();
+    while !lines.next_line().await.unwrap().unwrap().contains("holding") {}
+    sleep(BIND_TIME).await;
+    kill_process(
+        Pid::from_raw(client.id().unwrap().cast_signed()).unwrap(),
+        Signal::STOP,
+    )
+    .unwrap();
+    let frozen = Instant::now();
+    wait_until_revoked(&proxy.address, 1).await;
+    // The sum of a failed ping at the proxy, one at the replica, `silent_after`, and the grace period.
+    assert!(
+        frozen.elapsed() >= Duration::from_secs(2 + 2 + 3 + 1),
+        "{:?}",
+        frozen.elapsed()
+    );
+}

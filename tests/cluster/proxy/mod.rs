@@ -1,0 +1,89 @@
+//! Clients behind `quorate proxy`.
+
+mod auth;
+mod failures;
+mod fence;
+mod leases;
+mod limits;
+mod locks;
+mod process;
+mod program;
+mod traffic;
+
+use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_api::etcdserverpb::watch_client::WatchClient;
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
+use quorate_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, WatchResponse};
+use quorate_api::mvccpb::KeyValue;
+use quorate_local::Process;
+use quorate_types::NodeId;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Request, Streaming};
+
+use crate::support::{LONG, Running};
+use process::Proxy;
+
+async fn in_use<'a>(cluster: &'a Running, proxy: &Proxy) -> &'a Process {
+    cluster.process_of(NodeId(proxy.replica(0).await)).unwrap()
+}
+
+/// Freezes the replica that the proxy uses, and waits until the proxy has switched. The replica stays frozen.
+async fn freeze<'a>(cluster: &'a Running, proxy: &Proxy) -> &'a Process {
+    let replica = in_use(cluster, proxy).await;
+    replica.pause().unwrap();
+    proxy.replica(replica.node().0).await;
+    replica
+}
+
+fn put(key: &str) -> PutRequest {
+    PutRequest {
+        key: key.to_owned().into(),
+        ..PutRequest::default()
+    }
+}
+
+fn range(key: &str) -> RangeRequest {
+    RangeRequest {
+        key: key.to_owned().into(),
+        ..RangeRequest::default()
+    }
+}
+
+async fn get(channel: &Channel, key: &str) -> Option<KeyValue> {
+    let response = KvClient::new(channel.clone()).range(range(key)).await;
+    response.unwrap().into_inner().kvs.pop()
+}
+
+fn with_headers<T>(message: T, headers: &[(&'static str, &str)]) -> Request<T> {
+    let mut request = Request::new(message);
+    for (name, value) in headers {
+        request.metadata_mut().insert(*name, value.parse().unwrap());
+    }
+    request
+}
+
+async fn next<T>(stream: &mut Streaming<T>) -> T {
+    let message = timeout(LONG, stream.message()).await.expect("a message comes");
+    message.unwrap().expect("the stream goes on")
+}
+
+/// Opens a watch on one key, and waits until it is created.
+async fn watch(channel: Channel, key: &str, headers: &[(&'static str, &str)]) -> Streaming<WatchResponse> {
+    let create = WatchCreateRequest {
+        key: key.to_owned().into(),
+        ..WatchCreateRequest::default()
+    };
+    let request = WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    };
+    let requests = with_headers(futures_util::stream::iter([request]), headers);
+    let mut stream = WatchClient::new(channel)
+        .watch(requests)
+        .await
+        .unwrap()
+        .into_inner();
+    let created = next(&mut stream).await;
+    assert!(created.created && !created.canceled, "{created:?}");
+    stream
+}

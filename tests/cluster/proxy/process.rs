@@ -1,0 +1,147 @@
+//! `quorate proxy` as a process. The tests in `tests/etcd` and `tests/faults` use it too.
+#![allow(dead_code, reason = "each test program uses a part")]
+
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+use tokio::time::{sleep, timeout};
+use tonic::transport::{Channel, Endpoint};
+
+const LONG: Duration = Duration::from_secs(90);
+
+/// A running proxy. Dropping it kills the process, and prints its log if the test has failed.
+pub(crate) struct Proxy {
+    pub(crate) address: String,
+    child: Child,
+    log: NamedTempFile,
+}
+
+pub(crate) fn free_address() -> String {
+    format!(
+        "127.0.0.1:{}",
+        quorate_local::free_ports(1).expect("a port is free")[0]
+    )
+}
+
+/// A channel with a connection of its own.
+pub(crate) fn channel(address: &str) -> Channel {
+    Endpoint::from_shared(format!("http://{address}"))
+        .expect("the address is valid")
+        .connect_lazy()
+}
+
+/// The whole response to an HTTP request, or nothing if there is none.
+pub(crate) async fn http(address: &str, method_and_path: &str, body: &str) -> String {
+    let mut response = String::new();
+    let request = format!(
+        "{method_and_path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    if let Ok(mut stream) = TcpStream::connect(address).await
+        && stream.write_all(request.as_bytes()).await.is_ok()
+    {
+        let _ = stream.read_to_string(&mut response).await;
+    }
+    response
+}
+
+impl Proxy {
+    /// Starts a proxy and waits until it is ready.
+    pub(crate) async fn start(seeds: &[String]) -> Self {
+        Self::spawn(free_address(), seeds, &[]).ready().await
+    }
+
+    pub(crate) fn spawn(address: String, seeds: &[String], arguments: &[&str]) -> Self {
+        let log = NamedTempFile::new().expect("the log file is created");
+        let child = Command::new(env!("CARGO_BIN_EXE_quorate-under-test"))
+            .args(["proxy", "--listen", &address, "--seeds", &seeds.join(",")])
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log.reopen().expect("the log file opens"))
+            .kill_on_drop(true)
+            .spawn()
+            .expect("the proxy starts");
+        Self { address, child, log }
+    }
+
+    pub(crate) async fn ready(self) -> Self {
+        self.until_ready_is(true).await;
+        self
+    }
+
+    pub(crate) async fn until_ready_is(&self, is_ready: bool) {
+        let status = if is_ready { " 200 " } else { " 503 " };
+        let waiting = async {
+            while !http(&self.address, "GET /readyz", "").await.contains(status) {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(LONG, waiting)
+            .await
+            .expect("the proxy's readiness changes");
+    }
+
+    pub(crate) fn channel(&self) -> Channel {
+        channel(&self.address)
+    }
+
+    pub(crate) async fn metric(&self, name: &str) -> u64 {
+        let (page, name) = (
+            http(&self.address, "GET /metrics", "").await,
+            format!("quorate_proxy_{name} "),
+        );
+        let value = page.lines().find_map(|line| line.strip_prefix(&name));
+        value
+            .expect("the metric exists")
+            .parse()
+            .expect("the metric is a number")
+    }
+
+    /// Waits until the proxy uses a replica other than `other_than`, and returns its node id.
+    pub(crate) async fn replica(&self, other_than: u64) -> u64 {
+        let waiting = async {
+            loop {
+                match self.metric("replica").await {
+                    node if node == 0 || node == other_than => sleep(Duration::from_millis(5)).await,
+                    node => return node,
+                }
+            }
+        };
+        timeout(LONG, waiting)
+            .await
+            .expect("the proxy uses another replica")
+    }
+
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_raw(self.child.id().expect("it runs").cast_signed()).expect("the process id is positive")
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(self.pid(), signal).expect("the signal is sent");
+    }
+
+    pub(crate) async fn exited(&mut self) -> ExitStatus {
+        timeout(LONG, self.child.wait())
+            .await
+            .expect("the proxy exits")
+            .expect("the exit status is read")
+    }
+
+    pub(crate) fn log(&self) -> String {
+        std::fs::read_to_string(self.log.path()).unwrap_or_default()
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the proxy's log:\n{}", self.log());
+        }
+    }
+}

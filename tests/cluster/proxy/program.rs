@@ -1,0 +1,122 @@
+//! `quorate proxy -- PROGRAM`.
+
+use std::path::Path;
+use std::time::Instant;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::leases::{Holder, grant, lease_exists};
+use super::process::{Proxy, free_address};
+use crate::support::{Running, test_dir, until};
+
+/// Makes this test program hold lease 1 at the address in [`HOLDS_AT`]. `tests/full` skips the test by its
+/// name.
+pub(super) const HOLDER: [&str; 4] = [
+    "--exact",
+    "proxy::program::keeps_a_lease_until_it_is_killed",
+    "--ignored",
+    "--nocapture",
+];
+pub(super) const HOLDS_AT: &str = "QUORATE_TEST_HOLDS_AT";
+
+#[tokio::test]
+#[ignore = "other tests start it as a process"]
+async fn keeps_a_lease_until_it_is_killed() {
+    let address = std::env::var(HOLDS_AT).unwrap();
+    let _holder = Holder::new(&address, 1).await;
+    // A second lease, which is not kept alive, signals that the program is ready.
+    grant(&address, 2).await;
+    println!("holding");
+    std::future::pending::<()>().await;
+}
+
+/// Starts a proxy whose program holds lease 1 and has a child. Returns the process ids of the program and the
+/// child.
+async fn with_program(cluster: &Running, directory: &Path) -> (Proxy, Pid, Pid) {
+    let (address, pids) = (free_address(), directory.join("pids"));
+    let script = format!(
+        r#"sleep 600 & echo $$ $! > {}; {HOLDS_AT}={address} exec "$@""#,
+        pids.display()
+    );
+    let test_program = std::env::current_exe().unwrap();
+    let arguments = [
+        &["--", "sh", "-c", &script, "sh", test_program.to_str().unwrap()][..],
+        &HOLDER,
+    ]
+    .concat();
+    let proxy = Proxy::spawn(address, &cluster.seeds(), &arguments);
+    until(async || lease_exists(&cluster.seeds()[0], 2).await).await;
+    let pids = std::fs::read_to_string(pids).unwrap();
+    let mut pids = pids
+        .split_whitespace()
+        .map(|pid| Pid::from_raw(pid.parse().unwrap()).unwrap());
+    (proxy, pids.next().unwrap(), pids.next().unwrap())
+}
+
+pub(super) fn runs(pid: Pid) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_pid()));
+    stat.is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leases_of_a_program_end_with_it_and_no_others() {
+    // Without the lease policy, only the proxy can end a lease early.
+    let (cluster, directory) = (Running::start(1).await, test_dir());
+    let direct = &cluster.seeds()[0];
+    let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
+    let _neighbour = Holder::new(&proxy.address, 3).await;
+    kill_process(program, Signal::KILL).unwrap();
+    let killed = Instant::now();
+    until(async || !lease_exists(direct, 1).await).await;
+    println!("the lease ended {:?} after the kill", killed.elapsed());
+    assert!(!runs(child), "a part of the program outlived its lease");
+    assert_eq!(proxy.exited().await.code(), Some(128 + 9));
+    assert!(lease_exists(direct, 2).await && lease_exists(direct, 3).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signal_goes_to_the_program_and_a_killed_proxy_takes_it_along() {
+    for (signal, code) in [(Signal::TERM, Some(128 + 15)), (Signal::KILL, None)] {
+        let (cluster, directory) = (Running::start(1).await, test_dir());
+        let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
+        proxy.signal(signal);
+        assert_eq!(proxy.exited().await.code(), code);
+        until(async || !runs(program) && !runs(child)).await;
+        assert_eq!(lease_exists(&cluster.seeds()[0], 1).await, signal == Signal::KILL);
+    }
+}
+
+#[tokio::test]
+async fn invalid_arguments_are_reported() {
+    let (address, taken) = (
+        free_address(),
+        std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let (unused, taken) = (free_address(), taken.local_addr().unwrap().to_string());
+    let cases: [(&str, &str, &[&str], i32, &str); 7] = [
+        (
+            &address,
+            &unused,
+            &["--", "/no/such/program"],
+            2,
+            "cannot start /no/such/program",
+        ),
+        (&address, &unused, &["--tls-ca", "/no/such/file"], 2, "--tls-ca"),
+        (&address, &unused, &["--fence-ttl=3s"], 2, "PROGRAM"),
+        (
+            &address,
+            &unused,
+            &["--fence-ttl=2500ms", "--", "true"],
+            2,
+            "whole seconds",
+        ),
+        (&address, &address, &[], 2, "the proxy's own address"),
+        (&address, &format!("https://{unused}"), &[], 2, "needs TLS"),
+        (&taken, &unused, &[], 1, "cannot listen on"),
+    ];
+    for (listen, seed, arguments, code, message) in cases {
+        let mut proxy = Proxy::spawn(listen.to_owned(), &[seed.to_owned()], arguments);
+        assert_eq!(proxy.exited().await.code(), Some(code), "{message}");
+        assert!(proxy.log().contains(message), "{message}");
+    }
+}

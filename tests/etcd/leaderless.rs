@@ -1,0 +1,207 @@
+//! etcd's Go client at replicas that have no leader.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use quorate_local::{Cluster, Plan};
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::servers::{LONG, wait_until_serving};
+
+/// Longer than a replica takes to report that it has lost the leader.
+const OUTAGE: Duration = Duration::from_secs(5);
+
+struct Etcdctl<'a> {
+    programs: &'a Path,
+    endpoints: String,
+    user: Option<&'a str>,
+}
+
+impl Etcdctl<'_> {
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(self.programs.join("etcdctl"));
+        command
+            .args([
+                "--endpoints",
+                &self.endpoints,
+                "--dial-timeout=60s",
+                "--command-timeout=60s",
+            ])
+            .args(self.user.map(|user| format!("--user={user}")))
+            .args(line.split(' '))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        command
+    }
+
+    async fn run(&self, line: &str) -> String {
+        self.run_with_input(line, "").await
+    }
+
+    async fn run_with_input(&self, line: &str, input: &str) -> String {
+        let mut process = self.command(line).spawn().unwrap();
+        process
+            .stdin
+            .take()
+            .unwrap()
+            .write_all(input.as_bytes())
+            .await
+            .unwrap();
+        let output = process.wait_with_output().await.unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn start(&self, line: &str) -> Running {
+        let mut process = self.command(line).stderr(Stdio::null()).spawn().unwrap();
+        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        Running { process, lines }
+    }
+}
+
+struct Running {
+    process: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Running {
+    async fn prints(&mut self, text: &str) {
+        let reading = async { while !self.lines.next_line().await.unwrap().expect(text).contains(text) {} };
+        timeout(LONG, reading).await.expect(text);
+    }
+}
+
+async fn cluster(replicas: usize) -> Result<(Cluster, TempDir), String> {
+    let directory = tempfile::tempdir().unwrap();
+    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path())
+        .replicas(replicas)
+        .argument("--lease-orphan-grace=1500ms");
+    let cluster = Cluster::start(plan).await.unwrap();
+    cluster.ready(LONG).await.unwrap();
+    for seed in cluster.seeds() {
+        wait_until_serving(&seed, || true).await?;
+    }
+    Ok((cluster, directory))
+}
+
+/// Like a Kubernetes Service: new connections go to the current backend, and open ones stay.
+async fn service(backend: watch::Receiver<String>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let backend = backend.borrow().clone();
+            tokio::spawn(async move {
+                copy_bidirectional(&mut client, &mut TcpStream::connect(backend).await?).await
+            });
+        }
+    });
+    address
+}
+
+/// A replica without peers simulates a partitioned one, and a second cluster simulates the majority.
+pub(crate) async fn calls_move(programs: &Path) -> Result<(), String> {
+    let ((minority, _directory), (majority, _other_directory)) = tokio::try_join!(cluster(3), cluster(1))?;
+    let (cut_off, healthy) = (minority.seeds().remove(0), majority.seeds().remove(0));
+    let at = |endpoints: &str| Etcdctl {
+        programs,
+        endpoints: endpoints.to_owned(),
+        user: None,
+    };
+    let (backend, backends) = watch::channel(cut_off.clone());
+    let mut watcher = at(&service(backends).await).start("watch key --rev=2");
+    for replica in [&cut_off, &healthy] {
+        at(replica).run("put key before").await;
+    }
+    watcher.prints("before").await;
+
+    backend.send_replace(healthy.clone());
+    for peer in &minority.processes()[1..] {
+        peer.pause().unwrap();
+    }
+    at(&healthy).run("put key moved").await;
+    watcher.prints("moved").await;
+
+    // Each process picks its first endpoint at random.
+    let both = at(&format!("{cut_off},{healthy}"));
+    for _ in 0..8 {
+        both.run("put counter v").await;
+        both.run_with_input("txn", "\nput counter v\n\n\n").await;
+        assert!(
+            both.run_with_input("txn", "\nget key\n\n\n")
+                .await
+                .contains("moved")
+        );
+    }
+    let counter = at(&healthy).run("get counter --write-out=fields").await;
+    assert!(counter.contains("\"Version\" : 16\n"), "{counter}");
+
+    // Requests that need no leader are still served.
+    assert!(
+        at(&cut_off)
+            .run("get key --consistency=s")
+            .await
+            .contains("before")
+    );
+    at(&cut_off).run("endpoint status").await;
+    Ok(())
+}
+
+/// The client has a login, which it renews for each new stream, and its idle watch is older than the last
+/// compaction.
+pub(crate) async fn quorum_loss_ends_nothing(programs: &Path) -> Result<(), String> {
+    let (cluster, _directory) = cluster(3).await?;
+    let mut etcdctl = Etcdctl {
+        programs,
+        endpoints: cluster.seeds().remove(0),
+        user: None,
+    };
+    for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
+        etcdctl.run(line).await;
+    }
+    etcdctl.user = Some("root:secret");
+    let granted = etcdctl.run("lease grant 30").await;
+    let lease = granted.split(' ').nth(1).unwrap();
+    let mut keepalive = etcdctl.start(&format!("lease keep-alive {lease}"));
+    keepalive.prints("keepalived").await;
+    // `etcdctl watch` asks for a leader, and so ends without one, as it does with etcd. A mirror's watch does
+    // not.
+    let (copy, _other_directory) = self::cluster(1).await?;
+    let at_copy = Etcdctl {
+        programs,
+        endpoints: copy.seeds().remove(0),
+        user: None,
+    };
+    let mut copied = at_copy.start("watch --prefix mirrored --rev=2");
+    etcdctl.run("put mirrored first").await;
+    let mut mirror = etcdctl.start(&format!("make-mirror --prefix=mirrored {}", at_copy.endpoints));
+    copied.prints("first").await;
+    etcdctl.run("put mirrored second").await;
+    copied.prints("second").await;
+    for line in ["put other 4", "put other 5", "put other 6", "compact 6"] {
+        etcdctl.run(line).await;
+    }
+
+    let peers = &cluster.processes()[1..];
+    peers.iter().for_each(|peer| peer.pause().unwrap());
+    sleep(OUTAGE).await;
+    let mut waiting = etcdctl.start(&format!("put mirrored third --lease={lease}"));
+    sleep(Duration::from_secs(1)).await;
+    peers.iter().for_each(|peer| peer.resume().unwrap());
+
+    waiting.prints("OK").await;
+    copied.prints("third").await;
+    keepalive.prints("keepalived").await;
+    for running in [&mut keepalive, &mut mirror] {
+        assert!(running.process.try_wait().unwrap().is_none());
+    }
+    Ok(())
+}

@@ -1,0 +1,42 @@
+//! Clients behind `quorate proxy`, while its replica is cut off from its peers or from everything.
+
+#[path = "../cluster/proxy/process.rs"]
+mod process;
+#[path = "../cluster/proxy/traffic.rs"]
+mod traffic;
+
+use quorate_testkit::netns::Place::{self, Host};
+use quorate_types::NodeId;
+
+use crate::Test;
+use crate::support::{on_group, plan};
+use process::Proxy;
+use traffic::Traffic;
+
+pub(crate) const TESTS: &[Test] = &[(
+    "no_call_through_a_proxy_fails_while_its_replica_is_cut_off",
+    cut_off,
+)];
+
+fn cut_off() {
+    on_group(plan(), async |group| {
+        let proxy = Proxy::start(&group.seeds()).await;
+        let traffic = Traffic::start(&proxy).await;
+        for (from_peers, from_clients) in [(true, false), (false, true), (true, true), (true, false)] {
+            let node = proxy.replica(0).await;
+            let host = group.host(NodeId(node));
+            if from_peers {
+                group.network().isolate(host).unwrap();
+            }
+            if from_clients {
+                group.network().cut(Place::Test, Host(host)).unwrap();
+            }
+            proxy.replica(node).await;
+            traffic.progress().await;
+            group.network().heal().unwrap();
+            group.ready(&group.all()).await;
+            traffic.progress().await;
+        }
+        traffic.check(&proxy).await;
+    });
+}

@@ -1,0 +1,58 @@
+"""A drain of all nodes, seen by clients whose DNS cache never gets the new pods' addresses."""
+
+import os
+import socket
+import time
+from pathlib import Path
+
+from clients import Access, Etcdctl
+from release import Release
+from workload import SESSION_TTL_S, Workload
+
+PODS = [f"quorate-{n}" for n in range(3)]
+
+
+def drain(namespace):
+    """The pods are evicted in quick succession. Only a client that dials the pods' names without a proxy notices."""
+    Release(namespace).install("settings.lease.orphan_grace=1500ms")
+    namespace.wait_for_dns()
+    service_hosts = [f"{pod}.{namespace.name}.svc" for pod in PODS]
+    pod_hosts = [namespace.host(pod) for pod in PODS]
+    stale_dns = freeze_dns(namespace, service_hosts + pod_hosts)
+
+    def etcdctl(hosts):
+        return Etcdctl([f"{host}:2379" for host in hosts], Access(), stale_dns)
+
+    load = Workload(namespace, etcdctl=etcdctl(service_hosts))
+    # The second proxy can find the new pods only through the replicas' hints.
+    for name, seeds in {"proxy-to-services": service_hosts, "proxy-to-pods": pod_hosts}.items():
+        load.add_proxy(name, start_proxy(namespace, name, seeds, stale_dns))
+
+    with load, load.no_failed_call():
+        session_at_pods = load.start_session(etcdctl(pod_hosts))
+        old, start = namespace.pods, time.monotonic()
+        for pod in PODS:
+            namespace.evict(pod)
+            namespace.wait_ready(3, replaced=[old[pod]])
+        namespace.notes.append(f"the drain took {time.monotonic() - start:.0f} s")
+        # A session that is no longer renewed ends within this time.
+        time.sleep(SESSION_TTL_S + 5)
+        # Otherwise the other clients' success would show nothing.
+        namespace.wait("the client of the pods' names has lost its session", lambda: session_at_pods.poll() is not None)
+
+
+def freeze_dns(namespace, hosts):
+    """Returns a wrapper command under which these names keep their present addresses, however long the drain takes."""
+    file = namespace.directory / "hosts"
+    file.write_text(Path("/etc/hosts").read_text() + "".join(f"\n{socket.gethostbyname(host)} {host}\n" for host in hosts))
+    return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', file]
+
+
+def start_proxy(namespace, name, seeds, wrapper):
+    """Starts `quorate proxy` on the node, and returns its port."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    command = [os.environ["QUORATE_BINARY"], "proxy", f"--seeds={','.join(seeds)}", f"--listen=127.0.0.1:{port}"]
+    with (namespace.directory / f"{name}.txt").open("wb") as log:
+        namespace.start(*wrapper, *command, stderr=log)
+    return port

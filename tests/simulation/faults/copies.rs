@@ -1,0 +1,125 @@
+//! Copies of the replicas' disks, started on other hosts beside the cluster, and address hints that point at
+//! them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::{Coordinator, Listed, MemoryDisk, MemoryLatency, MemoryStore, Profile};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::sleep;
+
+use super::Faults;
+use crate::network::{SimNetwork, listed};
+use crate::wall_clock::SimClock;
+
+/// The host of each replica's copy.
+const HOSTS: [&str; 5] = ["copy0", "copy1", "copy2", "copy3", "copy4"];
+/// The time between taking the copies and starting them, after which every peer knows that they are old.
+const AGE: Duration = Duration::from_secs(3);
+/// How often the wrong hint moves to another host.
+const HINT_EVERY: Duration = Duration::from_secs(2);
+
+const DRILL: &str = "copies of all disks start under other addresses";
+const CLONES: &str = "copies of all disks start with the originals' configuration";
+
+/// Takes the copies once, and keeps them running until the end.
+pub(super) struct Copies {
+    /// A separate generator, so that a seed's other faults do not depend on the copies.
+    rng: StdRng,
+    stage: Stage,
+    next: Duration,
+}
+
+enum Stage {
+    NotTaken,
+    Taken(Vec<MemoryDisk>),
+    Running,
+}
+
+impl Copies {
+    pub(super) fn new(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed ^ 0xc0b1);
+        let next = Duration::from_millis(rng.random_range(1_000..8_000));
+        let stage = Stage::NotTaken;
+        Self { rng, stage, next }
+    }
+}
+
+impl Faults {
+    pub(super) fn step_copies(&mut self, sim: &mut turmoil::Sim<'_>) {
+        if sim.elapsed() < self.copies.next {
+            return;
+        }
+        let mut pause = HINT_EVERY;
+        match std::mem::replace(&mut self.copies.stage, Stage::Running) {
+            Stage::NotTaken => {
+                self.copies.stage = Stage::Taken(self.disks().map(copy_of).collect());
+                pause = AGE;
+            }
+            Stage::Taken(disks) => self.start_copies(sim, disks),
+            Stage::Running => self.give_wrong_hint(sim),
+        }
+        self.copies.next = sim.elapsed() + pause;
+    }
+
+    fn start_copies(&mut self, sim: &mut turmoil::Sim<'_>, disks: Vec<MemoryDisk>) {
+        // Only the peers can detect a clone, so clones need a run in which the peers stay up.
+        let is_clone = self.victims.spares_leaders;
+        let originals: Vec<_> = self.victims.hosts.iter().map(|victim| victim.name).collect();
+        let hosts = if is_clone { &originals[..] } else { &HOSTS[..] };
+        let list: Vec<Listed> = originals
+            .iter()
+            .zip(hosts)
+            .map(|(name, host)| listed(name, host))
+            .collect();
+        for ((name, host), disk) in originals.iter().copied().zip(HOSTS).zip(disks) {
+            let (list, oracle) = (list.clone(), self.victims.oracle.clone());
+            let rules = self.victims.rules.clone();
+            sim.host(host, move || {
+                let (list, oracle, disk) = (list.clone(), oracle.clone(), disk.clone());
+                let network = SimNetwork {
+                    host: host.to_owned(),
+                    rules: rules.clone(),
+                };
+                async move {
+                    let copy = Coordinator::builder()
+                        .name(name)
+                        .replicas(list)
+                        .store(Arc::new(MemoryStore::open(&disk, MemoryLatency::default())?))
+                        .network(Arc::new(network))
+                        .clock(Arc::new(SimClock(Arc::default())))
+                        .profile(Profile::Zone)
+                        .start()
+                        .await?;
+                    // A copy of a replica that had not joined yet may start Raft, but knows no peer to dial.
+                    while copy.replica().members().borrow().is_empty() {
+                        sleep(Duration::from_millis(50)).await;
+                    }
+                    oracle.violation(format!("a copy of {name} takes part in the cluster"));
+                    std::future::pending().await
+                }
+            });
+        }
+        let what = if is_clone { CLONES } else { DRILL };
+        self.count(what);
+        self.note(sim, what);
+    }
+
+    /// Falsifies the source address of liveness links, which peers use as a hint of the sender's address.
+    fn give_wrong_hint(&mut self, sim: &turmoil::Sim<'_>) {
+        let index = self.copies.rng.random_range(0..self.victims.hosts.len());
+        let source = match self.copies.rng.random_range(0..4) {
+            0 => self.name(index),
+            _ => HOSTS[index],
+        };
+        self.victims.rules.set_source(sim.lookup(source));
+        self.note(sim, &format!("liveness links seem to come from {source}"));
+    }
+}
+
+fn copy_of(disk: &MemoryDisk) -> MemoryDisk {
+    let copy = MemoryDisk::new();
+    copy.copy_from(disk);
+    copy
+}

@@ -1,0 +1,98 @@
+//! A period in which all disks are slower than the election timeout, and the check that the cluster only
+//! slows down.
+//!
+//! No other fault happens meanwhile, except that the leader is killed in half of these periods.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use rand::RngExt;
+
+use super::{Broken, Faults};
+
+/// Several election timeouts of the `lan` profile.
+const SYNC_MS: Range<u64> = 500..700;
+/// The period lasts for this many syncs: a few for an election, and more for the writes after it.
+const SYNCS: u32 = 16;
+/// A write must be acknowledged within this many syncs of the period's end.
+const LAST_SYNCS: u32 = 5;
+/// Candidates with different logs can cost an election each.
+const ELECTIONS_AFTER_KILL_MAX: u64 = 3;
+
+/// A slow period in progress.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SlowPeriod {
+    sync: Duration,
+    until: Duration,
+    /// The term at the beginning.
+    term: u64,
+    kills_leader_at: Option<Duration>,
+    elections_max: u64,
+    /// The number of acknowledged writes when the last syncs began.
+    acknowledged: Option<u64>,
+}
+
+impl Faults {
+    /// Slows every disk down, and returns the line for the trace.
+    pub(super) fn slow_down_disks(&self, sync: Duration) -> String {
+        self.disks().for_each(|disk| disk.slow_down(sync));
+        format!("every sync takes {} ms longer", sync.as_millis())
+    }
+
+    pub(super) fn begin_slow_period(&mut self, sim: &turmoil::Sim<'_>) {
+        let now = sim.elapsed();
+        let sync = Duration::from_millis(self.rng.random_range(SYNC_MS));
+        let until = now + sync * SYNCS;
+        let what = self.slow_down_disks(sync);
+        self.note(sim, &what);
+        self.count(Broken::SlowDisks.description());
+        self.broken.push((until, Broken::SlowDisks));
+        self.slow_period = Some(SlowPeriod {
+            sync,
+            until,
+            term: self.term(),
+            kills_leader_at: self.rng.random_bool(0.5).then_some(now + sync * 2),
+            elections_max: 0,
+            acknowledged: None,
+        });
+    }
+
+    /// Returns whether a period is running, and checks it when it ends.
+    pub(super) fn step_slow_period(&mut self, sim: &mut turmoil::Sim<'_>) -> bool {
+        let Some(mut period) = self.slow_period.take() else {
+            return false;
+        };
+        let (now, oracle) = (sim.elapsed(), self.victims.oracle.clone());
+        if period.kills_leader_at.take_if(|at| *at <= now).is_some()
+            && let Some(leader) = self.leader()
+        {
+            self.kill(sim, leader);
+            self.note(sim, &format!("{} is killed", self.name(leader)));
+            self.count(Broken::Killed(leader).description());
+            self.broken.push((period.until, Broken::Killed(leader)));
+            period.elections_max = ELECTIONS_AFTER_KILL_MAX;
+        }
+        if now + period.sync * LAST_SYNCS >= period.until {
+            period.acknowledged.get_or_insert_with(|| oracle.acknowledged());
+        }
+        if now < period.until {
+            self.slow_period = Some(period);
+            return true;
+        }
+        oracle.invariants(|invariants| invariants.counts_elections = false);
+        let elections = self.term() - period.term;
+        if elections > period.elections_max {
+            oracle.violation(format!("{elections} elections while all disks were slow"));
+        }
+        if period.acknowledged == Some(oracle.acknowledged()) {
+            oracle.violation("the cluster stopped acknowledging writes while all disks were slow");
+        }
+        false
+    }
+
+    /// The highest term on any disk.
+    fn term(&self) -> u64 {
+        let votes = self.disks().filter_map(|disk| disk.durable_log().1.vote);
+        votes.map(|vote| vote.term.0).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,46 @@
+//! Checks a role's grants as the candidates see them: no two overlap, and their tokens increase.
+
+use std::time::Duration;
+
+use quorate_testkit::invariant::Verdict;
+
+#[derive(Debug, Default)]
+pub(crate) struct Grants {
+    /// The latest token, and until when its holder may act.
+    latest: (u64, Duration),
+    pub(crate) count: u32,
+    pub(crate) renewed_at: Duration,
+}
+
+impl Grants {
+    /// Records that a candidate got or renewed a grant.
+    pub(crate) fn held(&mut self, token: u64, now: Duration, deadline: Duration) -> Verdict {
+        let (before, until) = std::mem::replace(&mut self.latest, (token, deadline));
+        self.count += u32::from(token != before);
+        self.renewed_at = now;
+        if token < before {
+            return Err(format!("the role's token {token} was held after {before}"));
+        }
+        if token > before && now < until {
+            return Err(format!(
+                "the role was granted at {now:?}, but its holder may act until {until:?}"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn released(&mut self, token: u64) {
+        if self.latest.0 == token {
+            self.latest.1 = Duration::ZERO;
+        }
+    }
+}
+
+/// Returns whether the checker gives the right results for a known history.
+pub(crate) fn passes_self_test() -> bool {
+    let second = Duration::from_secs;
+    let mut grants = Grants::default();
+    let history = [(1, 0), (1, 1), (2, 3), (3, 4), (2, 9)];
+    let verdicts = history.map(|(token, now)| grants.held(token, second(now), second(now + 2)).is_ok());
+    verdicts == [true, true, true, false, false]
+}

@@ -1,0 +1,93 @@
+//! A candidate for a role, which releases it, transfers it or crashes at random times.
+
+use std::time::Duration;
+
+use quorate_client::{Candidate, Client, RoleState};
+use quorate_host::entropy;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::super::phases;
+use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
+
+const ROLE: &str = "simulated";
+const TTL: Duration = Duration::from_secs(1);
+/// Fewer grants than this mean that the role never moved.
+const GRANTS_MIN: u32 = 2;
+
+pub(super) async fn run(number: usize, context: &ClientContext) {
+    let client = match context.client(CALL_TIMEOUT) {
+        Ok(client) => client,
+        Err(error) => {
+            return context
+                .oracle
+                .violation(format!("candidate {number}: {}", line(&error)));
+        }
+    };
+    let end = Instant::now() + phases::load_until().saturating_sub(now());
+    tokio::select! {
+        biased;
+        () = sleep_until(end) => {}
+        () = campaign(number, &client, context) => {}
+    }
+    let (renewed_at, count) = context
+        .oracle
+        .invariants(|invariants| (invariants.grants.renewed_at, invariants.grants.count));
+    if renewed_at + TTL < now() || count < GRANTS_MIN {
+        let what = format!("the role had {count} grants, and was last held at {renewed_at:?}");
+        context.oracle.violation(what);
+    }
+    client.close().await;
+}
+
+/// Never returns.
+async fn campaign(number: usize, client: &Client, context: &ClientContext) {
+    let name = format!("candidate{number}");
+    loop {
+        let campaign = client.roles().campaign(ROLE, name.as_str()).ttl(TTL);
+        let Ok(candidate) = campaign.priority(number as u32).preempt_after(TTL).start().await else {
+            sleep(between_ms(100, 300)).await;
+            continue;
+        };
+        let disturb = async {
+            loop {
+                sleep(between_ms(1_000, 3_000)).await;
+                match entropy::random_u64() % 3 {
+                    _ if now() >= phases::calm_from() => {}
+                    0 => return,
+                    1 => _ = client.roles().transfer(ROLE, None).await,
+                    _ => _ = client.roles().revoke(ROLE, None).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = follow(&name, &candidate, context) => {}
+            () = disturb => context.note(&format!("{name} crashes")),
+        }
+    }
+}
+
+/// Records the candidate's grants, and releases each one when it must.
+async fn follow(name: &str, candidate: &Candidate, context: &ClientContext) {
+    let mut states = candidate.state();
+    loop {
+        let state = *states.borrow_and_update();
+        if let RoleState::Active(grant) = state {
+            let deadline = now() + Instant::from_std(grant.deadline).duration_since(Instant::now());
+            context.oracle.check(
+                context
+                    .oracle
+                    .invariants(|invariants| invariants.grants.held(grant.token, now(), deadline)),
+            );
+        } else if let Some(grant) = state.grant() {
+            context.note(&format!("{name} releases the role"));
+            context
+                .oracle
+                .invariants(|invariants| invariants.grants.released(grant.token));
+            candidate.release(grant.token);
+        }
+        if states.changed().await.is_err() {
+            return;
+        }
+    }
+}
