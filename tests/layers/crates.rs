@@ -1,9 +1,12 @@
 //! Which crate may depend on which. Reads `cargo metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::Value;
+
+use crate::source::read_crate;
 
 /// Every crate, and the crates of ours that it may depend on outside of tests.
 const MAY_IMPORT: &[(&str, &[&str])] = &[
@@ -100,6 +103,8 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("quorate-tests", &["*"]),
 ];
 
+/// The crates with a stable API. What they re-export is part of it.
+const RELEASED: &[&str] = &["quorate", "quorate-client", "quorate-testkit"];
 /// Crates that the pure crates must not depend on, even indirectly.
 const PURE_NEVER: &[&str] = &["tokio", "tonic", "openraft", "sled", "rand", "tracing", "hyper"];
 /// Crates that the library must not depend on.
@@ -119,6 +124,8 @@ const ONLY: &[(&str, &[&str])] = &[
 struct Workspace {
     /// Our packages: name to the names of all normal dependencies.
     ours: BTreeMap<String, BTreeSet<String>>,
+    /// The package name and the root file of each of our libraries and binaries.
+    roots: Vec<(String, PathBuf)>,
     /// Every package: id to name, and id to the ids of its normal dependencies.
     names: BTreeMap<String, String>,
     edges: BTreeMap<String, BTreeSet<String>>,
@@ -150,6 +157,7 @@ fn workspace() -> Workspace {
 
     let members: BTreeSet<String> = list(&metadata["workspace_members"]).iter().map(text).collect();
     let mut ours = BTreeMap::new();
+    let mut roots = Vec::new();
     let mut names = BTreeMap::new();
     for package in list(&metadata["packages"]) {
         let (id, name) = (text(&package["id"]), text(&package["name"]));
@@ -161,6 +169,11 @@ fn workspace() -> Workspace {
                 .filter(normal)
                 .map(|dependency| text(&dependency["name"]));
             ours.insert(name.clone(), dependencies.collect());
+            for target in list(&package["targets"]) {
+                if target["kind"][0] == "lib" || target["kind"][0] == "bin" {
+                    roots.push((name.clone(), text(&target["src_path"]).into()));
+                }
+            }
         }
         names.insert(id, name);
     }
@@ -178,7 +191,17 @@ fn workspace() -> Workspace {
             .map(|dependency| text(&dependency["pkg"]));
         edges.insert(text(&node["id"]), dependencies.collect());
     }
-    Workspace { ours, names, edges }
+    Workspace {
+        ours,
+        roots,
+        names,
+        edges,
+    }
+}
+
+/// The package name and the root file of each library and binary in the workspace.
+pub(crate) fn crate_roots() -> Vec<(String, PathBuf)> {
+    workspace().roots
 }
 
 impl Workspace {
@@ -224,6 +247,41 @@ fn crates_import_only_what_they_may() {
             "the rule for {name} is about a crate that does not exist"
         );
     }
+}
+
+/// A re-export hands a crate's items to everything that depends on the re-exporting crate.
+#[test]
+#[ignore = "replica and machine still re-export other crates"]
+fn no_re_export_gets_around_the_rules() {
+    let workspace = workspace();
+    let mut found = BTreeSet::new();
+    for (name, root) in &workspace.roots {
+        if RELEASED.contains(&name.as_str()) {
+            continue;
+        }
+        let modules = read_crate(root);
+        let exports = modules.values().flat_map(|module| {
+            let origin =
+                |path: &Vec<String>| module.bindings.get(&path[0]).unwrap_or(path)[0].replace('_', "-");
+            module.exports.iter().map(origin)
+        });
+        for origin in exports.filter(|origin| workspace.ours[name].contains(origin)) {
+            let restricted = ONLY.iter().find(|(external, _)| *external == origin);
+            for (user, allowed) in MAY_IMPORT
+                .iter()
+                .filter(|(_, allowed)| allowed.contains(&name.as_str()))
+            {
+                let forbidden = match restricted {
+                    Some((_, users)) => !users.contains(user),
+                    None => workspace.ours.contains_key(&origin) && !allowed.contains(&origin.as_str()),
+                };
+                if forbidden {
+                    found.insert(format!("{name} re-exports {origin} to {user}"));
+                }
+            }
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
 }
 
 #[test]

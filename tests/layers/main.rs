@@ -5,3 +5,4 @@ mod crates;
 mod imports;
 mod modules;
 mod packages;
+mod source;

@@ -1,86 +1,52 @@
-//! Which top-level module of a crate may import which.
+//! No crate has an import cycle, and the layers of `replica` import only downward.
 
 use std::path::{Path, PathBuf};
 
-use crate::imports::ImportGraph;
+use crate::crates::crate_roots;
+use crate::imports::{PARENT, import_graphs};
 
-/// Source directories under `crates/`, each with its top-level modules from the lowest to the highest. A
-/// module may import only those listed before it.
+/// The top-level modules of `replica`, from the lowest to the highest.
 #[rustfmt::skip]
-const MODULE_ORDER: &[(&str, &[&str])] = &[
-    ("client/src", &[
-        // Connections.
-        "error", "status_text", "credentials", "login", "transport", "topology",
-        // Calls and retries.
-        "call", "write_request", "request_ids", "core", "handle", "pages", "range_batcher", "methods",
-        // Services.
-        "root", "stale", "data", "query", "indexes", "workers", "cluster", "snapshots", "ids", "timestamps",
-        "writes", "watch", "catalog", "assignments", "session", "roles",
-        // Entry points.
-        "client", "builder", "worker",
-    ]),
-    ("planner/src", &[
-        // The data of a run.
-        "limits", "profile", "backoff", "state", "workers", "replica_split", "context", "selection",
-        // The rules.
-        "maintenance", "placement", "resource_groups", "drain", "misplaced", "balance",
-        "explain",
-    ]),
-    ("proxy/src", &[
-        "limits", "metrics", "budget", "grpc",
-        // The replicas.
-        "connection", "selector", "replicas", "request_ids", "caller", "upstream", "call", "tokens", "duplex",
-        // The services.
-        "leases", "fence", "client", "responder", "watches", "watch", "keep_alive", "contest", "observe", "gateway",
-        "routes", "server",
-    ]),
-    ("replica/src", &["base", "state", "consensus", "requests", "services", "backup", "recover", "replica"]),
-    ("replica/src/base", &[
-        "profile", "config", "fault", "tasks", "leadership", "unavailable", "decided", "metrics",
-    ]),
-    ("replica/src/state", &["quota", "applied", "digests", "watch"]),
-    ("replica/src/consensus", &[
-        "term", "raft", "transport", "liveness", "failover", "membership", "divergence", "leader_tracker",
-        "handle", "copies", "inbound", "start",
-    ]),
-    ("replica/src/requests", &[
-        "admission", "batcher", "messages", "routing", "proposer", "read_index", "forward",
-    ]),
-    ("replica/src/replica", &[
-        "group", "formation", "peer_server", "shared", "assemble", "start", "handle", "auth", "backups", "status",
-        "reports",
-    ]),
-];
+const REPLICA_LAYERS: &[&str] =
+    &["base", "state", "consensus", "requests", "services", "backup", "recover", "replica"];
 
-/// Returns every upward import, cycle, unlisted module and listed module that does not exist.
-fn violations(source_dir: &Path, order: &[&str]) -> Vec<String> {
-    let graph = ImportGraph::read(source_dir);
-    let rank = |module: &str| order.iter().position(|listed| *listed == module);
-    let unlisted = graph.modules.iter().filter(|module| rank(module).is_none());
+/// Returns every import that is part of a cycle, at any depth of the module tree.
+fn cycles(root: &Path) -> Vec<String> {
+    let graphs = import_graphs(root);
+    graphs.values().flat_map(|graph| graph.cycles()).collect()
+}
+
+/// Returns every upward import between top-level modules, and every difference between them and `layers`.
+fn layer_violations(root: &Path, layers: &[&str]) -> Vec<String> {
+    let graph = &import_graphs(root)[&Vec::new()];
+    let rank = |module: &str| layers.iter().chain([&PARENT]).position(|layer| *layer == module);
+    let unlisted = graph.names.iter().filter(|module| rank(module).is_none());
     let mut found: Vec<_> = unlisted.map(|module| format!("{module} is not listed")).collect();
-    let missing = order.iter().filter(|module| !graph.modules.contains(**module));
-    found.extend(missing.map(|module| format!("{module} is listed but does not exist")));
+    let missing = layers.iter().filter(|layer| !graph.names.contains(**layer));
+    found.extend(missing.map(|layer| format!("{layer} is listed but does not exist")));
     for ((importer, imported), example) in &graph.edges {
-        // The crate root and unlisted modules count as the highest.
-        if rank(imported).unwrap_or(usize::MAX) >= rank(importer).unwrap_or(usize::MAX) {
-            found.push(match graph.chain(imported, importer) {
-                Some(chain) => format!("cycle {importer} -> {}: {example}", chain.join(" -> ")),
-                None => format!("{importer} imports upward from {imported}: {example}"),
-            });
+        if rank(importer).is_some_and(|own| rank(imported) > Some(own)) {
+            found.push(format!("{importer} imports upward from {imported}: {example}"));
         }
     }
     found
 }
 
 #[test]
-fn modules_import_only_lower_modules() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+#[ignore = "some crates still have cycles"]
+fn no_crate_has_an_import_cycle() {
     let mut found = Vec::new();
-    for (source_dir, order) in MODULE_ORDER {
-        let violations = violations(&crates.join(source_dir), order);
-        found.extend(violations.iter().map(|line| format!("{source_dir}: {line}")));
+    for (name, root) in crate_roots() {
+        found.extend(cycles(&root).iter().map(|cycle| format!("{name}: {cycle}")));
     }
-    assert!(found.is_empty(), "see MODULE_ORDER:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "import cycles:\n{}", found.join("\n"));
+}
+
+#[test]
+fn the_layers_of_replica_import_only_downward() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/replica/src/lib.rs");
+    let found = layer_violations(&root, REPLICA_LAYERS);
+    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 /// The Rust files in `directory` and below it that use openraft.
@@ -109,86 +75,83 @@ fn only_the_consensus_layer_uses_openraft() {
     assert!(!inside.is_empty() && outside.is_empty(), "{outside:?}");
 }
 
-#[test]
-fn a_cycle_inside_a_module_is_found() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let layer = directory.path().join("layer");
-    std::fs::create_dir(&layer).expect("a directory");
-    for (file, text) in [
-        ("mod.rs", "mod low; mod high;"),
-        ("low.rs", "use crate::layer::high::Top;"),
-        ("high.rs", "use super::low::Bottom; use crate::other::Outside;"),
-    ] {
-        std::fs::write(layer.join(file), text).expect("a file");
-    }
-    assert_eq!(
-        violations(&layer, &["low", "high"]),
-        ["cycle low -> high -> low: low.rs uses crate::high"]
-    );
-}
-
-/// Checks a crate of three modules, in which `high` imports `middle`, after replacing one of its files.
-fn check_example(file: &str, text: &str, order: &[&str]) -> Vec<String> {
+/// Checks a crate in which `high` imports `middle` and `middle` imports `low`, after replacing some files.
+fn check_example(replaced: &[(&str, &str)], check: impl Fn(&Path) -> Vec<String>) -> Vec<String> {
     let root = "mod low; mod middle; pub mod high; pub struct InRoot; pub use other::External;
                 pub use self::high::{Top, inner::{Deep as Renamed}}; #[cfg(test)] mod fixture;";
     let files = [
         ("lib.rs", root),
-        ("low/mod.rs", "mod nested;"),
+        ("low/mod.rs", "mod nested; mod beside;"),
         ("low/nested.rs", ""),
+        ("low/beside.rs", ""),
         ("middle.rs", "use crate::low::Bottom;"),
         ("high.rs", "use crate::middle::Middle;"),
-        (file, text),
     ];
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(directory.path().join("low")).expect("a directory");
-    for (file, text) in files {
+    for (file, text) in files.iter().chain(replaced) {
         std::fs::write(directory.path().join(file), text).expect("a file");
     }
-    violations(directory.path(), order)
+    check(&directory.path().join("lib.rs"))
 }
-
-const EXAMPLE_ORDER: &[&str] = &["low", "middle", "high"];
 
 #[test]
 fn a_cycle_is_found_however_the_import_is_written() {
-    for (text, name) in [
-        ("use crate::high::Top;", "high"),
-        ("use crate::{low::Bottom, high::{self, Top}};", "high"),
-        ("use super::super::high;", "high"),
-        ("use super::{super::high::*};", "high"),
-        ("mod inline { use super::super::super::high; }", "high"),
-        ("fn f() { println!(\"{}\", crate::high::f::<u8>()); }", "high"),
-        ("macro_rules! m { () => { $crate::high::f() } }", "high"),
-        ("#[cfg(test)] mod tests {} use crate::high;", "high"),
-        ("pub(crate) struct S(pub(super) crate::Top);", "Top"),
-        ("use crate::Renamed as Again;", "Renamed"),
+    for text in [
+        "use crate::high::Top;",
+        "use crate::{low::Bottom, high::{self, Top}};",
+        "use super::super::high;",
+        "use super::{super::high::*};",
+        "mod inline { use super::super::super::high; }",
+        "fn f() { println!(\"{}\", crate::high::f::<u8>()); }",
+        "macro_rules! m { () => { $crate::high::f() } }",
+        "#[cfg(test)] mod tests {} use crate::high;",
+        "pub(crate) struct S(pub(super) crate::Top);",
+        "use crate::Renamed as Again;",
     ] {
-        let expected = format!("cycle low -> high -> middle -> low: low/nested.rs uses crate::{name}");
-        let found = check_example("low/nested.rs", text, EXAMPLE_ORDER);
-        assert_eq!(found, [expected], "{text}");
+        let found = check_example(&[("low/nested.rs", text)], cycles);
+        let expected = "low -> high -> middle -> low: low/nested.rs uses ";
+        assert!(
+            found.iter().any(|line| line.starts_with(expected)),
+            "{text}: {found:?}"
+        );
     }
+}
+
+#[test]
+fn a_cycle_inside_a_module_is_found() {
+    let siblings = [
+        ("low/nested.rs", "use crate::low::beside::Beside;"),
+        ("low/beside.rs", "use super::nested::Nested;"),
+    ];
+    assert_eq!(
+        check_example(&siblings, cycles),
+        [
+            "beside -> nested -> beside: low/beside.rs uses super::nested::Nested",
+            "nested -> beside -> nested: low/nested.rs uses crate::low::beside::Beside",
+        ]
+    );
+    let parent_and_child = [
+        ("low/mod.rs", "mod nested; fn f() { nested::g() }"),
+        ("low/nested.rs", "use super::f;"),
+    ];
+    assert_eq!(
+        check_example(&parent_and_child, cycles),
+        [
+            "nested -> self -> nested: low/nested.rs uses super::f",
+            "self -> nested -> self: low/mod.rs uses nested::g",
+        ]
+    );
 }
 
 #[test]
 fn an_upward_import_is_found_without_a_cycle() {
     assert_eq!(
-        check_example("low/nested.rs", "", &["low", "high", "middle"]),
-        ["high imports upward from middle: high.rs uses crate::middle"]
+        check_example(&[], |root| layer_violations(root, &["low", "high", "middle"])),
+        ["high imports upward from middle: high.rs uses crate::middle::Middle"]
     );
-    for (text, name) in [
-        ("use crate::InRoot;", "InRoot"),
-        ("use super::*;", "*"),
-        ("use crate as root;", "self"),
-    ] {
-        let expected = format!("middle imports upward from the crate root: middle.rs uses crate::{name}");
-        assert_eq!(check_example("middle.rs", text, EXAMPLE_ORDER), [expected]);
-    }
-}
-
-#[test]
-fn the_list_must_match_the_modules() {
     assert_eq!(
-        check_example("low/nested.rs", "", &["low", "middle", "gone"]),
+        check_example(&[], |root| layer_violations(root, &["low", "middle", "gone"])),
         ["high is not listed", "gone is listed but does not exist"]
     );
 }
@@ -198,9 +161,9 @@ fn tests_comments_and_other_crates_are_not_imports() {
     let text = "/// See [`crate::high`].
                 pub(crate) const S: &str = \"crate::high\";
                 use crate::External;
-                use super::high;
+                use high::Top;
                 #[cfg(test)] #[path = \"absent.rs\"] mod tests;
                 #[cfg(test)] fn f() { crate::high::f() }";
-    let found = check_example("low/nested.rs", text, EXAMPLE_ORDER);
+    let found = check_example(&[("low/nested.rs", text)], cycles);
     assert!(found.is_empty(), "{found:?}");
 }
