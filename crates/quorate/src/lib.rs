@@ -68,7 +68,7 @@ pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_replica::{
     AutoCompaction, ChangeReason, ConfigError, Fault, Leader, LeaderChange, Leadership, Listed, MemberChange,
     MemberError, Profile, Readiness, Relocation, Replica, Role, SnapshotEvery, Status, Unavailable,
-    UnknownProfile, chain,
+    UnknownProfile,
 };
 #[doc(hidden)]
 pub use quorate_server::cluster_status;
@@ -76,4 +76,5 @@ pub use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, OpenError, Store
 pub use quorate_tls::{ClientPortSettings as ClientPortTls, ReplicaFiles as TlsFiles, TlsError};
 pub use quorate_types::{
     AddressError, ClusterId, Index, LogTime, Member, MemberName, NameError, NodeId, Position, Revision, Term,
+    chain,
 };

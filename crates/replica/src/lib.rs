@@ -45,7 +45,7 @@ pub use base::config::{
     AutoCompaction, ConfigError, Listed, Listeners, ReplicaConfig, SnapshotEvery, Surroundings,
 };
 pub use base::decided::Decided;
-pub use base::fault::{Fault, chain};
+pub use base::fault::Fault;
 pub use base::leadership::{ChangeReason, Contact, Leader, LeaderChange, Leadership, Role, Step};
 pub use base::profile::{Profile, Timing, UnknownProfile};
 pub use base::unavailable::Unavailable;

@@ -450,7 +450,7 @@ mod tests {
         let path_of = |name: &str| dir.path().join(name);
         let line = |path: &Path, name: &str| {
             let opened = Recovery::open(path, &MemberName::new(name).unwrap());
-            crate::base::fault::chain(&opened.expect_err("refused"))
+            quorate_types::chain(&opened.expect_err("refused"))
         };
         assert!(line(&path_of("none"), "b").contains("holds no replica data"));
         assert!(!path_of("none").exists(), "nothing is made");

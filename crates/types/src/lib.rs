@@ -4,6 +4,7 @@
 //! randomness or encodings. Stored encodings are in `quorate-format`, and wire encodings are in `quorate-api`
 //! and the peer protocol of `quorate-replica`.
 
+mod error_chain;
 mod histogram;
 mod id;
 pub mod limits;
@@ -12,6 +13,7 @@ mod position;
 pub mod sabotage;
 mod timestamp;
 
+pub use error_chain::chain;
 pub use histogram::Histogram;
 pub use id::{BootId, ClientId, ClusterId, Epoch, Incarnation, LogTime, NodeId, ParseIdError, Revision};
 pub use member::{AddressError, Member, MemberName, NameError, check_address};

@@ -8,13 +8,12 @@ use quorate_format::v1::snapshot_record::Record;
 use quorate_format::v1::{BackupHeader, SnapshotRecord};
 use quorate_machine::{Command, CreateDatabase, Image, Machine};
 use quorate_store::{DiskOptions, DiskStore, SnapshotEncoder, SnapshotMeta, Store};
-use quorate_types::{ClusterId, Index, MemberName, NodeId, Position, Term};
+use quorate_types::{ClusterId, Index, MemberName, NodeId, Position, Term, chain};
 use tempfile::TempDir;
 
 use super::save::CHUNK_BYTES;
 use super::*;
 use crate::base::config::Listed;
-use crate::base::fault::chain;
 use crate::consensus::snapshot_meta as meta;
 
 fn at(index: u64) -> Position {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_replica::{Backup, ChangeReason, LeaderChange, Leadership, PeerStatus, Role, Status, chain};
-use quorate_types::{Index, Member, NodeId};
+use quorate_replica::{Backup, ChangeReason, LeaderChange, Leadership, PeerStatus, Role, Status};
+use quorate_types::{Index, Member, NodeId, chain};
 
 /// The part of a topology that changes rarely.
 #[derive(Debug, Clone, Default, PartialEq)]

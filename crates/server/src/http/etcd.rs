@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use http::{StatusCode, Uri};
 use quorate_replica::machine::KvAlarmKind;
-use quorate_replica::{Readiness, Replica, chain};
+use quorate_replica::{Readiness, Replica};
+use quorate_types::chain;
 use serde_json::json;
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! `/status.json`: a replica's status, for scripts. Field names match `Cluster.Status`, numbers are JSON
 //! numbers, and unknown values are null.
 
-use quorate_replica::{LeaderChange, Readiness, Status, chain};
-use quorate_types::Index;
+use quorate_replica::{LeaderChange, Readiness, Status};
+use quorate_types::{Index, chain};
 use serde_json::{Value, json};
 
 pub(super) fn status(status: &Status, readiness: &Readiness) -> Value {

@@ -20,7 +20,8 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use quorate_host::Stream;
-use quorate_replica::{Fault, Readiness, Replica, chain};
+use quorate_replica::{Fault, Readiness, Replica};
+use quorate_types::chain;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

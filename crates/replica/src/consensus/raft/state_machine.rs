@@ -12,7 +12,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use quorate_machine::{DecodedEntry, Image, RestoreError, Restorer};
 use quorate_store::{SnapshotError, SnapshotReader, Store, StoreError};
-use quorate_types::Index;
+use quorate_types::{Index, chain};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ use super::config::PART_BYTES;
 use super::membership;
 use super::snapshot_policy::SinceSnapshot;
 use super::types::{self, Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::base::fault::{Fault, Faults, chain};
+use crate::base::fault::{Fault, Faults};
 use crate::consensus::term::{LeaderTerm, Succession};
 use crate::state::applied::{AppliedState, blocking};
 use crate::state::digests::Digests;

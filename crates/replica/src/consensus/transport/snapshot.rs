@@ -39,7 +39,7 @@ fn from_id(id: Option<wire::SnapshotId>) -> Result<SnapshotId, Status> {
 }
 
 fn failed(error: StoreError) -> Status {
-    let text = crate::base::fault::chain(&error);
+    let text = quorate_types::chain(&error);
     match error {
         StoreError::Snapshot(_) => Status::aborted(text),
         StoreError::Fault(_)
