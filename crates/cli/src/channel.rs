@@ -8,7 +8,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::table::{Column, left, pairs, right};
 use crate::output::time::utc;
-use crate::output::{Listed, Output, tabled, words};
+use crate::output::{Listed, Output, enum_name, tabled};
 use crate::segment::view::Segment;
 use crate::segment::{Of, OfSome};
 
@@ -106,7 +106,7 @@ impl View {
             collection_id: channel.collection_id,
             shard: channel.shard,
             channel: channel.name.clone(),
-            state: words::channel_state(channel.state),
+            state: enum_name::channel_state(channel.state),
             worker_id: channel.worker_id,
             worker: channel.worker_name.clone(),
             worker_address: channel.worker_address.clone(),

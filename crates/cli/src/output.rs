@@ -3,10 +3,10 @@
 //! Control characters from a server never reach the terminal (see [`text`]), and a listing holds at most
 //! [`CHUNK_ROWS`] rows in memory.
 
+pub(crate) mod enum_name;
 pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod time;
-pub(crate) mod words;
 
 use std::io::{self, Write};
 use std::pin::pin;

@@ -9,7 +9,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::table::{Column, left, right};
 use crate::output::time::{millis, utc};
-use crate::output::{Listed, Output, words};
+use crate::output::{Listed, Output, enum_name};
 
 /// Arguments of `quorate sessions`.
 #[derive(Debug, clap::Args)]
@@ -89,7 +89,7 @@ impl View {
             session_id: session.session_id,
             epoch: session.epoch,
             worker: Worker {
-                kind: words::worker_kind(worker.kind),
+                kind: enum_name::worker_kind(worker.kind),
                 name: worker.name,
                 address: worker.address,
                 zone: worker.zone,

@@ -14,7 +14,7 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::table::{Column, left, right};
 use crate::output::text::plain;
-use crate::output::{Listed, Output, words};
+use crate::output::{Listed, Output, enum_name};
 use crate::sessions::Kind;
 
 pub(crate) use work::Work;
@@ -240,14 +240,14 @@ impl View {
         let session = info.session.clone().unwrap_or_default();
         let worker = session.worker.unwrap_or_default();
         let load = |load: &v1::WorkLoad| Load {
-            kind: words::work_kind(load.kind),
+            kind: enum_name::work_kind(load.kind),
             count: load.count,
             weight: load.weight,
         };
         Self {
             worker_id: info.worker_id,
             name: worker.name,
-            kind: words::worker_kind(info.kind),
+            kind: enum_name::worker_kind(info.kind),
             address: worker.address,
             zone: worker.zone,
             resource_group: worker.resource_group,

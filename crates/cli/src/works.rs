@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::text::{plain, wrapped};
-use crate::output::{Format, words, write};
+use crate::output::{Format, enum_name, write};
 use crate::sessions::Kind;
 use crate::workers::{Work, named};
 
@@ -119,7 +119,7 @@ impl View {
     fn of(explanation: v1::Explanation) -> Self {
         Self {
             work: Work::of(&explanation.work.unwrap_or_default()),
-            standing: words::standing(explanation.standing),
+            standing: enum_name::standing(explanation.standing),
             holder: explanation.holder,
             next: explanation.next,
             sentences: explanation.sentences,

@@ -15,7 +15,7 @@ use quorate_types::limits::REQUEST_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
-use crate::output::words;
+use crate::output::enum_name;
 
 pub(super) use default::show as show_default;
 pub(super) use field::parse as parse_field;
@@ -103,8 +103,8 @@ impl Field {
             id: field.id,
             name: field.name.clone(),
             description: field.description.clone(),
-            data_type: words::data_type(field.data_type),
-            element_type: (field.element_type != 0).then(|| words::data_type(field.element_type)),
+            data_type: enum_name::data_type(field.data_type),
+            element_type: (field.element_type != 0).then(|| enum_name::data_type(field.element_type)),
             primary_key: field.primary_key,
             auto_id: field.auto_id,
             partition_key: field.partition_key,

@@ -10,10 +10,10 @@ use serde::Serialize;
 use super::property;
 use super::schema::{Schema, show_default};
 use crate::output::Listed;
+use crate::output::enum_name;
 use crate::output::table::{Column, Table, left, pairs, right};
 use crate::output::text::cut;
 use crate::output::time::utc;
-use crate::output::words;
 
 /// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
@@ -88,7 +88,7 @@ impl Collection {
             description: collection.description.clone(),
             schema: Schema::of(collection.schema.as_ref().unwrap_or(&v1::Schema::default())),
             shards: shards(&collection.shards),
-            consistency_level: words::consistency(collection.consistency_level),
+            consistency_level: enum_name::consistency(collection.consistency_level),
             properties: collection.properties.clone(),
             created_at_ms: collection.created_at_ms,
             partitions: collection.partitions,
@@ -187,7 +187,10 @@ pub(super) fn describe_collection(collection: &v1::Collection) -> String {
         ("database", format!("id {}", collection.database_id)),
         ("description", collection.description.clone()),
         ("created", utc(collection.created_at_ms)),
-        ("consistency", words::consistency(collection.consistency_level)),
+        (
+            "consistency",
+            enum_name::consistency(collection.consistency_level),
+        ),
         ("shards", shards.join(", ")),
         ("partitions", collection.partitions.to_string()),
         ("aliases", collection.aliases.join(", ")),
@@ -208,7 +211,7 @@ pub(super) fn describe_collection(collection: &v1::Collection) -> String {
         fields.row(vec![
             field.id.to_string(),
             field.name.clone(),
-            words::data_type(field.data_type),
+            enum_name::data_type(field.data_type),
             options(field),
             cut(&field.description, TEXT_MAX),
         ]);
@@ -232,7 +235,7 @@ fn options(field: &v1::Field) -> String {
             .map(|(_, word)| (*word).to_owned()),
     );
     if field.element_type != 0 {
-        options.push(format!("element={}", words::data_type(field.element_type)));
+        options.push(format!("element={}", enum_name::data_type(field.element_type)));
     }
     let numbers = [
         ("dim", field.dimension),

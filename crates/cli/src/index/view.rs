@@ -7,10 +7,10 @@ use serde::Serialize;
 
 use crate::catalog::property;
 use crate::output::Listed;
+use crate::output::enum_name;
 use crate::output::table::{Column, left, pairs, right};
 use crate::output::text::cut;
 use crate::output::time::utc;
-use crate::output::words;
 
 /// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
@@ -112,7 +112,7 @@ impl Progress {
     pub(super) fn of(progress: &v1::IndexProgress) -> Self {
         Self {
             index: Index::of(progress.index.as_ref().unwrap_or(&v1::IndexInfo::default())),
-            state: words::index_state(progress.state),
+            state: enum_name::index_state(progress.state),
             total_rows: progress.total_rows,
             indexed_rows: progress.indexed_rows,
             pending_rows: progress.pending_rows,
@@ -157,7 +157,7 @@ impl Segment {
         Self {
             segment_id: segment.segment_id,
             rows: segment.rows,
-            state: words::index_state(segment.state),
+            state: enum_name::index_state(segment.state),
             failure: segment.failure.clone(),
             files: segment.files.clone(),
             bytes: segment.bytes,

@@ -4,9 +4,9 @@ use quorate_client::v1;
 use serde::Serialize;
 
 use crate::output::Listed;
+use crate::output::enum_name;
 use crate::output::table::{Column, left, right};
 use crate::output::time::utc;
-use crate::output::words;
 
 /// The progress of a load.
 #[derive(Debug, Serialize)]
@@ -133,7 +133,7 @@ impl Progress {
     pub(crate) fn of(progress: Option<&v1::LoadProgress>) -> Self {
         let progress = progress.copied().unwrap_or_default();
         Self {
-            state: words::load_state(progress.state),
+            state: enum_name::load_state(progress.state),
             percent: progress.percent,
             shards: progress.shards,
             shards_served: progress.shards_served,

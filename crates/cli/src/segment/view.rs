@@ -4,9 +4,9 @@ use quorate_client::v1;
 use serde::Serialize;
 
 use crate::output::Listed;
+use crate::output::enum_name;
 use crate::output::table::{Column, Table, left, pairs, right};
 use crate::output::time::utc;
-use crate::output::words;
 
 /// A segment.
 #[derive(Debug, Serialize)]
@@ -59,7 +59,7 @@ impl Segment {
             collection_id: segment.collection_id,
             partition_id: segment.partition_id,
             shard: segment.shard,
-            state: words::segment_state(segment.state),
+            state: enum_name::segment_state(segment.state),
             rows: segment.rows,
             bytes: segment.bytes,
             deleted_rows: segment.deleted_rows,
@@ -84,7 +84,7 @@ impl Described {
         };
         let binlog = |log: &v1::Binlog| Binlog {
             id: log.id,
-            kind: words::binlog_kind(log.kind),
+            kind: enum_name::binlog_kind(log.kind),
             rows: log.rows,
             files: log.files.iter().map(file).collect(),
         };
@@ -120,7 +120,7 @@ impl Listed for Segment {
 }
 
 pub(super) fn describe_segment(segment: &v1::Segment) -> String {
-    let state = words::segment_state(segment.state);
+    let state = enum_name::segment_state(segment.state);
     let mut facts = vec![
         ("segment", segment.id.to_string()),
         ("state", format!("{state} since {}", utc(segment.since_ms))),
@@ -154,7 +154,7 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
             .fold(0u64, |sum, file| sum.saturating_add(file.bytes));
         table.row(vec![
             log.id.to_string(),
-            words::binlog_kind(log.kind),
+            enum_name::binlog_kind(log.kind),
             log.rows.to_string(),
             log.files.len().to_string(),
             bytes.to_string(),

@@ -4,7 +4,7 @@ use quorate::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use quorate_client::v1;
 use serde::Serialize;
 
-use crate::output::words;
+use crate::output::enum_name;
 
 /// The whole cluster.
 #[derive(Debug, Serialize)]
@@ -130,7 +130,7 @@ impl ChangeView {
         Self {
             term: change.term,
             node_id: change.node_id,
-            reason: words::change_reason(change.reason),
+            reason: enum_name::change_reason(change.reason),
             at_unix_ms: change.at_unix_ms,
             took_us: change.took_us,
             phases: change.phases.iter().map(phase).collect(),
@@ -165,7 +165,7 @@ impl StatusView {
             matched_index: peer.matched_index,
         };
         Self {
-            role: words::role(status.role),
+            role: enum_name::role(status.role),
             term,
             version: status.version.clone(),
             boot_count: status.boot_count,

@@ -6,10 +6,10 @@
 use quorate::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use quorate_client::v1::StatusResponse;
 
+use crate::output::enum_name;
 use crate::output::table::{Table, left, right};
 use crate::output::text::{plain, wrapped};
 use crate::output::time::{micros, millis, utc};
-use crate::output::words;
 
 const WIDTH: usize = 80;
 /// The column at which the text after a label starts.
@@ -28,7 +28,7 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
     if let Some(change) = cluster.last_change() {
         let (name, reason) = (
             cluster.name_of(change.node_id),
-            words::change_reason(change.reason),
+            enum_name::change_reason(change.reason),
         );
         let (at, took) = (utc(change.at_unix_ms), micros(change.took_us));
         let ago = millis(now_ms.saturating_sub(change.at_unix_ms));
@@ -118,7 +118,7 @@ fn columns(cluster: &ClusterStatus) -> Option<String> {
         };
         log.row(vec![
             replica.name(),
-            words::role(status.role),
+            enum_name::role(status.role),
             replica.term().to_string(),
             status.last_log_index.to_string(),
             status.committed_index.to_string(),
@@ -160,7 +160,7 @@ fn sentence(replica: &MemberStatus, status: &StatusResponse) -> String {
     format!(
         "{}, term {}; log: last {}, committed {}, applied {}, snapshot {}; revision {}, collections {}, sessions {}; \
          flush p50 {}, p99 {}; up {}",
-        words::role(status.role),
+        enum_name::role(status.role),
         replica.term(),
         status.last_log_index,
         status.committed_index,

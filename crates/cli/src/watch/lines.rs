@@ -11,9 +11,9 @@ use crate::catalog::view;
 use crate::exit::Failure;
 use crate::index::view::Index;
 use crate::loaded::{Leadership, Load};
+use crate::output::enum_name;
 use crate::output::json_line;
 use crate::output::text::plain;
-use crate::output::words;
 use crate::sessions;
 
 /// A line of JSON.
@@ -125,7 +125,7 @@ impl Formatter {
             (Some(_), Some(_)) => "altered",
             (Some(_), None) => "dropped",
         };
-        let kind = words::resource_kind(event.kind);
+        let kind = enum_name::resource_kind(event.kind);
         if self.json {
             return json_line(&Line::Event {
                 revision: event.revision,
@@ -187,7 +187,7 @@ fn subject(resource: &v1::Resource) -> String {
             let worker = session.worker.clone().unwrap_or_default();
             format!(
                 "{} {} (session {}, epoch {})",
-                words::worker_kind(worker.kind),
+                enum_name::worker_kind(worker.kind),
                 worker.name,
                 session.session_id,
                 session.epoch

@@ -7,7 +7,7 @@ use quorate_host::{Clock, SystemClock};
 use quorate_workers::{Deed, Name};
 use serde::Serialize;
 
-use crate::output::words;
+use crate::output::enum_name;
 
 /// One event of a worker.
 #[derive(Debug, Serialize)]
@@ -85,7 +85,7 @@ impl Line {
         let work_id = assignment.work.unwrap_or_default();
         let channel = assignment.channel.clone().unwrap_or_default();
         let view = Work {
-            kind: words::work_kind(work_id.kind),
+            kind: enum_name::work_kind(work_id.kind),
             collection_id: work_id.collection_id,
             replica_id: work_id.replica_id,
             shard: work_id.shard,

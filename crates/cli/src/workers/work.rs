@@ -3,7 +3,7 @@
 use quorate_client::v1;
 use serde::Serialize;
 
-use crate::output::words;
+use crate::output::enum_name;
 
 /// A channel, segment or index task, as JSON. Fields that do not apply to its kind are omitted.
 #[derive(Debug, Serialize)]
@@ -26,7 +26,7 @@ impl Work {
         let (data_channel, query_channel) = (v1::WorkKind::DataChannel, v1::WorkKind::QueryChannel);
         let (query_segment, index_task) = (v1::WorkKind::QuerySegment, v1::WorkKind::IndexTask);
         Self {
-            kind: words::work_kind(work.kind),
+            kind: enum_name::work_kind(work.kind),
             collection_id: work.collection_id,
             shard: [data_channel, query_channel]
                 .contains(&kind)
