@@ -38,6 +38,16 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         &["quorate-types", "quorate-host", "quorate-api", "quorate-replica"],
     ),
     (
+        "quorate-coordinator-api",
+        &[
+            "quorate-types",
+            "quorate-host",
+            "quorate-api",
+            "quorate-replica",
+            "quorate-server",
+        ],
+    ),
+    (
         "quorate-etcd",
         &["quorate-types", "quorate-host", "quorate-api", "quorate-replica"],
     ),
@@ -65,6 +75,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-store",
             "quorate-replica",
             "quorate-server",
+            "quorate-coordinator-api",
             "quorate-etcd",
         ],
     ),
@@ -92,6 +103,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-local",
             "quorate-bench",
             "quorate-proxy",
+            "quorate-server",
             "quorate-supervisor",
             "quorate-workers",
             "quorate",

@@ -13,9 +13,12 @@ use tonic::{Code, Status};
 
 use crate::google;
 use crate::v1::error_detail::Kind;
-use crate::v1::{ErrorDetail, LeaderHint};
+use crate::v1::{ErrorDetail, LeaderHint, Overloaded};
 
 const TYPE_URL: &str = "type.googleapis.com/quorate.v1.ErrorDetail";
+/// The retry delay suggested to a client that hit a limit. The limits are on requests in flight, which finish
+/// within milliseconds.
+const RETRY_AFTER_MS: u32 = 20;
 
 /// The error for details that cannot be decoded.
 #[derive(Debug)]
@@ -42,10 +45,18 @@ pub fn status_with_detail(code: Code, message: impl Into<String>, kind: Kind) ->
     Status::with_details_and_metadata(code, message, details.into(), metadata)
 }
 
+/// The status of a request that exceeded a limit on requests in flight.
+#[must_use]
+pub fn overloaded(message: String) -> Status {
+    let retry_after_ms = RETRY_AFTER_MS;
+    status_with_detail(
+        Code::ResourceExhausted,
+        message,
+        Kind::Overloaded(Overloaded { retry_after_ms }),
+    )
+}
+
 /// The Quorate error detail of a status, or `None` if it has none.
-///
-/// # Errors
-/// If the bytes are not a `google.rpc.Status` with an `ErrorDetail`.
 pub fn decode_detail(status: &Status) -> Result<Option<Kind>, DetailError> {
     if status.details().is_empty() {
         return Ok(None);
@@ -67,10 +78,7 @@ pub fn encode_status(status: &Status) -> Vec<u8> {
     status.details().to_vec()
 }
 
-/// The status that [`encode_status`] wrote.
-///
-/// # Errors
-/// If the bytes are not a `google.rpc.Status`.
+/// Decodes the status that [`encode_status`] wrote.
 pub fn decode_status(bytes: &[u8]) -> Result<Status, DetailError> {
     let decoded = google::Status::decode(bytes).map_err(DetailError)?;
     let metadata = detail_of(&decoded)?

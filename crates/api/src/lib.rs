@@ -1,8 +1,7 @@
 //! The public gRPC interfaces: code generated from `proto/quorate/v1` and `proto/etcd`, error details, codecs
 //! and the `grpc-timeout` header.
 //!
-//! This crate defines only the messages. `quorate-machine` decides what a call does, and `quorate-server` and
-//! `quorate-etcd` serve the calls.
+//! This crate defines only the messages. `quorate-coordinator-api` and `quorate-etcd` serve the calls.
 
 mod body;
 mod codec;
@@ -11,7 +10,7 @@ mod timeout;
 
 pub use body::ChunkedBody;
 pub use codec::{BytesCodec, LeanCodec, undecodable};
-pub use detail::{DetailError, decode_detail, decode_status, encode_status, status_with_detail};
+pub use detail::{DetailError, decode_detail, decode_status, encode_status, overloaded, status_with_detail};
 pub use timeout::timeout_of;
 
 /// Messages, clients and servers of package `quorate.v1`.

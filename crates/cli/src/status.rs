@@ -11,8 +11,8 @@ mod table;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join_all;
-use quorate::cluster_status::{ClusterStatus, MemberStatus};
 use quorate_client::{Client, Error, v1};
+use quorate_server::cluster_status::{ClusterStatus, MemberStatus};
 use quorate_types::NodeId;
 
 use crate::connect::{Connection, reached};

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_coordinator_api::{AuthError, Authorizer};
 use quorate_etcd::{Denied, TokenChecker};
 use quorate_host::BoxFuture;
 use quorate_replica::Replica;
 use quorate_replica::machine::KvAuthRule;
-use quorate_server::{Authorizer, Rejection};
 use tokio::time::{Instant, sleep};
 use tonic::metadata::MetadataMap;
-use tonic::service::Routes;
 
 /// There is no notification of `auth enable`, so the task polls for it.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -24,20 +23,16 @@ impl Authorizer for EtcdUsers {
         self.is_login_required
     }
 
-    fn with_certificate_users(&self, routes: Routes) -> Routes {
-        self.tokens.with_certificate_users(routes)
-    }
-
     fn require_login<'a>(
         &'a self,
         metadata: &'a MetadataMap,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), Rejection>> {
+    ) -> BoxFuture<'a, Result<(), AuthError>> {
         Box::pin(async move {
             self.tokens
                 .require_login(metadata, deadline)
                 .await
-                .map_err(rejection)
+                .map_err(auth_error)
         })
     }
 
@@ -45,22 +40,22 @@ impl Authorizer for EtcdUsers {
         &'a self,
         metadata: &'a MetadataMap,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), Rejection>> {
+    ) -> BoxFuture<'a, Result<(), AuthError>> {
         Box::pin(async move {
             self.tokens
                 .require_root(metadata, deadline)
                 .await
-                .map_err(rejection)
+                .map_err(auth_error)
         })
     }
 }
 
-fn rejection(denied: Denied) -> Rejection {
+fn auth_error(denied: Denied) -> AuthError {
     match denied {
-        Denied::Rule(KvAuthRule::UserEmpty) => Rejection::NoToken,
-        Denied::Token | Denied::Rule(KvAuthRule::OldRevision) => Rejection::InvalidToken,
-        Denied::Rule(_) => Rejection::NotRoot,
-        Denied::Unavailable(why) => Rejection::Unavailable(why),
+        Denied::Rule(KvAuthRule::UserEmpty) => AuthError::NoToken,
+        Denied::Token | Denied::Rule(KvAuthRule::OldRevision) => AuthError::InvalidToken,
+        Denied::Rule(_) => AuthError::NotRoot,
+        Denied::Unavailable(why) => AuthError::Unavailable(why),
     }
 }
 

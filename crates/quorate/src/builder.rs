@@ -10,7 +10,7 @@ use quorate_etcd::limits::TOKEN_TTL;
 use quorate_etcd::{LeasePolicy, TokenChecker};
 use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
 use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
-use quorate_server::{Environment, Keepalive, Life, Options, Server};
+use quorate_server::{Environment, Keepalive, Lifecycle, Options, Server};
 use quorate_store::{DiskOptions, DiskStore, Store};
 use quorate_tls::{ClientPortSettings, ReplicaFiles};
 use quorate_types::MemberName;
@@ -415,18 +415,23 @@ impl Builder {
         replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.protects_peers()));
         // Not the clients' runtime, whose threads may have a low priority.
         let hashing = Handle::current();
-        let etcd = |life: &Life| {
-            quorate_etcd::routes(
+        let services = |lifecycle: &Lifecycle, routes| {
+            let mut services = quorate_coordinator_api::start(replica.clone(), users, lifecycle, routes);
+            let etcd = quorate_etcd::routes(
                 replica.clone(),
                 scheme,
                 &self.etcd,
                 &tokens,
                 &hashing,
-                &life.ending,
-                &life.tasks,
-            )
+                &lifecycle.stopping,
+                &lifecycle.tasks,
+            );
+            let etcd = etcd.into_axum_router().reset_fallback();
+            let routes = services.routes.into_axum_router().merge(etcd);
+            services.routes = tokens.with_certificate_users(routes.into());
+            services
         };
-        let server = Server::start(replica.clone(), listeners, self.options, users, environment, etcd);
+        let server = Server::start(replica.clone(), listeners, self.options, environment, services);
         tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));

@@ -1,9 +1,12 @@
-//! What the server needs from the etcd API, the store and TLS, which this crate does not depend on.
+//! What the server needs from the APIs, the store and TLS, which this crate does not depend on.
 
 use std::sync::Arc;
 
 use quorate_host::Clock;
 use quorate_types::Histogram;
+
+/// Returns whether the worker session with this id has an open stream to this replica.
+pub type HasSessionStream = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
 /// The inputs of the HTTP endpoints and the console that do not come from the replica.
 pub struct Environment {

@@ -62,19 +62,3 @@ pub const HTTP_CONNECTION_LIFE_MAX: Duration = Duration::from_secs(300);
 pub const CONSOLE_REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// Requests that wait for the console's next document; more get 503, which leaves connections for the probes.
 pub const CONSOLE_VIEWERS_MAX: usize = 64;
-
-/// Writes in flight on one stream. At this limit, the server stops reading the stream.
-pub const WRITES_UNANSWERED_MAX: usize = 1_024;
-/// Timestamp requests of one stream that are served as one batch; the rest wait in the stream.
-pub const TIMESTAMP_REQUESTS_TOGETHER_MAX: usize = 1_024;
-/// Events that one message of a watch carries, unless a single revision has more.
-pub const WATCH_MESSAGE_EVENTS: usize = 1_024;
-/// Bytes of events that one message of a watch carries, unless a single revision has more.
-pub const WATCH_MESSAGE_BYTES: usize = 1 << 20;
-/// Concurrent backups; more are rejected as overloaded. Each holds an image of the state, so a client that
-/// stops reading costs memory until it disconnects.
-pub const BACKUPS_MAX: usize = 2;
-/// Bytes in one page of a listing. A larger page ends early, with a token for the next one.
-pub const PAGE_BYTES_MAX: usize = 16 << 20;
-/// The maximum size of a page token, which is larger than any that the server issues.
-pub const PAGE_TOKEN_BYTES_MAX: usize = 1_024;

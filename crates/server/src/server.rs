@@ -13,31 +13,26 @@ use axum::Router;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_host::{Listener, NO_PING_TIMEOUT, ServedConnection, Stream, open_files_max};
-use quorate_replica::{Leadership, Replica};
+use quorate_replica::Replica;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::accept::{ConnectionLimits, accept};
-use crate::auth::Authorizer;
+use crate::connection_end::{Observed, classify};
 use crate::console::{Console, Sources};
-use crate::ended::{Observed, classify};
-use crate::environment::Environment;
-use crate::http;
+use crate::environment::{Environment, HasSessionStream};
 use crate::keepalive::Keepalive;
-use crate::leader::ServiceContext;
 use crate::limits::{
     CLIENT_HEAD_BYTES_MAX, CLIENT_HEADERS_MAX, CLIENT_HTTP1_IDLE_MAX, CONNECTION_WINDOW_BYTES,
     GOAWAY_AGE_MIN, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
 use crate::metrics::MeteredRoutes;
 use crate::preface::{self, Protocol};
-use crate::service::{Services, publish_settled_leader};
-use crate::session::attachments::Attachments;
 use crate::streams::{Calls, Executor};
+use crate::{health, http};
 
 /// How long [`Server::close`] waits for cancelled tasks.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,83 +68,75 @@ impl Default for Options {
     }
 }
 
-/// The shutdown signal and task tracker that the server shares with the services of other crates.
-#[derive(Debug, Clone)]
-pub struct Life {
-    /// Cancelled when streams must end, so that their clients move to another replica.
-    pub ending: CancellationToken,
-    /// Tracks tasks that end with `ending`. [`Server::close`] joins them.
+/// The shutdown signals and the task tracker that the server shares with its services.
+#[derive(Debug, Clone, Default)]
+pub struct Lifecycle {
+    /// Cancelled at shutdown or after a fault. Streams must then end, so that their clients move to another
+    /// replica.
+    pub stopping: CancellationToken,
+    /// Cancelled when whatever is still running must end.
+    pub abort: CancellationToken,
+    /// Tracks all tasks but those of client connections. [`Server::close`] joins them.
     pub tasks: TaskTracker,
+}
+
+/// What the server's caller serves on the client port.
+pub struct Services {
+    /// All gRPC routes.
+    pub routes: Routes,
+    /// Tells the console which workers are connected.
+    pub has_session_stream: HasSessionStream,
 }
 
 /// A running server. Dropping it ends its tasks without waiting for them.
 #[derive(Debug)]
 pub struct Server {
     options: Options,
-    /// Ends streams, so that their clients move to another replica. Cancelled at shutdown or after a fault.
-    ending: CancellationToken,
+    lifecycle: Lifecycle,
     /// Stops new connections and new calls.
     draining: CancellationToken,
-    /// Aborts whatever is still running.
-    abort: CancellationToken,
     /// The tasks of client connections.
     clients: TaskTracker,
-    /// All other tasks.
-    tasks: TaskTracker,
 }
 
 impl Server {
-    /// Serves `replica` on `listeners`. `other_routes` builds the services of other crates, which are served
-    /// alongside `quorate.v1` and have their own error formats. Must be called within a tokio runtime.
+    /// Serves `replica` on `listeners`. `services` gets the routes of gRPC health and reflection, and adds its
+    /// own to them. Must be called within a tokio runtime.
     #[must_use]
     pub fn start(
         replica: Replica,
         listeners: Listeners,
         options: Options,
-        authorizer: Arc<dyn Authorizer>,
         environment: Environment,
-        other_routes: impl FnOnce(&Life) -> Routes,
+        services: impl FnOnce(&Lifecycle, Routes) -> Services,
     ) -> Self {
         let runtime = options.runtime.clone();
         let entered = runtime.as_ref().map(Handle::enter);
         let server = Self {
             options,
-            ending: CancellationToken::new(),
+            lifecycle: Lifecycle::default(),
             draining: CancellationToken::new(),
-            abort: CancellationToken::new(),
             clients: TaskTracker::new(),
-            tasks: TaskTracker::new(),
         };
-        let attachments = Arc::new(Attachments::new(server.tasks.clone()));
-        let (settled, settled_receiver) = watch::channel(Leadership::default());
-        let services = Services {
-            context: ServiceContext::new(replica.clone(), authorizer),
-            attachments: Arc::clone(&attachments),
-            ending: server.ending.clone(),
-            settled: settled_receiver,
-        };
-        let tasks = &server.tasks;
-        tasks.spawn(publish_settled_leader(
-            replica.clone(),
-            settled,
-            server.abort.clone(),
-        ));
-        tasks.spawn(Arc::clone(&attachments).follow(replica.clone(), server.abort.clone()));
-        tasks.spawn(end_on_fault(replica.clone(), server.ending.clone()));
-
-        let life = Life {
-            ending: server.ending.clone(),
-            tasks: tasks.clone(),
-        };
-        let routes = MeteredRoutes::new(services.routes(other_routes(&life)));
+        let Lifecycle {
+            stopping,
+            abort,
+            tasks,
+        } = &server.lifecycle;
+        tasks.spawn(end_on_fault(replica.clone(), stopping.clone()));
+        let services = services(
+            &server.lifecycle,
+            health::routes(replica.clone(), stopping.clone()),
+        );
+        let routes = MeteredRoutes::new(services.routes.prepare());
         let environment = Arc::new(environment);
         let (console, console_task) = Console::new(Sources {
             replica: replica.clone(),
             routes: routes.clone(),
-            attachments,
+            has_session_stream: services.has_session_stream,
             environment: Arc::clone(&environment),
         });
-        tasks.spawn(server.abort.clone().run_until_cancelled_owned(console_task));
+        tasks.spawn(abort.clone().run_until_cancelled_owned(console_task));
         let routers = http::routers(replica, routes.clone(), environment, console);
         let connections = Connections {
             routes,
@@ -158,7 +145,7 @@ impl Server {
             keepalive: server.options.keepalive,
             tasks: server.clients.clone(),
             draining: server.draining.clone(),
-            abort: server.abort.clone(),
+            abort: abort.clone(),
         };
         let limits = ConnectionLimits::within(open_files_max());
         let serve = move |stream| connections.clone().serve(stream);
@@ -173,10 +160,9 @@ impl Server {
         // Serve the HTTP port outside the client runtime, so that probes respond under any client load.
         drop(entered);
         if let Some(listener) = listeners.http {
-            let (http_routes, abort) = (routers.http_port, server.abort.clone());
-            let serve = move |stream| http::serve(stream, http_routes.clone(), abort.clone());
-            let (tracker, abort) = (tasks.clone(), server.abort.clone());
-            tasks.spawn(accept(listener, limits.http, tracker, abort, serve));
+            let aborted = abort.clone();
+            let serve = move |stream| http::serve(stream, routers.http_port.clone(), aborted.clone());
+            tasks.spawn(accept(listener, limits.http, tasks.clone(), abort.clone(), serve));
         }
         server
     }
@@ -184,7 +170,7 @@ impl Server {
     /// Stops accepting clients, ends their streams so that they move to another replica, and waits up to
     /// [`Options::drain_timeout`] for their calls to finish. The HTTP port keeps running.
     pub async fn drain(&self) {
-        self.ending.cancel();
+        self.lifecycle.stopping.cancel();
         self.draining.cancel();
         self.clients.close();
         if timeout(self.options.drain_timeout, self.clients.wait())
@@ -200,17 +186,17 @@ impl Server {
 
     /// Aborts whatever is still running, and waits for the server's tasks to end.
     pub async fn close(self) {
-        self.ending.cancel();
+        self.lifecycle.stopping.cancel();
         self.draining.cancel();
-        self.abort.cancel();
+        self.lifecycle.abort.cancel();
         self.clients.close();
-        self.tasks.close();
+        self.lifecycle.tasks.close();
         let ended = async {
             self.clients.wait().await;
-            self.tasks.wait().await;
+            self.lifecycle.tasks.wait().await;
         };
         if timeout(JOIN_TIMEOUT, ended).await.is_err() {
-            let tasks = self.clients.len() + self.tasks.len();
+            let tasks = self.clients.len() + self.lifecycle.tasks.len();
             tracing::warn!(tasks, "some server tasks did not stop in time");
         }
     }
@@ -218,21 +204,21 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.ending.cancel();
+        self.lifecycle.stopping.cancel();
         self.draining.cancel();
-        self.abort.cancel();
+        self.lifecycle.abort.cancel();
     }
 }
 
 /// Ends all streams when a fault stops the replica, so that clients move to another one. Status requests are
 /// still served.
-async fn end_on_fault(replica: Replica, ending: CancellationToken) {
+async fn end_on_fault(replica: Replica, stopping: CancellationToken) {
     let mut fault = replica.fault();
     tokio::select! {
         faulted = fault.wait_for(Option::is_some) => if faulted.is_ok() {
-            ending.cancel();
+            stopping.cancel();
         },
-        () = ending.cancelled() => {}
+        () = stopping.cancelled() => {}
     }
 }
 

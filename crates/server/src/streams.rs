@@ -20,7 +20,6 @@ use tonic::body::Body;
 use tower::ServiceExt;
 
 use crate::metrics::MeteredRoutes;
-use crate::status;
 
 /// Runs the streams of a connection as tasks.
 #[derive(Clone)]
@@ -66,7 +65,7 @@ impl Calls {
         if self.open.len() >= self.streams_max {
             let what = "too many streams on this connection";
             return Box::pin(ready(match is_grpc {
-                true => status::unavailable(&Unavailable::Overloaded { what }).into_http(),
+                true => quorate_api::overloaded(Unavailable::Overloaded { what }.to_string()).into_http(),
                 false => (StatusCode::TOO_MANY_REQUESTS, what)
                     .into_response()
                     .map(Body::new),

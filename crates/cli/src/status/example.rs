@@ -1,7 +1,7 @@
 //! Statuses for tests.
 
-use quorate::cluster_status::MemberStatus;
 use quorate_client::v1::{self, MemberInfo, Role, StatusResponse};
+use quorate_server::cluster_status::MemberStatus;
 
 /// A replica that responds.
 pub(super) fn replica(node_id: u64, role: Role, applied: u64, digest: u8) -> MemberStatus {

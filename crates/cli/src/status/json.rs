@@ -1,7 +1,7 @@
 //! The JSON form of the status. Within a major version, fields are only added.
 
-use quorate::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use quorate_client::v1;
+use quorate_server::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use serde::Serialize;
 
 use crate::output::enum_name;

@@ -3,8 +3,8 @@
 //! Lines are at most 80 characters long, unless a single name or number is longer. If the tables would be
 //! wider, each replica gets a paragraph instead.
 
-use quorate::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use quorate_client::v1::StatusResponse;
+use quorate_server::cluster_status::{ClusterStatus, Digests, MemberStatus};
 
 use crate::output::enum_name;
 use crate::output::table::{Table, left, right};

@@ -5,23 +5,30 @@ use quorate_replica::NoReport;
 use quorate_replica::machine::Image;
 use serde_json::{Value, json};
 
-use super::gather::Gathered;
+use super::collect::ClusterReports;
 use super::history::Sample;
 use super::{roles, warnings, workers};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
 
 /// `image` is this replica's state. It is `None` before the replica has joined and after a fault.
-pub(super) fn build(gathered: &Gathered, image: Option<Image>, now_ms: u64, hides_names: bool) -> Value {
-    let (cluster, image) = (&gathered.cluster, image.as_ref());
+pub(super) fn build(
+    collected: &ClusterReports,
+    image: Option<Image>,
+    now_ms: u64,
+    hides_names: bool,
+) -> Value {
+    let (cluster, image) = (&collected.cluster, image.as_ref());
     let leader = cluster.in_power();
-    let leaders_report = leader.and_then(|leader| gathered.report(leader));
+    let leaders_report = leader.and_then(|leader| collected.report(leader));
     let suspects = leaders_report.map(|report| report.suspect_sessions.as_slice());
     let alarms = image.map(Image::kv_alarms).unwrap_or_default();
     let members = cluster.replicas.iter();
-    let members: Vec<Value> = members.map(|replica| member(gathered, replica, now_ms)).collect();
+    let members: Vec<Value> = members
+        .map(|replica| member(collected, replica, now_ms))
+        .collect();
     json!({
         "now_unix_ms": now_ms,
-        "served_by": gathered.me,
+        "served_by": collected.me,
         "cluster_id": cluster.cluster_id(),
         "leader": leader.map(|leader| leader.member.node_id),
         "term": cluster.replicas.iter().map(MemberStatus::term).max(),
@@ -29,9 +36,9 @@ pub(super) fn build(gathered: &Gathered, image: Option<Image>, now_ms: u64, hide
         "working_voters": cluster.working_voters(),
         "majority": cluster.majority(),
         "names_hidden": hides_names,
-        "warnings": warnings::of(gathered, &alarms, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
+        "warnings": warnings::of(collected, &alarms, now_ms).iter().map(warnings::Warning::json).collect::<Vec<_>>(),
         "members": members,
-        "leader_changes": leader_changes(cluster, &gathered.leader_changes),
+        "leader_changes": leader_changes(cluster, &collected.leader_changes),
         "data": image.map(data),
         "workers": image.map(|image| workers::table(image, suspects, hides_names)),
         "roles": image.map(|image| roles::table(image, hides_names)),
@@ -51,9 +58,9 @@ fn data(image: &Image) -> Value {
     })
 }
 
-fn member(gathered: &Gathered, replica: &MemberStatus, now_ms: u64) -> Value {
+fn member(collected: &ClusterReports, replica: &MemberStatus, now_ms: u64) -> Value {
     let node = replica.member.node_id;
-    let contact = match gathered.reports.get(&node) {
+    let contact = match collected.reports.get(&node) {
         Some(Ok(_)) => "reported",
         Some(Err(NoReport::Unsupported)) => "old_release",
         Some(Err(NoReport::Busy)) => "busy",
@@ -63,7 +70,7 @@ fn member(gathered: &Gathered, replica: &MemberStatus, now_ms: u64) -> Value {
         let round_trip_us = Some(peer.round_trip_us).filter(|us| peer.linked && *us > 0);
         json!({ "node_id": peer.node_id, "linked": peer.linked, "round_trip_us": round_trip_us })
     };
-    let report = gathered.report(replica).map(|report| {
+    let report = collected.report(replica).map(|report| {
         json!({
             "not_ready_because": report.not_ready_because,
             "version": report.status.version,
@@ -74,7 +81,7 @@ fn member(gathered: &Gathered, replica: &MemberStatus, now_ms: u64) -> Value {
             "links": report.status.peers.iter().map(link).collect::<Vec<_>>(),
         })
     });
-    let samples = gathered.samples.get(&node).into_iter().flatten();
+    let samples = collected.samples.get(&node).into_iter().flatten();
     json!({
         "node_id": node,
         "name": replica.name(),
@@ -82,20 +89,20 @@ fn member(gathered: &Gathered, replica: &MemberStatus, now_ms: u64) -> Value {
         "client_address": replica.member.client_address,
         "contact": contact,
         "role": replica.status().map(|status| short_enum_name(status.role().as_str_name())),
-        "lag": lag(gathered, replica),
+        "lag": lag(collected, replica),
         "report": report,
         "samples": samples.map(|point| sample(point, now_ms)).collect::<Vec<_>>(),
     })
 }
 
 /// Committed entries that the member has not received or not applied.
-fn lag(gathered: &Gathered, replica: &MemberStatus) -> Option<u64> {
-    let own = gathered.report(replica).map(|report| &report.status);
+fn lag(collected: &ClusterReports, replica: &MemberStatus) -> Option<u64> {
+    let own = collected.report(replica).map(|report| &report.status);
     let unapplied = own.map_or(0, |own| own.committed_index.saturating_sub(own.applied_index));
     // Prefer the leader's view, because it reads both indexes at the same instant. The skew between two
     // separate reports exceeds the lag of a healthy follower.
-    let by_leader = gathered.cluster.leading().and_then(|leader| {
-        let status = &gathered.report(leader)?.status;
+    let by_leader = collected.cluster.leading().and_then(|leader| {
+        let status = &collected.report(leader)?.status;
         if leader.member.node_id == replica.member.node_id {
             return Some(0);
         }
@@ -106,7 +113,7 @@ fn lag(gathered: &Gathered, replica: &MemberStatus) -> Option<u64> {
         (peer.matched_index > 0).then(|| status.committed_index.saturating_sub(peer.matched_index))
     });
     let by_reports = || {
-        let reports = gathered.reports.values().flatten();
+        let reports = collected.reports.values().flatten();
         let committed = reports.map(|report| report.status.committed_index).max()?;
         Some(committed.saturating_sub(own?.applied_index))
     };
@@ -160,11 +167,11 @@ fn short_enum_name(enum_value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::gather::example::{Reports, at, gathered};
+    use super::super::collect::example::{Reports, at, collected};
     use super::*;
 
     fn document(change: impl FnOnce(&mut Reports)) -> Value {
-        build(&gathered(change), None, 1_000, false)
+        build(&collected(change), None, 1_000, false)
     }
 
     fn column(document: &Value, name: &str) -> Value {
@@ -223,7 +230,7 @@ mod tests {
             step("first_commit", 12_000),
         ];
         let changes = [change(1, 9, vec![]), change(2, 2, steps)];
-        let rows = leader_changes(&gathered(|_| ()).cluster, &changes);
+        let rows = leader_changes(&collected(|_| ()).cluster, &changes);
         let want = json!({
             "term": 2, "leader": "b", "previous": "node 9", "reason": "crash", "at_unix_ms": 0, "took_us": 0,
             "phases": [{ "until": "elected", "took_us": 2 }, { "until": "first_commit", "took_us": 5 }],

@@ -8,7 +8,7 @@ use quorate_replica::LeaderChange;
 use quorate_types::{Histogram, NodeId};
 use tokio::time::Instant;
 
-use crate::convert::cluster::{leader_change, millis};
+use crate::status_message::{leader_change, millis};
 
 pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 /// Ten minutes.

@@ -5,8 +5,8 @@
 //! Its size does not grow with the catalog or the workers. Nothing here writes to the log or needs a leader,
 //! and all of it runs on the client runtime.
 
+mod collect;
 mod document;
-mod gather;
 mod history;
 mod report;
 mod roles;
@@ -21,11 +21,10 @@ use quorate_replica::Replica;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use crate::environment::Environment;
+use crate::environment::{Environment, HasSessionStream};
 use crate::limits::{CONSOLE_REFRESH_EVERY, CONSOLE_VIEWERS_MAX};
 use crate::metrics::MeteredRoutes;
-use crate::session::attachments::Attachments;
-use gather::Gatherer;
+use collect::Collector;
 use history::{Counters, Durations, SAMPLE_EVERY};
 use report::Reporter;
 
@@ -37,7 +36,7 @@ const REPORT_QUEUE: usize = 16;
 pub(crate) struct Sources {
     pub(crate) replica: Replica,
     pub(crate) routes: MeteredRoutes,
-    pub(crate) attachments: Arc<Attachments>,
+    pub(crate) has_session_stream: HasSessionStream,
     pub(crate) environment: Arc<Environment>,
 }
 
@@ -65,7 +64,7 @@ impl Console {
         let task = async move {
             let reporter = Reporter {
                 replica: sources.replica.clone(),
-                attachments: Arc::clone(&sources.attachments),
+                has_session_stream: &sources.has_session_stream,
                 history: Mutex::default(),
             };
             tokio::join!(
@@ -96,7 +95,7 @@ impl Console {
     }
 }
 
-async fn sample(sources: &Sources, reporter: &Reporter) {
+async fn sample(sources: &Sources, reporter: &Reporter<'_>) {
     let mut ticks = interval(SAMPLE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -114,7 +113,7 @@ async fn sample(sources: &Sources, reporter: &Reporter) {
     }
 }
 
-async fn record_leader_changes(reporter: &Reporter) {
+async fn record_leader_changes(reporter: &Reporter<'_>) {
     let mut changes = reporter.replica.leader_changes();
     loop {
         let change = changes.borrow_and_update().clone();
@@ -128,23 +127,28 @@ async fn record_leader_changes(reporter: &Reporter) {
     }
 }
 
-async fn respond_to_peers(reporter: &Reporter, mut requests: mpsc::Receiver<oneshot::Sender<Vec<u8>>>) {
+async fn respond_to_peers(reporter: &Reporter<'_>, mut requests: mpsc::Receiver<oneshot::Sender<Vec<u8>>>) {
     while let Some(respond) = requests.recv().await {
         // The peer may have stopped waiting.
         let _ = respond.send(reporter.report().encode_to_vec());
     }
 }
 
-async fn refresh(sources: &Sources, reporter: &Reporter, wanted: &Notify, publish: &watch::Sender<Bytes>) {
-    let mut gatherer = Gatherer::default();
+async fn refresh(
+    sources: &Sources,
+    reporter: &Reporter<'_>,
+    wanted: &Notify,
+    publish: &watch::Sender<Bytes>,
+) {
+    let mut collector = Collector::default();
     loop {
         wanted.notified().await;
         let next = Instant::now() + CONSOLE_REFRESH_EVERY;
-        let gathered = gatherer.gather(reporter).await;
+        let collected = collector.collect(reporter).await;
         let image = sources.replica.stale_image().ok();
         let now_ms = sources.environment.clock.unix_ms();
         let hides_names = sources.environment.clients_authenticate;
-        let document = document::build(&gathered, image, now_ms, hides_names);
+        let document = document::build(&collected, image, now_ms, hides_names);
         publish.send_replace(document.to_string().into());
         sleep_until(next).await;
     }

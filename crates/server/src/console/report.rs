@@ -1,6 +1,6 @@
 //! The report that a replica sends to every console in its cluster, including its own.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_api::v1;
 use quorate_replica::{Readiness, Replica};
@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::history::{History, Sample};
 use super::workers;
-use crate::convert::cluster;
-use crate::session::attachments::Attachments;
+use crate::environment::HasSessionStream;
+use crate::status_message;
 
 /// Replicas of different releases exchange this message: add fields, and never reuse a tag.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -34,13 +34,13 @@ pub(super) struct Report {
 }
 
 /// Builds this replica's report.
-pub(super) struct Reporter {
+pub(super) struct Reporter<'a> {
     pub(super) replica: Replica,
-    pub(super) attachments: Arc<Attachments>,
+    pub(super) has_session_stream: &'a HasSessionStream,
     pub(super) history: Mutex<History>,
 }
 
-impl Reporter {
+impl Reporter<'_> {
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -55,10 +55,10 @@ impl Reporter {
         let sessions = image.map(|image| workers::listed(&image)).unwrap_or_default();
         let suspects = sessions
             .iter()
-            .filter(|session| !self.attachments.has(session.id));
+            .filter(|session| !(self.has_session_stream)(session.id.0));
         let history = self.history();
         Report {
-            status: cluster::status(&status),
+            status: status_message::status(&status),
             not_ready_because: match self.replica.readiness() {
                 Readiness::Ready => None,
                 Readiness::NotReady { why } => Some(why),

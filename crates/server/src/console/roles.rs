@@ -1,40 +1,44 @@
 //! The console's table of roles.
 
-use quorate_api::v1;
-use quorate_replica::machine::Image;
-use serde_json::{Value, json};
+use std::cmp::Reverse;
 
-use crate::convert::role;
+use quorate_replica::machine::{Image, Role, RoleCandidate};
+use serde_json::{Value, json};
 
 const ROWS_MAX: usize = 50;
 
 pub(super) fn table(image: &Image, hides_names: bool) -> Value {
-    let visible_name = |name: &str| (!hides_names && !name.is_empty()).then(|| name.to_owned());
-    let holder = |holder: &v1::RoleHolder| {
+    let roles = image.roles();
+    let rows = roles.iter().take(ROWS_MAX).map(|role| row(role, hides_names));
+    json!({ "total": roles.len(), "rows": rows.collect::<Vec<_>>() })
+}
+
+fn row(role: &Role, hides_names: bool) -> Value {
+    let visible = |name: &str| (!hides_names && !name.is_empty()).then(|| name.to_owned());
+    let name_of = |candidate: Option<&RoleCandidate>| visible(&candidate?.name);
+    let holder = role.holder.as_ref().map(|holder| {
         json!({
-            "name": visible_name(&holder.name),
+            "name": name_of(role.holding_candidate()),
             "token": holder.token,
             "since_unix_ms": holder.since_ms,
             "stop_requested": holder.stop_requested,
             "revoked": holder.revoked,
         })
-    };
-    let candidate = |candidate: &v1::RoleCandidate| {
+    });
+    let mut candidates: Vec<_> = role.candidates.iter().collect();
+    candidates.sort_by_key(|candidate| Reverse(candidate.priority));
+    let candidates = candidates.into_iter().map(|candidate| {
         json!({
-            "name": visible_name(&candidate.name),
+            "name": visible(&candidate.name),
             "priority": candidate.priority,
-            "eligible": candidate.eligible,
-            "holds": candidate.holds,
+            "eligible": candidate.eligible_since_ms.is_some(),
+            "holds": role.grant_of(&candidate.id).is_some(),
         })
-    };
-    let row = |role: &v1::RoleInfo| {
-        json!({
-            "name": visible_name(&role.name),
-            "holder": role.holder.as_ref().map(holder),
-            "successor": visible_name(&role.successor),
-            "candidates": role.candidates.iter().map(candidate).collect::<Vec<_>>(),
-        })
-    };
-    let roles = role::list(image);
-    json!({ "total": roles.len(), "rows": roles.iter().take(ROWS_MAX).map(row).collect::<Vec<_>>() })
+    });
+    json!({
+        "name": visible(&role.name),
+        "holder": holder,
+        "successor": name_of(role.candidate(&role.successor)),
+        "candidates": candidates.collect::<Vec<_>>(),
+    })
 }

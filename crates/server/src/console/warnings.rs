@@ -6,7 +6,7 @@ use quorate_replica::NoReport;
 use quorate_replica::machine::{KvAlarm, KvAlarmKind};
 use serde_json::{Value, json};
 
-use super::gather::Gathered;
+use super::collect::ClusterReports;
 use super::report::Report;
 use crate::cluster_status::{Digests, MemberStatus};
 
@@ -58,31 +58,31 @@ impl Warnings {
 }
 
 /// Returns all warnings, the most severe first.
-pub(super) fn of(gathered: &Gathered, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
+pub(super) fn of(collected: &ClusterReports, alarms: &[KvAlarm], now_ms: u64) -> Vec<Warning> {
     let mut warnings = Warnings::default();
-    leadership(&mut warnings, gathered, now_ms);
-    for replica in &gathered.cluster.replicas {
-        match (&replica.answer, gathered.report(replica)) {
-            (Err(reason), _) => unreachable(&mut warnings, gathered, replica, reason),
-            (_, Some(report)) => member(&mut warnings, gathered, replica, report),
+    leadership(&mut warnings, collected, now_ms);
+    for replica in &collected.cluster.replicas {
+        match (&replica.answer, collected.report(replica)) {
+            (Err(reason), _) => unreachable(&mut warnings, collected, replica, reason),
+            (_, Some(report)) => member(&mut warnings, collected, replica, report),
             _ => {}
         }
     }
-    links(&mut warnings, gathered);
-    data(&mut warnings, gathered, alarms);
-    own_warnings(&mut warnings, gathered);
-    releases(&mut warnings, gathered);
+    links(&mut warnings, collected);
+    data(&mut warnings, collected, alarms);
+    own_warnings(&mut warnings, collected);
+    releases(&mut warnings, collected);
     warnings.0.sort_by_key(|warning| warning.severity);
     warnings.0
 }
 
-fn reports(gathered: &Gathered) -> impl Iterator<Item = (&MemberStatus, &Report)> {
-    let members = gathered.cluster.replicas.iter();
-    members.filter_map(|replica| Some((replica, gathered.report(replica)?)))
+fn reports(collected: &ClusterReports) -> impl Iterator<Item = (&MemberStatus, &Report)> {
+    let members = collected.cluster.replicas.iter();
+    members.filter_map(|replica| Some((replica, collected.report(replica)?)))
 }
 
-fn leadership(warnings: &mut Warnings, gathered: &Gathered, now_ms: u64) {
-    let cluster = &gathered.cluster;
+fn leadership(warnings: &mut Warnings, collected: &ClusterReports, now_ms: u64) {
+    let cluster = &collected.cluster;
     let voters = cluster.voters().count();
     // Without voters this replica has not joined yet, which its own warning explains.
     if voters > 0 && cluster.in_power().is_none() {
@@ -112,7 +112,7 @@ fn leadership(warnings: &mut Warnings, gathered: &Gathered, now_ms: u64) {
         let age_ms = now_ms.saturating_sub(change.at_unix_ms);
         matches!(change.reason(), Crash | Timeout) && age_ms < FAILOVERS_WITHIN_MINUTES * 60_000
     };
-    let failovers = gathered.leader_changes.iter().filter(is_recent_failover).count();
+    let failovers = collected.leader_changes.iter().filter(is_recent_failover).count();
     if failovers > FAILOVERS_MAX {
         warnings.add(
             Severity::Warning,
@@ -123,11 +123,11 @@ fn leadership(warnings: &mut Warnings, gathered: &Gathered, now_ms: u64) {
     }
 }
 
-fn unreachable(warnings: &mut Warnings, gathered: &Gathered, replica: &MemberStatus, reason: &str) {
+fn unreachable(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberStatus, reason: &str) {
     let (name, address) = (replica.name(), &replica.member.peer_address);
     let mut action = format!("Start it, or check the network to {address}.");
     // Both remedies need a leader.
-    if gathered.cluster.in_power().is_some() {
+    if collected.cluster.in_power().is_some() {
         action += &match replica.member.voter {
             true => " If its data is lost, start it with an empty directory, and it rejoins.".to_owned(),
             false => format!(" If it is no longer needed, run `quorate member remove {name}`."),
@@ -140,7 +140,7 @@ fn unreachable(warnings: &mut Warnings, gathered: &Gathered, replica: &MemberSta
     );
 }
 
-fn member(warnings: &mut Warnings, gathered: &Gathered, replica: &MemberStatus, report: &Report) {
+fn member(warnings: &mut Warnings, collected: &ClusterReports, replica: &MemberStatus, report: &Report) {
     let name = replica.name();
     let Some(reason) = &report.not_ready_because else {
         return;
@@ -163,7 +163,7 @@ fn member(warnings: &mut Warnings, gathered: &Gathered, replica: &MemberStatus, 
             format!("Once it has caught up, run `quorate member promote {name}`. Keep the number of voters odd."),
         ),
         // Without a leader no replica is ready, and one warning is enough.
-        _ if gathered.cluster.in_power().is_some() => warnings.add(
+        _ if collected.cluster.in_power().is_some() => warnings.add(
             Severity::Warning,
             format!("Replica {name} is not ready: {reason}"),
             "This is normal while it starts or stops. If it lasts, check its disk and its network to the leader.",
@@ -173,10 +173,10 @@ fn member(warnings: &mut Warnings, gathered: &Gathered, replica: &MemberStatus, 
 }
 
 /// Warns about broken liveness links. Skips links to unreachable members, which have their own warning.
-fn links(warnings: &mut Warnings, gathered: &Gathered) {
-    for (replica, report) in reports(gathered) {
+fn links(warnings: &mut Warnings, collected: &ClusterReports) {
+    for (replica, report) in reports(collected) {
         for peer in report.status.peers.iter().filter(|peer| !peer.linked) {
-            let mut members = gathered.cluster.replicas.iter();
+            let mut members = collected.cluster.replicas.iter();
             if let Some(other) =
                 members.find(|other| other.member.node_id == peer.node_id && other.answer.is_ok())
             {
@@ -191,8 +191,8 @@ fn links(warnings: &mut Warnings, gathered: &Gathered) {
     }
 }
 
-fn data(warnings: &mut Warnings, gathered: &Gathered, alarms: &[KvAlarm]) {
-    if let Digests::Different { index, replicas } = gathered.cluster.digests() {
+fn data(warnings: &mut Warnings, collected: &ClusterReports, alarms: &[KvAlarm]) {
+    if let Digests::Different { index, replicas } = collected.cluster.digests() {
         warnings.add(
             Severity::Critical,
             format!("The states of {} differ at log index {index}", replicas.join(", ")),
@@ -201,7 +201,7 @@ fn data(warnings: &mut Warnings, gathered: &Gathered, alarms: &[KvAlarm]) {
         );
     }
     let percent = |report: &Report| report.kv_bytes.saturating_mul(100) / report.kv_quota_bytes.max(1);
-    let fullest = reports(gathered)
+    let fullest = reports(collected)
         .map(|(replica, report)| (percent(report), replica.name()))
         .max();
     match fullest {
@@ -229,9 +229,9 @@ fn data(warnings: &mut Warnings, gathered: &Gathered, alarms: &[KvAlarm]) {
 }
 
 /// Adds the replicas' own warnings, which `quorate status` also prints. Each has the form "problem; remedy".
-fn own_warnings(warnings: &mut Warnings, gathered: &Gathered) {
+fn own_warnings(warnings: &mut Warnings, collected: &ClusterReports) {
     let mut texts: Vec<(&str, Vec<String>)> = Vec::new();
-    for (replica, report) in reports(gathered) {
+    for (replica, report) in reports(collected) {
         // These are covered above.
         let is_new = |text: &&String| {
             !text.ends_with("cannot be reached")
@@ -260,13 +260,13 @@ fn own_warnings(warnings: &mut Warnings, gathered: &Gathered) {
     }
 }
 
-fn releases(warnings: &mut Warnings, gathered: &Gathered) {
+fn releases(warnings: &mut Warnings, collected: &ClusterReports) {
     let version = |report: &Result<Report, NoReport>| match report {
         Ok(report) => Some(report.status.version.clone()),
         Err(NoReport::Unsupported) => Some("0.1.0".to_owned()),
         Err(_) => None,
     };
-    let mut versions: Vec<String> = gathered.reports.values().filter_map(version).collect();
+    let mut versions: Vec<String> = collected.reports.values().filter_map(version).collect();
     versions.sort();
     versions.dedup();
     if versions.len() > 1 {
@@ -286,17 +286,17 @@ fn capitalized(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::gather::example::{Reports, at, gathered};
+    use super::super::collect::example::{Reports, at, collected};
     use super::*;
 
-    fn lines(gathered: &Gathered, alarms: &[KvAlarm]) -> Vec<String> {
+    fn lines(collected: &ClusterReports, alarms: &[KvAlarm]) -> Vec<String> {
         let line = |warning: &Warning| {
             format!(
                 "{:?}: {} -> {}",
                 warning.severity, warning.problem, warning.action
             )
         };
-        of(gathered, alarms, 10_000_000).iter().map(line).collect()
+        of(collected, alarms, 10_000_000).iter().map(line).collect()
     }
 
     fn take_down(reports: &mut Reports, node: u64) {
@@ -386,7 +386,7 @@ mod tests {
             ),
         ];
         for (change, want) in cases {
-            let got = lines(&gathered(change), &[]);
+            let got = lines(&collected(change), &[]);
             let matches = got.iter().zip(*want).all(|(got, want)| got.contains(want));
             assert!(matches && got.len() == want.len(), "{got:#?} is not {want:#?}");
         }
@@ -399,19 +399,19 @@ mod tests {
             at_unix_ms,
             ..Default::default()
         };
-        let mut gathered = gathered(|_| ());
-        gathered.leader_changes = vec![change(v1::LeaderChangeReason::Crash, 9_999_000); 3];
-        gathered
+        let mut collected = collected(|_| ());
+        collected.leader_changes = vec![change(v1::LeaderChangeReason::Crash, 9_999_000); 3];
+        collected
             .leader_changes
             .push(change(v1::LeaderChangeReason::Crash, 1));
-        gathered
+        collected
             .leader_changes
             .push(change(v1::LeaderChangeReason::Transfer, 9_999_000));
-        assert!(lines(&gathered, &[]).is_empty());
-        gathered
+        assert!(lines(&collected, &[]).is_empty());
+        collected
             .leader_changes
             .push(change(v1::LeaderChangeReason::Timeout, 9_999_000));
-        assert!(lines(&gathered, &[])[0].contains("The leader failed 4 times"));
+        assert!(lines(&collected, &[])[0].contains("The leader failed 4 times"));
     }
 
     #[test]
@@ -420,7 +420,7 @@ mod tests {
             kind: KvAlarmKind::NoSpace,
             member,
         });
-        let got = lines(&gathered(|_| ()), &alarms);
+        let got = lines(&collected(|_| ()), &alarms);
         assert!(
             got.len() == 1 && got[0].starts_with("Critical: The NOSPACE alarm"),
             "{got:?}"

@@ -17,6 +17,7 @@ use quorate_replica::machine::{
     Command, LeaseId, Refusal, Reply, Said as ReportKind, WorkCommand, WorkReply,
 };
 use quorate_replica::{Grant, Unavailable};
+use quorate_server::status_message::millis;
 use quorate_types::{Epoch, Revision};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::yield_now;
@@ -26,9 +27,9 @@ use tonic::{Status, Streaming};
 
 use super::attachments::{Attachment, Attachments};
 use super::notifier::Notifier;
+use crate::context::ServiceContext;
 use crate::convert::session::{Opening, opening};
 use crate::convert::{Malformed, assignment};
-use crate::leader::ServiceContext;
 use crate::status;
 
 /// A client has this long to send the first request on a new stream.
@@ -46,7 +47,6 @@ pub(crate) struct AttachStream {
     connection: Option<Connection>,
     context: ServiceContext,
     attachments: Arc<Attachments>,
-    ending: CancellationToken,
     phase: Phase,
 }
 
@@ -85,14 +85,12 @@ impl AttachStream {
         connection: Option<Connection>,
         context: ServiceContext,
         attachments: Arc<Attachments>,
-        ending: CancellationToken,
     ) -> Self {
         Self {
             requests,
             connection,
             context,
             attachments,
-            ending,
             phase: Phase::Opening,
         }
     }
@@ -143,7 +141,7 @@ impl AttachStream {
         let first = timeout(FIRST_REQUEST_TIMEOUT, self.requests.message());
         let first = tokio::select! {
             first = first => first,
-            () = self.ending.cancelled() => return Next::Fail(status::stopping(&self.context.leadership())),
+            () = self.context.stopping().cancelled() => return Next::Fail(status::stopping(&self.context.leadership())),
         };
         let open = match first {
             Ok(Ok(Some(v1::AttachRequest {
@@ -175,8 +173,7 @@ impl AttachStream {
                 Ok((grant, resumed)) => self.opened(grant, resumed, known_revision),
                 Err(next) => next,
             },
-            _ = self.context.wait_for_other_leader() => Next::Fail(status::stopping(&self.context.leadership())),
-            () = self.ending.cancelled() => Next::Fail(status::stopping(&self.context.leadership())),
+            status = self.context.interrupted() => Next::Fail(status),
         }
     }
 
@@ -224,13 +221,11 @@ impl AttachStream {
                 known_revision,
             )
         });
-        let (context, ending) = (self.context.clone(), self.ending.clone());
         self.phase = Phase::Open(SessionGuard {
             attachment,
             connection: self.connection.clone(),
             notifier,
-            context,
-            ending,
+            context: self.context.clone(),
             ended_cleanly: false,
         });
         Next::Send(ResponseKind::Opened(v1::SessionOpened {
@@ -264,7 +259,7 @@ impl AttachStream {
             biased;
             () = session_ended.cancelled() => return Next::Last(closed(Why::Fenced)),
             hint = self.context.wait_for_other_leader() => return Next::Last(leader_changed(Some(hint))),
-            () = self.ending.cancelled() => return Next::Last(self.stopping()),
+            () = self.context.stopping().cancelled() => return Next::Last(self.stopping()),
             request = self.requests.message() => Wakeup::Request(request),
             permit = update => Wakeup::Update(permit),
         };
@@ -317,7 +312,7 @@ impl AttachStream {
             return tokio::select! {
                 next = self.close(session, epoch) => next,
                 hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
-                () = self.ending.cancelled() => Next::Last(self.stopping()),
+                () = self.context.stopping().cancelled() => Next::Last(self.stopping()),
             };
         }
         let renewing = async {
@@ -344,7 +339,7 @@ impl AttachStream {
             next = next => next,
             () = session_ended.cancelled() => Next::Last(closed(Why::Fenced)),
             hint = self.context.wait_for_other_leader() => Next::Last(leader_changed(Some(hint))),
-            () = self.ending.cancelled() => Next::Last(self.stopping()),
+            () = self.context.stopping().cancelled() => Next::Last(self.stopping()),
         }
     }
 
@@ -528,7 +523,6 @@ struct SessionGuard {
     /// `None` if the worker does not accept assignments.
     notifier: Option<Notifier>,
     context: ServiceContext,
-    ending: CancellationToken,
     ended_cleanly: bool,
 }
 
@@ -536,7 +530,7 @@ impl Drop for SessionGuard {
     fn drop(&mut self) {
         let was_current = self.attachment.detach();
         // A replica that stops or loses leadership also breaks the streams of healthy workers.
-        let is_serving = self.context.leadership().serving && !self.ending.is_cancelled();
+        let is_serving = self.context.leadership().serving && !self.context.stopping().is_cancelled();
         if was_current
             && is_serving
             && !self.ended_cleanly
@@ -567,8 +561,4 @@ fn leader_changed(leader: Option<v1::LeaderHint>) -> v1::SessionClosed {
 
 fn unreadable(broken: &Status) -> Next {
     status::unreadable(broken).map_or(Next::Broken, Next::Fail)
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

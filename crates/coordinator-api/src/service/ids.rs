@@ -3,8 +3,8 @@
 use quorate_api::v1;
 use tonic::{Request, Response};
 
-use super::RpcResult;
-use crate::leader::ServiceContext;
+use super::handler::RpcResult;
+use crate::context::ServiceContext;
 use crate::{deadline, status};
 
 pub(super) struct Ids(pub(super) ServiceContext);

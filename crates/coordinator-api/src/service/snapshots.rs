@@ -14,23 +14,20 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{Messages, RpcResult};
-use crate::convert::cluster;
-use crate::leader::ServiceContext;
+use super::handler::{Messages, RpcResult};
+use crate::context::ServiceContext;
 use crate::limits::BACKUPS_MAX;
 use crate::{deadline, status};
 
 pub(super) struct Snapshots {
     context: ServiceContext,
-    ending: CancellationToken,
     permits: Arc<Semaphore>,
 }
 
 impl Snapshots {
-    pub(super) fn new(context: ServiceContext, ending: CancellationToken) -> Self {
+    pub(super) fn new(context: ServiceContext) -> Self {
         Self {
             context,
-            ending,
             permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
         }
     }
@@ -40,9 +37,9 @@ impl Snapshots {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(full)?;
         let backup = self.context.replica().backup(deadline).await?;
         Ok(BackupStream {
-            summary: Some(cluster::summary(&backup)),
+            summary: Some(summary(&backup)),
             backup,
-            ending: self.ending.clone(),
+            stopping: self.context.stopping().clone(),
             finished: false,
             _permit: permit,
         })
@@ -70,12 +67,23 @@ impl v1::snapshots_server::Snapshots for Snapshots {
     }
 }
 
+fn summary(backup: &Backup) -> v1::SnapshotSummary {
+    let image = &backup.image;
+    v1::SnapshotSummary {
+        cluster_id: backup.cluster.to_bytes().to_vec(),
+        index: image.position().map_or(0, |index| index.0),
+        revision: image.revision().0,
+        state_digest: image.digest().to_be_bytes().to_vec(),
+        row_bytes: image.counts().row_bytes,
+    }
+}
+
 /// A backup that is being streamed.
 struct BackupStream {
     /// `None` once it has been sent.
     summary: Option<v1::SnapshotSummary>,
     backup: Backup,
-    ending: CancellationToken,
+    stopping: CancellationToken,
     finished: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -86,7 +94,7 @@ impl BackupStream {
         if self.finished {
             return None;
         }
-        if self.ending.is_cancelled() {
+        if self.stopping.is_cancelled() {
             self.finished = true;
             return Some(Err(status::unavailable(&Unavailable::Stopped)));
         }

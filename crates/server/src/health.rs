@@ -1,20 +1,20 @@
-//! gRPC health checking. A service is `SERVING` while the replica is ready, as in `/readyz`.
+//! gRPC health checking and reflection. A service is `SERVING` while the replica is ready, as in `/readyz`.
 //!
 //! This is not a liveness check: a replica must not be restarted just because it is not ready. Use `/livez`
 //! for that.
 
 use std::time::Duration;
 
-use futures_util::stream;
+use futures_util::stream::{self, BoxStream};
+use quorate_api::DESCRIPTORS;
 use quorate_replica::{Readiness, Replica};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
-
-use super::{Messages, RpcResult};
 
 /// Readiness has no change notification, so a watch polls it. Failover does not depend on this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,13 +50,18 @@ const SERVICES: [&str; 27] = [
     "v3lockpb.Lock",
 ];
 
-pub(super) fn service(replica: Replica, ending: CancellationToken) -> HealthServer<impl Health> {
-    HealthServer::new(ReplicaHealth { replica, ending })
+pub(crate) fn routes(replica: Replica, stopping: CancellationToken) -> Routes {
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .build_v1()
+        .expect("the compiled protos are valid");
+    Routes::new(HealthServer::new(ReplicaHealth { replica, stopping })).add_service(reflection)
 }
 
 struct ReplicaHealth {
     replica: Replica,
-    ending: CancellationToken,
+    stopping: CancellationToken,
 }
 
 fn serving(replica: &Replica) -> ServingStatus {
@@ -74,9 +79,12 @@ fn response(status: ServingStatus) -> HealthCheckResponse {
 
 #[tonic::async_trait]
 impl Health for ReplicaHealth {
-    type WatchStream = Messages<HealthCheckResponse>;
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 
-    async fn check(&self, request: Request<HealthCheckRequest>) -> RpcResult<HealthCheckResponse> {
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
         if SERVICES.contains(&request.get_ref().service.as_str()) {
             Ok(Response::new(response(serving(&self.replica))))
         } else {
@@ -84,13 +92,16 @@ impl Health for ReplicaHealth {
         }
     }
 
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> RpcResult<Self::WatchStream> {
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
         let known = SERVICES.contains(&request.get_ref().service.as_str());
-        let (replica, ending) = (self.replica.clone(), self.ending.clone());
+        let (replica, stopping) = (self.replica.clone(), self.stopping.clone());
         let last_sent: Option<ServingStatus> = None;
         let messages = stream::unfold(
-            (replica, ending, last_sent),
-            move |(replica, ending, last_sent)| async move {
+            (replica, stopping, last_sent),
+            move |(replica, stopping, last_sent)| async move {
                 loop {
                     // The protocol requires a watch on an unknown service to stay open, although none will
                     // appear here.
@@ -100,11 +111,11 @@ impl Health for ReplicaHealth {
                         ServingStatus::ServiceUnknown
                     };
                     if last_sent != Some(now) {
-                        return Some((Ok(response(now)), (replica, ending, Some(now))));
+                        return Some((Ok(response(now)), (replica, stopping, Some(now))));
                     }
                     tokio::select! {
                         () = sleep(POLL_INTERVAL) => {}
-                        () = ending.cancelled() => return None,
+                        () = stopping.cancelled() => return None,
                     }
                 }
             },

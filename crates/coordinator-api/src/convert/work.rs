@@ -9,7 +9,7 @@ use quorate_types::{Epoch, LogTime};
 
 use super::assignment::{kind, work};
 use super::read::{Read, position};
-use super::which::WhichWork;
+use super::selector::WhichWork;
 use super::{Malformed, page, session};
 
 /// Converts a worker and its session. The caller sets `suspect`, which is not part of the replicated state.

@@ -12,12 +12,12 @@ use quorate_types::LogTime;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::RpcResult;
-use crate::convert::which::{WhichWorker, which_work, which_worker};
+use super::handler::RpcResult;
+use crate::context::ServiceContext;
+use crate::convert::selector::{WhichWorker, which_work, which_worker};
 use crate::convert::work::{described, explained, explanation};
 use crate::convert::write::Proposal;
 use crate::convert::{Malformed, page};
-use crate::leader::ServiceContext;
 use crate::session::attachments::Attachments;
 use crate::{deadline, status};
 

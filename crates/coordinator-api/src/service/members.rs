@@ -2,15 +2,17 @@
 
 use quorate_api::v1;
 use quorate_replica::machine::Command;
+use quorate_server::status_message;
 use quorate_types::Member;
 use tonic::{Request, Response, Status};
 
-use super::RpcResult;
+use super::handler::RpcResult;
+use crate::context::ServiceContext;
+use crate::convert::member;
 use crate::convert::write::Proposal;
-use crate::convert::{cluster, member};
-use crate::leader::ServiceContext;
 use crate::{deadline, status};
 
+#[derive(Clone)]
 pub(super) struct Members(pub(super) ServiceContext);
 
 #[tonic::async_trait]
@@ -26,7 +28,7 @@ impl v1::members_server::Members for Members {
         let changed = tokio::time::timeout_at(deadline, self.0.replica().change_members(change)).await;
         let changed = changed.map_err(|_| status::member_outcome_unknown())?;
         changed.map_err(|error| self.refused(&error))?;
-        let members = cluster::members(&self.0.replica().status());
+        let members = status_message::members(&self.0.replica().status());
         Ok(Response::new(v1::ChangeMembersResponse { members }))
     }
 }

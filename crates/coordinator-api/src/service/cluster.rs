@@ -11,16 +11,16 @@ use std::time::Duration;
 use futures_util::stream;
 use quorate_api::v1;
 use quorate_host::entropy;
-use quorate_replica::{Leadership, Replica, Unavailable};
-use quorate_types::Member;
+use quorate_replica::{Leadership, Unavailable};
+use quorate_server::Lifecycle;
+use quorate_server::status_message::{self, Membership};
+use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{Messages, RpcResult};
-use crate::convert::cluster::{self, Group};
-use crate::leader::ServiceContext;
+use super::handler::{Messages, RpcResult};
+use crate::context::ServiceContext;
 use crate::{deadline, status};
 
 /// Less than the five seconds that `cluster.proto` promises, to allow for transit time.
@@ -40,32 +40,32 @@ const STAGGER_INTERVAL: Duration = Duration::from_micros(500);
 const STAGGER_WINDOW_MAX: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster {
-    pub(super) context: ServiceContext,
-    pub(super) ending: CancellationToken,
+    context: ServiceContext,
     /// Each open topology stream holds a clone, so the reference count counts the listeners.
-    pub(super) listeners: Arc<()>,
-    /// The output of [`publish_settled_leader`].
-    pub(super) settled: watch::Receiver<Leadership>,
+    listeners: Arc<()>,
+    /// Leadership changes, delayed by [`SETTLE_TIME`], for staggered streams. An election has several steps, and
+    /// each would otherwise wake thousands of streams while the election and the first requests need the CPU.
+    settled: watch::Receiver<Leadership>,
 }
 
-/// Republishes leadership changes after [`SETTLE_TIME`], until `stop` is cancelled. Staggered streams watch
-/// this channel. An election has several steps, and each would otherwise wake thousands of streams while the
-/// election and the first requests need the CPU.
-pub(crate) async fn publish_settled_leader(
-    replica: Replica,
-    settled: watch::Sender<Leadership>,
-    stop: CancellationToken,
-) {
-    let mut leadership = replica.leadership();
-    let settling = async {
-        while leadership.changed().await.is_ok() {
-            sleep(SETTLE_TIME).await;
-            settled.send_replace(leadership.borrow_and_update().clone());
+impl Cluster {
+    pub(super) fn start(context: ServiceContext, lifecycle: &Lifecycle) -> Self {
+        let (publish, settled) = watch::channel(Leadership::default());
+        let mut leadership = context.replica().leadership();
+        let settling = async move {
+            while leadership.changed().await.is_ok() {
+                sleep(SETTLE_TIME).await;
+                publish.send_replace(leadership.borrow_and_update().clone());
+            }
+        };
+        lifecycle
+            .tasks
+            .spawn(lifecycle.abort.clone().run_until_cancelled_owned(settling));
+        Self {
+            context,
+            listeners: Arc::default(),
+            settled,
         }
-    };
-    tokio::select! {
-        () = settling => {}
-        () = stop.cancelled() => {}
     }
 }
 
@@ -77,20 +77,23 @@ impl v1::cluster_server::Cluster for Cluster {
         &self,
         request: Request<v1::WatchTopologyRequest>,
     ) -> RpcResult<Self::WatchTopologyStream> {
-        if self.ending.is_cancelled() {
+        if self.context.stopping().is_cancelled() {
             return Err(status::unavailable(&Unavailable::Stopped));
         }
-        let listeners = Arc::clone(&self.listeners);
         let mut settled = self.settled.clone();
         // The first message covers everything published so far.
         settled.mark_unchanged();
-        let watch = TopologyWatch::new(
-            self.context.replica().clone(),
-            self.ending.clone(),
-            listeners,
+        let watch = TopologyWatch {
+            context: self.context.clone(),
+            listeners: Arc::clone(&self.listeners),
+            hurried: request.get_ref().hurried,
+            leadership: self.context.replica().leadership(),
             settled,
-            request.get_ref().hurried,
-        );
+            members: self.context.replica().members(),
+            membership: Membership::default(),
+            last_sent: Leadership::default(),
+            due: None,
+        };
         let messages = stream::unfold(watch, |mut watch| async move {
             let topology = watch.next().await?;
             Some((Ok::<_, Status>(topology), watch))
@@ -106,7 +109,9 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn status(&self, _: Request<v1::StatusRequest>) -> RpcResult<v1::StatusResponse> {
-        Ok(Response::new(cluster::status(&self.context.replica().status())))
+        Ok(Response::new(status_message::status(
+            &self.context.replica().status(),
+        )))
     }
 
     async fn transfer_leadership(
@@ -115,7 +120,8 @@ impl v1::cluster_server::Cluster for Cluster {
     ) -> RpcResult<v1::TransferLeadershipResponse> {
         let deadline = deadline::of(request.metadata());
         self.context.require_root(request.metadata(), deadline).await?;
-        let to = cluster::successor(request.get_ref());
+        // Node 0 lets the leader choose its successor.
+        let to = Some(NodeId(request.get_ref().to)).filter(|node| node.0 != 0);
         self.context.check_leader()?;
         let now = self.context.replica().hand_over(to, deadline).await;
         let now = now.map_err(|error| status::transfer(error, &self.context.leadership()))?;
@@ -126,43 +132,20 @@ impl v1::cluster_server::Cluster for Cluster {
 
 /// One topology stream.
 struct TopologyWatch {
-    replica: Replica,
-    ending: CancellationToken,
+    context: ServiceContext,
     listeners: Arc<()>,
     /// The client asked for immediate updates, however many listeners there are.
     hurried: bool,
     leadership: watch::Receiver<Leadership>,
     settled: watch::Receiver<Leadership>,
     members: watch::Receiver<Vec<Member>>,
-    group: Group,
+    membership: Membership,
     last_sent: Leadership,
     /// When the next message is due. `None` means immediately.
     due: Option<Instant>,
 }
 
 impl TopologyWatch {
-    fn new(
-        replica: Replica,
-        ending: CancellationToken,
-        listeners: Arc<()>,
-        settled: watch::Receiver<Leadership>,
-        hurried: bool,
-    ) -> Self {
-        let (leadership, members) = (replica.leadership(), replica.members());
-        Self {
-            replica,
-            ending,
-            listeners,
-            hurried,
-            leadership,
-            settled,
-            members,
-            group: Group::default(),
-            last_sent: Leadership::default(),
-            due: None,
-        }
-    }
-
     async fn next(&mut self) -> Option<v1::Topology> {
         let reload_members = loop {
             let Some(due) = self.due else { break true };
@@ -174,7 +157,7 @@ impl TopologyWatch {
             };
             tokio::select! {
                 biased;
-                () = self.ending.cancelled() => return None,
+                () = self.context.stopping().cancelled() => return None,
                 changed = leadership.changed() => {
                     changed.ok()?;
                     self.wait_to_send(staggered, due).await?;
@@ -189,13 +172,13 @@ impl TopologyWatch {
         // Reload only when necessary: building a status is the most expensive step here, and thousands of
         // streams run it. Keep reloading until the replica has joined, though. Its members can be published
         // just before its cluster id, and clients ignore a topology without one.
-        if reload_members || !self.group.is_known() {
+        if reload_members || !self.membership.is_known() {
             self.members.mark_unchanged();
-            self.group = Group::of(&self.replica.status());
+            self.membership = Membership::of(&self.context.replica().status());
         }
         self.due = Some(Instant::now() + REPEAT_EVERY);
         self.last_sent = self.leadership.borrow_and_update().clone();
-        Some(self.group.topology(&self.last_sent))
+        Some(self.membership.topology(&self.last_sent))
     }
 
     /// Waits until a leadership change should be sent, or the periodic message is due. Returns `None` if the
@@ -214,7 +197,7 @@ impl TopologyWatch {
         };
         tokio::select! {
             biased;
-            () = self.ending.cancelled() => None,
+            () = self.context.stopping().cancelled() => None,
             () = waiting => Some(()),
             () = sleep_until(due) => Some(()),
         }

@@ -13,22 +13,18 @@ use futures_util::stream;
 use quorate_api::v1;
 use quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Messages, RpcResult};
+use super::handler::{Messages, RpcResult};
+use crate::context::ServiceContext;
 use crate::convert::Malformed;
-use crate::leader::ServiceContext;
-use crate::limits::TIMESTAMP_REQUESTS_TOGETHER_MAX;
+use crate::limits::TIMESTAMP_BATCH_MAX;
 use crate::{deadline, status};
 
 /// How long a stream's requests are held while there is no leader.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Timestamps {
-    pub(super) context: ServiceContext,
-    pub(super) ending: CancellationToken,
-}
+pub(super) struct Timestamps(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::timestamps_server::Timestamps for Timestamps {
@@ -40,7 +36,7 @@ impl v1::timestamps_server::Timestamps for Timestamps {
     ) -> RpcResult<v1::AllocTimestampResponse> {
         let deadline = deadline::of(request.metadata());
         let counts = [count(request.get_ref())?];
-        let mut allocated = allocate(&self.context, &counts, deadline).await?;
+        let mut allocated = allocate(&self.0, &counts, deadline).await?;
         let allocated = allocated
             .pop()
             .ok_or_else(|| Status::internal("no timestamp was allocated"))?;
@@ -51,10 +47,9 @@ impl v1::timestamps_server::Timestamps for Timestamps {
         &self,
         request: Request<Streaming<v1::AllocTimestampRequest>>,
     ) -> RpcResult<Self::AllocTimestampStreamStream> {
-        self.context.check_leader()?;
+        self.0.check_leader()?;
         let stream = TimestampStream {
-            context: self.context.clone(),
-            ending: self.ending.clone(),
+            context: self.0.clone(),
             requests: request.into_inner(),
             responses: VecDeque::new(),
             end: None,
@@ -96,7 +91,6 @@ async fn allocate(
 
 struct TimestampStream {
     context: ServiceContext,
-    ending: CancellationToken,
     requests: Streaming<v1::AllocTimestampRequest>,
     /// Responses that have not been sent yet.
     responses: VecDeque<v1::AllocTimestampResponse>,
@@ -113,11 +107,10 @@ impl TimestampStream {
             if let Some(end) = &mut self.end {
                 return std::mem::replace(end, Ok(())).err().map(Err);
             }
-            let (context, ending) = (self.context.clone(), self.ending.clone());
+            let context = self.context.clone();
             let served = tokio::select! {
                 served = self.serve() => served,
-                _ = context.wait_for_other_leader() => Err(status::stopping(&context.leadership())),
-                () = ending.cancelled() => Err(status::stopping(&context.leadership())),
+                status = context.interrupted() => Err(status),
             };
             if let Err(status) = served {
                 self.end = Some(Err(status));
@@ -136,7 +129,7 @@ impl TimestampStream {
                 Ok(Err(malformed)) => self.end = Some(Err(malformed)),
                 Err(broken) => self.end = Some(status::unreadable(&broken).map_or(Ok(()), Err)),
             }
-            if self.end.is_none() && counts.len() < TIMESTAMP_REQUESTS_TOGETHER_MAX {
+            if self.end.is_none() && counts.len() < TIMESTAMP_BATCH_MAX {
                 next = self.requests.message().now_or_never();
             }
         }

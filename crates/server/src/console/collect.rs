@@ -12,10 +12,10 @@ use tokio::time::Instant;
 use super::history::Sample;
 use super::report::{Report, Reporter};
 use crate::cluster_status::{ClusterStatus, MemberStatus};
-use crate::convert::cluster::millis;
+use crate::status_message::millis;
 
 /// The reports of all members at one point in time. The maps are keyed by node id.
-pub(super) struct Gathered {
+pub(super) struct ClusterReports {
     /// The node id of this replica; 0 until it is part of a cluster.
     pub(super) me: u64,
     pub(super) cluster: ClusterStatus,
@@ -26,7 +26,7 @@ pub(super) struct Gathered {
     pub(super) leader_changes: Vec<v1::LeaderChange>,
 }
 
-impl Gathered {
+impl ClusterReports {
     pub(super) fn report(&self, member: &MemberStatus) -> Option<&Report> {
         self.reports.get(&member.member.node_id)?.as_ref().ok()
     }
@@ -82,12 +82,12 @@ fn assumed_status(member: &v1::MemberInfo, topology: &v1::Topology) -> v1::Statu
 
 /// Collects reports. Keeps each member's last samples, so that its graphs remain visible when it fails.
 #[derive(Default)]
-pub(super) struct Gatherer {
+pub(super) struct Collector {
     samples: BTreeMap<u64, (Instant, Vec<Sample>)>,
 }
 
-impl Gatherer {
-    pub(super) async fn gather(&mut self, reporter: &Reporter) -> Gathered {
+impl Collector {
+    pub(super) async fn collect(&mut self, reporter: &Reporter<'_>) -> ClusterReports {
         let status = reporter.replica.status();
         let members = status.members.iter().map(|(member, _)| member);
         let mut requests = Vec::new();
@@ -112,22 +112,24 @@ impl Gatherer {
         let mut own = reporter.report();
         let own_samples = std::mem::take(&mut own.samples);
         let leader_changes = std::mem::take(&mut own.leader_changes);
-        let mut gathered = Gathered::new(own, reports);
-        gathered.leader_changes = leader_changes;
+        let mut collected = ClusterReports::new(own, reports);
+        collected.leader_changes = leader_changes;
         for (node, (received, samples)) in &self.samples {
             let since_ms = millis(received.elapsed());
             let aged = |sample: &Sample| Sample {
                 age_ms: sample.age_ms.saturating_add(since_ms),
                 ..sample.clone()
             };
-            gathered.samples.insert(*node, samples.iter().map(aged).collect());
+            collected
+                .samples
+                .insert(*node, samples.iter().map(aged).collect());
         }
-        gathered.samples.insert(gathered.me, own_samples);
-        gathered
+        collected.samples.insert(collected.me, own_samples);
+        collected
     }
 }
 
-async fn request(reporter: &Reporter, peer: &Member) -> (u64, Instant, Result<Report, NoReport>) {
+async fn request(reporter: &Reporter<'_>, peer: &Member) -> (u64, Instant, Result<Report, NoReport>) {
     let report = reporter.replica.report_of(peer).await.and_then(|bytes| {
         let malformed = |_| NoReport::Unreachable("its report cannot be decoded".to_owned());
         Report::decode(bytes.as_slice()).map_err(malformed)
@@ -148,7 +150,7 @@ pub(super) mod example {
     }
 
     /// The cluster as `a` sees it, after `change` has modified the reports.
-    pub(in crate::console) fn gathered(change: impl FnOnce(&mut Reports)) -> Gathered {
+    pub(in crate::console) fn collected(change: impl FnOnce(&mut Reports)) -> ClusterReports {
         let report = |node: u64| {
             let role = if node == 2 {
                 v1::Role::Leader
@@ -175,6 +177,6 @@ pub(super) mod example {
         let mut reports: Reports = (1..=3).map(report).collect();
         change(&mut reports);
         let own = reports.remove(&1).unwrap().unwrap();
-        Gathered::new(own, reports)
+        ClusterReports::new(own, reports)
     }
 }

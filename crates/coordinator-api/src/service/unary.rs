@@ -17,10 +17,10 @@ use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tower::service_fn;
 
-use super::RpcResult;
+use super::handler::RpcResult;
+use crate::context::ServiceContext;
 use crate::convert::read::Read;
 use crate::convert::write::Write;
-use crate::leader::ServiceContext;
 
 type ResponseFuture = BoxFuture<'static, RpcResult<Bytes>>;
 

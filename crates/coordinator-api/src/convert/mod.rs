@@ -7,7 +7,6 @@
 
 pub(crate) mod assignment;
 pub(crate) mod catalog;
-pub(crate) mod cluster;
 mod data;
 mod index;
 pub(crate) mod member;
@@ -16,10 +15,10 @@ mod query;
 pub(crate) mod read;
 pub(crate) mod role;
 mod schema;
+pub(crate) mod selector;
 pub(crate) mod session;
 pub(crate) mod shard;
 pub(crate) mod watch;
-pub(crate) mod which;
 pub(crate) mod work;
 pub(crate) mod write;
 

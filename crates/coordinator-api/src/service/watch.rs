@@ -21,19 +21,16 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::{Messages, RpcResult};
+use super::handler::{Messages, RpcResult};
+use crate::context::ServiceContext;
 use crate::convert::watch::{WatchOptions, WatchStart, events, existing, watch_options};
-use crate::leader::ServiceContext;
 use crate::limits::{WATCH_MESSAGE_BYTES, WATCH_MESSAGE_EVENTS};
 use crate::status;
 
 /// Less than the promised five seconds, to allow for transit time.
 const PROGRESS_EVERY: Duration = Duration::from_secs(4);
 
-pub(super) struct Watch {
-    pub(super) context: ServiceContext,
-    pub(super) ending: CancellationToken,
-}
+pub(super) struct Watch(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::watch_server::Watch for Watch {
@@ -54,7 +51,7 @@ impl v1::watch_server::Watch for Watch {
 
 impl Watch {
     fn begin(&self, options: WatchOptions) -> Result<ChangeWatch, Unavailable> {
-        let replica = self.context.replica();
+        let replica = self.0.replica();
         let image = replica.read_stale()?.image;
         quorate_types::sabotage!(WatchGap => if matches!(options.start, WatchStart::From(from) if from.0 > 1) {
             let start = WatchStart::Now;
@@ -72,7 +69,7 @@ impl Watch {
             state,
             is_synced: false,
             last_sent: Instant::now(),
-            ending: self.ending.clone(),
+            stopping: self.0.stopping().clone(),
             finished: false,
         })
     }
@@ -102,7 +99,7 @@ struct ChangeWatch {
     is_synced: bool,
     /// When the last message went out.
     last_sent: Instant,
-    ending: CancellationToken,
+    stopping: CancellationToken,
     finished: bool,
 }
 
@@ -142,7 +139,7 @@ impl ChangeWatch {
             let due = self.last_sent + PROGRESS_EVERY;
             let first = tokio::select! {
                 biased;
-                () = self.ending.cancelled() => return cancelled(Cancelled::Stopped),
+                () = self.stopping.cancelled() => return cancelled(Cancelled::Stopped),
                 first = self.watcher.next() => first,
                 () = sleep_until(due) => return self.message(Vec::new()),
             };

@@ -16,10 +16,11 @@ use crate::{deadline, status};
 const OPEN: [&str; 2] = ["/quorate.v1.Cluster/Status", "/quorate.v1.Cluster/WatchTopology"];
 
 /// Puts the check in front of all routes, so that a new RPC is covered by default.
-pub(super) fn protect(router: Router, authorizer: &Arc<dyn Authorizer>) -> Router {
-    match authorizer.is_login_required() {
-        true => router.layer(from_fn_with_state(Login(Arc::clone(authorizer)), check)),
-        false => router,
+pub(super) fn protect(router: Router, authorizer: Arc<dyn Authorizer>) -> Router {
+    if authorizer.is_login_required() {
+        router.layer(from_fn_with_state(Login(authorizer), check))
+    } else {
+        router
     }
 }
 
@@ -34,8 +35,8 @@ async fn check(State(login): State<Login>, request: Request, next: Next) -> Resp
     if needs_login(request.uri().path()) {
         let metadata = MetadataMap::from_headers(request.headers().clone());
         let required = login.0.require_login(&metadata, deadline::of(&metadata)).await;
-        if let Err(rejection) = required {
-            return status::rejected(&rejection).into_http();
+        if let Err(error) = required {
+            return status::unauthorized(error).into_http();
         }
     }
     next.run(request).await

@@ -1,21 +1,23 @@
-//! Converts a replica's status and the cluster's topology to messages.
+//! Converts a replica's status and the cluster's topology to `quorate.v1` messages, for the `Cluster`
+//! service and the console's reports.
 
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_replica::{Backup, ChangeReason, LeaderChange, Leadership, PeerStatus, Role, Status};
-use quorate_types::{Index, Member, NodeId, chain};
+use quorate_replica::{ChangeReason, LeaderChange, Leadership, PeerStatus, Role, Status};
+use quorate_types::{Index, Member, chain};
 
 /// The part of a topology that changes rarely.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Group {
+pub struct Membership {
     cluster_id: Vec<u8>,
     node_id: u64,
     members: Vec<v1::MemberInfo>,
 }
 
-impl Group {
-    pub(crate) fn of(status: &Status) -> Self {
+impl Membership {
+    /// Captures the cluster id, the node id and the members.
+    pub fn of(status: &Status) -> Self {
         Self {
             cluster_id: status
                 .cluster
@@ -27,12 +29,12 @@ impl Group {
     }
 
     /// Whether the replica had joined a cluster when this was captured.
-    pub(crate) fn is_known(&self) -> bool {
+    pub fn is_known(&self) -> bool {
         !self.cluster_id.is_empty() && !self.members.is_empty()
     }
 
     /// The full topology, with the leader and term from `leadership`.
-    pub(crate) fn topology(&self, leadership: &Leadership) -> v1::Topology {
+    pub fn topology(&self, leadership: &Leadership) -> v1::Topology {
         let leader = leadership.leader.as_ref().map(|leader| v1::LeaderHint {
             node_id: leader.node.0,
             address: leader.client_address.clone(),
@@ -49,7 +51,7 @@ impl Group {
 }
 
 /// All members, voters and learners.
-pub(crate) fn members(status: &Status) -> Vec<v1::MemberInfo> {
+pub fn members(status: &Status) -> Vec<v1::MemberInfo> {
     let members = status.members.iter();
     members
         .map(|(member, voter)| self::member(member, *voter))
@@ -67,28 +69,11 @@ fn member(member: &Member, voter: bool) -> v1::MemberInfo {
     }
 }
 
-/// The node to transfer leadership to. `None` lets the leader choose.
-pub(crate) fn successor(request: &v1::TransferLeadershipRequest) -> Option<NodeId> {
-    Some(NodeId(request.to)).filter(|node| node.0 != 0)
-}
-
-/// Summarizes the contents of a backup.
-pub(crate) fn summary(backup: &Backup) -> v1::SnapshotSummary {
-    let image = &backup.image;
-    v1::SnapshotSummary {
-        cluster_id: backup.cluster.to_bytes().to_vec(),
-        index: image.position().map_or(0, |index| index.0),
-        revision: image.revision().0,
-        state_digest: image.digest().to_be_bytes().to_vec(),
-        row_bytes: image.counts().row_bytes,
-    }
-}
-
 /// Converts a replica's status.
-pub(crate) fn status(status: &Status) -> v1::StatusResponse {
+pub fn status(status: &Status) -> v1::StatusResponse {
     let index = |index: Option<Index>| index.map_or(0, |index| index.0);
     v1::StatusResponse {
-        topology: Some(Group::of(status).topology(&status.leadership)),
+        topology: Some(Membership::of(status).topology(&status.leadership)),
         name: status.name.to_string(),
         version: status.version.clone(),
         role: role(status.role).into(),
@@ -164,7 +149,8 @@ pub(crate) fn leader_change(change: &LeaderChange) -> v1::LeaderChange {
     }
 }
 
-pub(crate) fn millis(duration: Duration) -> u64 {
+/// A duration in milliseconds, saturating.
+pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -181,7 +167,7 @@ mod tests {
     use std::sync::Arc;
 
     use quorate_replica::{Fault, Leader, Profile, Step};
-    use quorate_types::{ClusterId, Incarnation, MemberName, Revision, Term};
+    use quorate_types::{ClusterId, Incarnation, MemberName, NodeId, Revision, Term};
 
     use super::*;
 
@@ -321,12 +307,12 @@ mod tests {
             leadership: Leadership::default(),
             ..full_status()
         };
-        let topology = Group::of(&forming).topology(&forming.leadership);
+        let topology = Membership::of(&forming).topology(&forming.leadership);
         assert_eq!(topology, v1::Topology::default());
     }
 
     #[test]
-    fn a_group_is_known_when_it_has_a_cluster_and_members() {
+    fn membership_is_known_when_it_has_a_cluster_and_members() {
         type Change = fn(&mut Status);
         let cases: &[(&str, Change, bool)] = &[
             ("complete", |_| {}, true),
@@ -336,17 +322,8 @@ mod tests {
         for (name, change, want) in cases {
             let mut status = full_status();
             change(&mut status);
-            assert_eq!(Group::of(&status).is_known(), *want, "{name}");
+            assert_eq!(Membership::of(&status).is_known(), *want, "{name}");
         }
-        assert!(!Group::default().is_known());
-    }
-
-    #[test]
-    fn node_zero_lets_the_leader_choose() {
-        assert_eq!(successor(&v1::TransferLeadershipRequest { to: 0 }), None);
-        assert_eq!(
-            successor(&v1::TransferLeadershipRequest { to: 3 }),
-            Some(NodeId(3))
-        );
+        assert!(!Membership::default().is_known());
     }
 }

@@ -5,21 +5,17 @@ use std::time::Duration;
 use quorate_api::v1;
 use quorate_replica::machine::{Command, Reply, RoleStatus};
 use tokio::time::{Instant, timeout_at};
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::RpcResult;
+use super::handler::RpcResult;
+use crate::context::ServiceContext;
 use crate::convert::role;
-use crate::leader::ServiceContext;
 use crate::{deadline, status};
 
 /// `Wait` returns after this long even if nothing has changed.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-pub(super) struct Roles {
-    pub(super) context: ServiceContext,
-    pub(super) ending: CancellationToken,
-}
+pub(super) struct Roles(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::roles_server::Roles for Roles {
@@ -42,7 +38,7 @@ impl v1::roles_server::Roles for Roles {
             _ = timeout_at(deadline, roles.changed(&name, known.token, known.stop_requested)) => {
                 Ok(Response::new(v1::WaitRoleResponse {}))
             }
-            () = self.ending.cancelled() => Err(status::stopping(&self.context.leadership())),
+            () = self.0.stopping().cancelled() => Err(status::stopping(&self.0.leadership())),
         }
     }
 
@@ -50,7 +46,7 @@ impl v1::roles_server::Roles for Roles {
         let deadline = deadline::of(request.metadata());
         let name = request.into_inner().role.map(role::role_name).transpose();
         let name = name.map_err(status::malformed)?;
-        let image = self.context.image(deadline).await?;
+        let image = self.0.image(deadline).await?;
         let roles = match name {
             Some(name) => image.role(&name).iter().map(role::info).collect(),
             None => role::list(&image),
@@ -63,11 +59,11 @@ impl v1::roles_server::Roles for Roles {
         request: Request<v1::TransferRoleRequest>,
     ) -> RpcResult<v1::TransferRoleResponse> {
         let deadline = deadline::of(request.metadata());
-        self.context.require_root(request.metadata(), deadline).await?;
+        self.0.require_root(request.metadata(), deadline).await?;
         let name = request.get_ref().role.clone();
         let command = role::transfer(request.into_inner()).map_err(status::malformed)?;
         self.propose(command, deadline).await?;
-        let image = self.context.replica().stale_image().ok();
+        let image = self.0.replica().stale_image().ok();
         let role = image.and_then(|image| image.role(&name)).as_ref().map(role::info);
         Ok(Response::new(v1::TransferRoleResponse { role }))
     }
@@ -75,11 +71,8 @@ impl v1::roles_server::Roles for Roles {
 
 impl Roles {
     fn on_leader(&self) -> Result<quorate_replica::Roles, Status> {
-        self.context.check_leader()?;
-        self.context
-            .replica()
-            .roles()
-            .map_err(|why| status::unavailable(&why))
+        self.0.check_leader()?;
+        self.0.replica().roles().map_err(|why| status::unavailable(&why))
     }
 
     async fn propose(&self, command: Command, deadline: Instant) -> Result<RoleStatus, Status> {

@@ -1,7 +1,7 @@
 //! The `Writes` service: many writes in flight on one stream.
 //!
 //! Writes are proposed in arrival order. Those that arrive together do not wait for each other, so they share
-//! a flush, and each gets its response as soon as it is applied. With [`WRITES_UNANSWERED_MAX`] in flight,
+//! a flush, and each gets its response as soon as it is applied. With [`WRITES_IN_FLIGHT_MAX`] in flight,
 //! the server stops reading the stream, and HTTP/2 flow control blocks the client.
 //!
 //! A write that is malformed, is rejected or has an unknown outcome fails alone. If this replica is not the
@@ -17,33 +17,28 @@ use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use quorate_api::{encode_status, v1};
 use quorate_replica::Unavailable;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Messages, RpcResult};
+use super::handler::{Messages, RpcResult};
+use crate::context::ServiceContext;
 use crate::convert::Malformed;
 use crate::convert::write::{Streamed, streamed};
-use crate::leader::ServiceContext;
-use crate::limits::WRITES_UNANSWERED_MAX;
+use crate::limits::WRITES_IN_FLIGHT_MAX;
 use crate::status;
 
 /// How long a write is held while there is no leader.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) struct Writes {
-    pub(super) context: ServiceContext,
-    pub(super) ending: CancellationToken,
-}
+pub(super) struct Writes(pub(super) ServiceContext);
 
 #[tonic::async_trait]
 impl v1::writes_server::Writes for Writes {
     type WriteStream = Messages<v1::WriteResponse>;
 
     async fn write(&self, request: Request<Streaming<v1::WriteRequest>>) -> RpcResult<Self::WriteStream> {
-        self.context.check_leader()?;
+        self.0.check_leader()?;
         let stream = WriteStream {
-            context: self.context.clone(),
-            ending: self.ending.clone(),
+            context: self.0.clone(),
             requests: Some(request.into_inner()),
             in_flight: FuturesUnordered::new(),
             finished: false,
@@ -64,7 +59,6 @@ type WriteFuture = Pin<Box<dyn Future<Output = WriteResult> + Send>>;
 
 struct WriteStream {
     context: ServiceContext,
-    ending: CancellationToken,
     /// `None` once the client has closed its side of the stream.
     requests: Option<Streaming<v1::WriteRequest>>,
     in_flight: FuturesUnordered<WriteFuture>,
@@ -74,7 +68,7 @@ struct WriteStream {
 impl WriteStream {
     async fn next(&mut self) -> Option<WriteResult> {
         while !self.finished {
-            let can_read = self.requests.is_some() && self.in_flight.len() < WRITES_UNANSWERED_MAX;
+            let can_read = self.requests.is_some() && self.in_flight.len() < WRITES_IN_FLIGHT_MAX;
             if !can_read && self.in_flight.is_empty() {
                 return None;
             }
@@ -87,8 +81,7 @@ impl WriteStream {
                     Err(broken) => return status::unreadable(&broken).map(Err),
                 },
                 Some(result) = self.in_flight.next(), if !self.in_flight.is_empty() => return Some(result),
-                _ = self.context.wait_for_other_leader() => return Some(Err(status::stopping(&self.context.leadership()))),
-                () = self.ending.cancelled() => return Some(Err(status::stopping(&self.context.leadership()))),
+                status = self.context.interrupted() => return Some(Err(status)),
             }
         }
         None

@@ -73,6 +73,7 @@ use quorate_replica::machine::{Image, Reply};
 use quorate_replica::{Leadership, Replica};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -92,14 +93,20 @@ pub(crate) struct ServiceContext {
     replica: Replica,
     leadership: watch::Receiver<Leadership>,
     authorizer: Arc<dyn Authorizer>,
+    stopping: CancellationToken,
 }
 
 impl ServiceContext {
-    pub(crate) fn new(replica: Replica, authorizer: Arc<dyn Authorizer>) -> Self {
+    pub(crate) fn new(
+        replica: Replica,
+        authorizer: Arc<dyn Authorizer>,
+        stopping: CancellationToken,
+    ) -> Self {
         Self {
             leadership: replica.leadership(),
             replica,
             authorizer,
+            stopping,
         }
     }
 
@@ -107,8 +114,9 @@ impl ServiceContext {
         &self.replica
     }
 
-    pub(crate) fn authorizer(&self) -> &Arc<dyn Authorizer> {
-        &self.authorizer
+    /// Cancelled when streams must end: the replica is about to stop, or a fault has stopped it.
+    pub(crate) fn stopping(&self) -> &CancellationToken {
+        &self.stopping
     }
 
     /// The current leader and term.
@@ -119,7 +127,7 @@ impl ServiceContext {
     /// Fails unless authentication is off or the caller has the root role.
     pub(crate) async fn require_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<(), Status> {
         let required = self.authorizer.require_root(metadata, deadline).await;
-        required.map_err(|rejection| status::rejected(&rejection))
+        required.map_err(status::unauthorized)
     }
 
     /// Fails with a redirect if another replica leads. Succeeds if this one leads or no leader is known.
@@ -143,6 +151,14 @@ impl ServiceContext {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Waits until another replica leads or this one is about to stop. Returns the status that ends a stream.
+    pub(crate) async fn interrupted(&self) -> Status {
+        self.stopping
+            .run_until_cancelled(self.wait_for_other_leader())
+            .await;
+        status::stopping(&self.leadership())
     }
 
     /// Serves a unary write.

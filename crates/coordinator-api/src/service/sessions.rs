@@ -5,18 +5,16 @@ use std::sync::Arc;
 use futures_util::stream;
 use quorate_api::v1;
 use quorate_host::Connection;
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
-use super::{Messages, RpcResult};
-use crate::leader::ServiceContext;
+use super::handler::{Messages, RpcResult};
+use crate::context::ServiceContext;
 use crate::session::attachments::Attachments;
 use crate::session::stream::AttachStream;
 
 pub(super) struct Sessions {
     pub(super) context: ServiceContext,
     pub(super) attachments: Arc<Attachments>,
-    pub(super) ending: CancellationToken,
 }
 
 #[tonic::async_trait]
@@ -32,7 +30,6 @@ impl v1::sessions_server::Sessions for Sessions {
             connection,
             self.context.clone(),
             attachments,
-            self.ending.clone(),
         );
         let messages = stream::unfold(stream, |mut stream| async move {
             let message = stream.next().await?;

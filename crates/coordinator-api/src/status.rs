@@ -6,20 +6,16 @@
 
 use http::Response;
 use quorate_api::v1::error_detail::Kind;
-use quorate_api::{status_with_detail, v1};
+use quorate_api::{overloaded, status_with_detail, v1};
 use quorate_replica::machine::Refusal;
 use quorate_replica::{Leadership, MemberError, NoTimestamps, TransferError, Unavailable};
 use quorate_types::Term;
 use quorate_types::limits::REQUEST_BYTES_MAX;
 use tonic::{Code, Status};
 
-use crate::auth::Rejection;
+use crate::auth::AuthError;
 use crate::convert::Malformed;
-use crate::convert::which::NoWorker;
-
-/// The retry delay suggested to a client that hit a limit. The limits are on requests in flight, which finish
-/// within milliseconds.
-const RETRY_AFTER_MS: u32 = 20;
+use crate::convert::selector::NoWorker;
 
 /// The request is invalid.
 pub(crate) fn malformed(malformed: Malformed) -> Status {
@@ -53,15 +49,15 @@ pub(crate) fn refused(refusal: &Refusal) -> Status {
 
 /// The caller is not authorized. Only the code gives the cause, because a new `Reason` would break clients
 /// that match on all of them.
-pub(crate) fn rejected(rejection: &Rejection) -> Status {
-    let (code, message) = match rejection {
-        Rejection::NoToken => (
+pub(crate) fn unauthorized(error: AuthError) -> Status {
+    let (code, message) = match error {
+        AuthError::NoToken => (
             Code::Unauthenticated,
             "authentication is enabled, and this request needs a login",
         ),
-        Rejection::InvalidToken => (Code::Unauthenticated, "the token is invalid or has expired"),
-        Rejection::NotRoot => (Code::PermissionDenied, "this request needs the root role"),
-        Rejection::Unavailable(why) => return unavailable(why),
+        AuthError::InvalidToken => (Code::Unauthenticated, "the token is invalid or has expired"),
+        AuthError::NotRoot => (Code::PermissionDenied, "this request needs the root role"),
+        AuthError::Unavailable(why) => return unavailable(&why),
     };
     status_with_detail(code, message, Kind::Refused(v1::Refused::default()))
 }
@@ -247,13 +243,6 @@ fn not_leader(message: String, leader: Option<v1::LeaderHint>) -> Status {
         Code::Unavailable
     };
     status_with_detail(code, message, Kind::NotLeader(v1::NotLeader { leader }))
-}
-
-fn overloaded(message: String) -> Status {
-    let overloaded = v1::Overloaded {
-        retry_after_ms: RETRY_AFTER_MS,
-    };
-    status_with_detail(Code::ResourceExhausted, message, Kind::Overloaded(overloaded))
 }
 
 fn reason(refusal: &Refusal) -> v1::Reason {

@@ -1,0 +1,22 @@
+//! The coordinator API: the `quorate.v1` gRPC services over a replica. `quorate-server` serves their routes.
+//!
+//! Requests are validated before they are proposed. Every error tells the client whether the request may have
+//! been executed and, for a redirect, which replica leads (see docs/clients.md).
+//!
+//! - `service` has the gRPC handlers.
+//! - `session` serves the streams of workers.
+//! - `context` runs reads and writes on the leader, and redirects clients to it.
+//! - `status` maps errors to gRPC statuses.
+//! - `convert` validates requests and builds responses.
+
+mod auth;
+mod context;
+mod convert;
+mod deadline;
+mod limits;
+mod service;
+mod session;
+mod status;
+
+pub use auth::{AuthError, Authorizer};
+pub use service::start;

@@ -1,0 +1,8 @@
+//! The return types of gRPC handlers.
+
+use futures_util::stream::BoxStream;
+use tonic::{Response, Status};
+
+pub(super) type RpcResult<T> = Result<Response<T>, Status>;
+/// A stream of response messages.
+pub(super) type Messages<T> = BoxStream<'static, Result<T, Status>>;

@@ -1,0 +1,91 @@
+//! The gRPC services, one per file, except those in [`unary`]. A handler validates the request, calls the
+//! replica and converts the result; anything more complex has its own module.
+
+mod cluster;
+mod handler;
+mod ids;
+mod login;
+mod members;
+mod roles;
+mod sessions;
+mod snapshots;
+mod timestamps;
+mod unary;
+mod watch;
+mod workers;
+mod writes;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use quorate_api::v1;
+use quorate_replica::Replica;
+use quorate_replica::machine::LeaseId;
+use quorate_server::{Lifecycle, Services};
+use quorate_types::limits::REQUEST_BYTES_MAX;
+use tonic::service::Routes;
+use tower::util::MapResponseLayer;
+
+use crate::auth::Authorizer;
+use crate::context::ServiceContext;
+use crate::session::attachments::Attachments;
+use crate::status;
+
+/// Starts the background tasks of the coordinator API, and adds its services to `routes`. All of those routes
+/// then report an undecodable request in this API's format, so add APIs with other formats afterwards.
+pub fn start(
+    replica: Replica,
+    authorizer: Arc<dyn Authorizer>,
+    lifecycle: &Lifecycle,
+    routes: Routes,
+) -> Services {
+    macro_rules! with_limit {
+        ($module:ident::$server:ident, $service:expr) => {
+            v1::$module::$server::new($service).max_decoding_message_size(REQUEST_BYTES_MAX)
+        };
+    }
+    let context = ServiceContext::new(
+        replica.clone(),
+        Arc::clone(&authorizer),
+        lifecycle.stopping.clone(),
+    );
+    let cluster = cluster::Cluster::start(context.clone(), lifecycle);
+    let attachments = Arc::new(Attachments::new(lifecycle.tasks.clone()));
+    lifecycle
+        .tasks
+        .spawn(Arc::clone(&attachments).follow(replica, lifecycle.abort.clone()));
+
+    let ids = ids::Ids(context.clone());
+    let members = members::Members(context.clone());
+    let roles = roles::Roles(context.clone());
+    let sessions = sessions::Sessions {
+        context: context.clone(),
+        attachments: Arc::clone(&attachments),
+    };
+    let snapshots = snapshots::Snapshots::new(context.clone());
+    let timestamps = timestamps::Timestamps(context.clone());
+    let watch = watch::Watch(context.clone());
+    let workers = workers::Workers {
+        context: context.clone(),
+        attachments: Arc::clone(&attachments),
+    };
+    let writes = writes::Writes(context.clone());
+    let routes = routes
+        .add_service(with_limit!(cluster_server::ClusterServer, cluster))
+        .add_service(with_limit!(ids_server::IdsServer, ids))
+        .add_service(with_limit!(members_server::MembersServer, members.clone()))
+        .add_service(with_limit!(pending_members_server::PendingMembersServer, members))
+        .add_service(with_limit!(roles_server::RolesServer, roles))
+        .add_service(with_limit!(sessions_server::SessionsServer, sessions))
+        .add_service(with_limit!(snapshots_server::SnapshotsServer, snapshots))
+        .add_service(with_limit!(timestamps_server::TimestampsServer, timestamps))
+        .add_service(with_limit!(watch_server::WatchServer, watch))
+        .add_service(with_limit!(workers_server::WorkersServer, workers))
+        .add_service(with_limit!(writes_server::WritesServer, writes));
+    let router = unary::routes(routes.into_axum_router(), &context);
+    let router = router.layer(MapResponseLayer::new(status::add_error_detail::<Body>));
+    Services {
+        routes: login::protect(router, authorizer).into(),
+        has_session_stream: Box::new(move |session| attachments.has(LeaseId(session))),
+    }
+}
