@@ -8,7 +8,7 @@
 services:
   a: &replica
     environment: &policy
-      # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd. See docs/milvus.md.
+      # Without this, a crashed client's lease lasts until its TTL runs out, as in etcd. See docs/leases.md.
       QUORATE_LEASE_ORPHAN_GRACE: 1500ms
       # Milvus never compacts; its own manifests give etcd these.
       QUORATE_AUTO_COMPACTION_MODE: revision
