@@ -17,19 +17,19 @@ use quorate_replica::MemberChange;
 use quorate_replica::machine::{Command, KvAuthRule, KvNeed, NewMember, Reply};
 use quorate_types::{NodeId, Revision};
 use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::auth::{Credentials, Denied, Guard};
-use crate::convert::Declined;
+use crate::admin_api::{self, AdminApi};
+use crate::auth::{Credentials, Guard};
 use crate::convert::member::{self, Addition, Members, Scheme};
+use crate::deadline;
+use crate::error::{self, RpcResult};
 use crate::gate::Gate;
-use crate::group::{self, Group};
-use crate::{deadline, error};
+use crate::rejection::{AdminError, Denied};
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(crate) struct Cluster<N> {
-    pub(crate) node: N,
+pub(crate) struct Cluster<R> {
+    pub(crate) replica: R,
     pub(crate) guard: Guard,
     /// The scheme of the members' URLs.
     pub(crate) scheme: Scheme,
@@ -64,25 +64,24 @@ impl ListAccess {
     }
 }
 
-impl<N: Group> Cluster<N> {
+impl<R: AdminApi> Cluster<R> {
     /// The members as this replica knows them.
     async fn local_members(&self) -> Result<Members, Status> {
-        let unavailable = |unavailable| error::unavailable(&unavailable);
         // In this order, a member that starts meanwhile is in at least one of the two.
-        let pending = self.node.read_stale().map_err(unavailable)?.pending_members();
-        let started = self.node.roster().await.map_err(unavailable)?;
+        let pending = self.replica.local_image()?.pending_members();
+        let started = self.replica.membership().await.map_err(error::unavailable)?;
         Ok(Members::new(started, pending))
     }
 
-    /// Checks the caller behind a read barrier, so [`Self::local_members`] is current afterwards.
-    async fn require(
-        &self,
-        credentials: &Credentials,
-        need: KvNeed<'_>,
-        deadline: Instant,
-    ) -> Result<(), Status> {
-        let required = self.guard.require(&self.node, credentials, &need, deadline);
-        required.await.map_err(error::denied)
+    /// Checks that the caller is root, and returns the members. The check passes a read barrier, so they are
+    /// current.
+    async fn members_for_root(&self, metadata: &MetadataMap, deadline: Instant) -> Result<Members, Status> {
+        let credentials = Credentials::of(metadata);
+        let required = self
+            .guard
+            .require(&self.replica, &credentials, &KvNeed::Root, deadline);
+        required.await.map_err(error::denied)?;
+        self.local_members().await
     }
 
     /// Applies a change, and lists the members after it.
@@ -94,14 +93,14 @@ impl<N: Group> Cluster<N> {
     ) -> Result<Vec<Member>, Status> {
         let mut pending = before.unstarted;
         pending.retain(|pending| !change.remove.contains(&pending.node));
-        let started = self.node.change_members(change, deadline).await;
-        let started = started.map_err(|error| error::member(&error))?;
+        let started = self.replica.change_members(change, deadline).await;
+        let started = started.map_err(error::member)?;
         Ok(Members::new(started, pending).listed(self.scheme))
     }
 
     /// Adds or moves an unstarted member. Returns its node id, and whether it existed before.
     async fn change_unstarted(&self, command: Command, deadline: Instant) -> Result<(NodeId, bool), Status> {
-        match group::propose_if_supported(&self.node, command, deadline).await? {
+        match admin_api::propose_if_supported(&self.replica, command, deadline).await? {
             Reply::PendingMemberChanged { node, existed } => Ok((node, existed)),
             _ => Err(Status::internal("unexpected result of a membership change")),
         }
@@ -109,20 +108,19 @@ impl<N: Group> Cluster<N> {
 
     /// As in etcd, the header of these responses has no revision.
     fn header(&self) -> ResponseHeader {
-        self.node.stamp().header(Revision(0))
+        self.replica.header(Revision(0))
     }
 }
 
 #[tonic::async_trait]
-impl<N: Group> cluster_server::Cluster for Cluster<N> {
+impl<R: AdminApi> cluster_server::Cluster for Cluster<R> {
     async fn member_add(&self, request: Request<MemberAddRequest>) -> RpcResult<MemberAddResponse> {
-        let credentials = Credentials::of(request.metadata());
-        let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
+        let (metadata, _, request) = request.into_parts();
+        let deadline = deadline::of(&metadata);
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
-        self.require(&credentials, KvNeed::Root, deadline).await?;
-        let before = self.local_members().await?;
+        let before = self.members_for_root(&metadata, deadline).await?;
         let addition = member::addition(addresses, request.is_learner, &before);
-        let (node, members) = match addition.map_err(error::declined)? {
+        let (node, members) = match addition.map_err(error::admin)? {
             Addition::Joined(node) => (node, before.listed(self.scheme)),
             Addition::Promote(node) => (
                 node,
@@ -137,7 +135,7 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
                 });
                 let (node, existed) = self.change_unstarted(command, deadline).await?;
                 if existed {
-                    return Err(error::declined(Declined::PeerUrlTaken));
+                    return Err(error::admin(AdminError::PeerUrlTaken));
                 }
                 (node, self.local_members().await?.listed(self.scheme))
             }
@@ -150,41 +148,35 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
     }
 
     async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> RpcResult<MemberRemoveResponse> {
-        let credentials = Credentials::of(request.metadata());
-        let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        self.require(&credentials, KvNeed::Root, deadline).await?;
-        let before = self.local_members().await?;
-        let change = member::removal(request.id, &before).map_err(error::declined)?;
+        let (metadata, _, request) = request.into_parts();
+        let deadline = deadline::of(&metadata);
+        let before = self.members_for_root(&metadata, deadline).await?;
+        let change = member::removal(request.id, &before).map_err(error::admin)?;
         let members = self.change(before, change, deadline).await?;
-        Ok(Response::new(MemberRemoveResponse {
-            header: Some(self.header()),
-            members,
-        }))
+        let header = Some(self.header());
+        Ok(Response::new(MemberRemoveResponse { header, members }))
     }
 
     async fn member_update(&self, request: Request<MemberUpdateRequest>) -> RpcResult<MemberUpdateResponse> {
-        let credentials = Credentials::of(request.metadata());
-        let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        self.require(&credentials, KvNeed::Root, deadline).await?;
-        let before = self.local_members().await?;
-        let node = before.find(request.id).map_err(error::declined)?;
+        let (metadata, _, request) = request.into_parts();
+        let deadline = deadline::of(&metadata);
+        let before = self.members_for_root(&metadata, deadline).await?;
+        let node = before.find(request.id).map_err(error::admin)?;
         let addresses = member::addresses(&request.peer_ur_ls).map_err(error::invalid)?;
-        let peer_address = member::free_address(addresses, Some(node), &before).map_err(error::declined)?;
+        let peer_address = member::free_address(addresses, Some(node), &before).map_err(error::admin)?;
         let members = if before.is_unstarted(node) {
             let command = Command::MovePendingMember { node, peer_address };
             let (_, existed) = self.change_unstarted(command, deadline).await?;
             if !existed {
-                return Err(error::declined(Declined::MemberNotFound));
+                return Err(error::admin(AdminError::MemberNotFound));
             }
             self.local_members().await?.listed(self.scheme)
         } else {
             self.change(before, member::relocation(node, peer_address), deadline)
                 .await?
         };
-        Ok(Response::new(MemberUpdateResponse {
-            header: Some(self.header()),
-            members,
-        }))
+        let header = Some(self.header());
+        Ok(Response::new(MemberUpdateResponse { header, members }))
     }
 
     async fn member_list(&self, request: Request<MemberListRequest>) -> RpcResult<MemberListResponse> {
@@ -194,37 +186,32 @@ impl<N: Group> cluster_server::Cluster for Cluster<N> {
             let required = async {
                 let checked = self
                     .guard
-                    .require(&self.node, &credentials, &KvNeed::Known, deadline);
+                    .require(&self.replica, &credentials, &KvNeed::Known, deadline);
                 self.list_access.allow(checked.await)
             };
             Gate::of(&request).repeatable(required).await?;
         } else if !self.list_access.is_open {
             let required = self
                 .guard
-                .require_local(&self.node, &credentials, &KvNeed::Known, deadline);
+                .require_local(&self.replica, &credentials, &KvNeed::Known, deadline);
             self.list_access.allow(required.await)?;
         }
         let members = self.local_members().await?.listed(self.scheme);
-        Ok(Response::new(MemberListResponse {
-            header: Some(self.header()),
-            members,
-        }))
+        let header = Some(self.header());
+        Ok(Response::new(MemberListResponse { header, members }))
     }
 
     async fn member_promote(
         &self,
         request: Request<MemberPromoteRequest>,
     ) -> RpcResult<MemberPromoteResponse> {
-        let credentials = Credentials::of(request.metadata());
-        let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
-        self.require(&credentials, KvNeed::Root, deadline).await?;
-        let before = self.local_members().await?;
-        let change = member::promotion(request.id, &before).map_err(error::declined)?;
+        let (metadata, _, request) = request.into_parts();
+        let deadline = deadline::of(&metadata);
+        let before = self.members_for_root(&metadata, deadline).await?;
+        let change = member::promotion(request.id, &before).map_err(error::admin)?;
         let members = self.change(before, change, deadline).await?;
-        Ok(Response::new(MemberPromoteResponse {
-            header: Some(self.header()),
-            members,
-        }))
+        let header = Some(self.header());
+        Ok(Response::new(MemberPromoteResponse { header, members }))
     }
 }
 

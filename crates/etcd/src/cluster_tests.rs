@@ -1,51 +1,35 @@
 //! Tests of the `Cluster` service on an in-memory cluster with the voters r1 to r3 and the learner r4.
 
 use quorate_api::etcdserverpb::cluster_server::Cluster as _;
-use quorate_replica::{MemberError, Unavailable};
-use quorate_types::Term;
+use quorate_replica::MemberError;
 use tonic::Code;
 
 use super::*;
-use crate::testing::{TestNode, roster};
+use crate::testing::{TestReplica, error_of, failure, header, membership};
 
-fn service() -> Cluster<TestNode> {
+fn service() -> Cluster<TestReplica> {
     Cluster {
-        node: TestNode::new(),
+        replica: TestReplica::new(),
         guard: Guard::new(),
         scheme: Scheme::Http,
         list_access: ListAccess::new(false),
     }
 }
 
-/// The code and message of a failed call.
-fn error_of<T: std::fmt::Debug>(response: RpcResult<T>) -> (Code, String) {
-    let status = response.expect_err("an error");
-    (status.code(), status.message().to_owned())
-}
-
-fn error(code: Code, text: &str) -> (Code, String) {
-    (code, text.to_owned())
-}
-
-fn header() -> Option<ResponseHeader> {
-    Some(ResponseHeader {
-        cluster_id: 7,
-        member_id: 2,
-        revision: 0,
-        raft_term: 3,
-    })
-}
-
 fn members(voters: &[u64], learners: &[u64]) -> Vec<Member> {
-    member::listed(&roster(voters, learners), Scheme::Http)
+    member::listed(&membership(voters, learners), Scheme::Http)
 }
 
-async fn list(service: &Cluster<TestNode>, linearizable: bool) -> RpcResult<MemberListResponse> {
+async fn list(service: &Cluster<TestReplica>, linearizable: bool) -> RpcResult<MemberListResponse> {
     let request = MemberListRequest { linearizable };
     service.member_list(Request::new(request)).await
 }
 
-async fn add(service: &Cluster<TestNode>, urls: &[&str], is_learner: bool) -> RpcResult<MemberAddResponse> {
+async fn add(
+    service: &Cluster<TestReplica>,
+    urls: &[&str],
+    is_learner: bool,
+) -> RpcResult<MemberAddResponse> {
     let request = MemberAddRequest {
         peer_ur_ls: urls.iter().map(|url| (*url).to_owned()).collect(),
         is_learner,
@@ -53,18 +37,18 @@ async fn add(service: &Cluster<TestNode>, urls: &[&str], is_learner: bool) -> Rp
     service.member_add(Request::new(request)).await
 }
 
-async fn remove(service: &Cluster<TestNode>, id: u64) -> RpcResult<MemberRemoveResponse> {
+async fn remove(service: &Cluster<TestReplica>, id: u64) -> RpcResult<MemberRemoveResponse> {
     service
         .member_remove(Request::new(MemberRemoveRequest { id }))
         .await
 }
 
-async fn promote(service: &Cluster<TestNode>, id: u64) -> RpcResult<MemberPromoteResponse> {
+async fn promote(service: &Cluster<TestReplica>, id: u64) -> RpcResult<MemberPromoteResponse> {
     let request = MemberPromoteRequest { id };
     service.member_promote(Request::new(request)).await
 }
 
-async fn update(service: &Cluster<TestNode>, id: u64, urls: &[&str]) -> RpcResult<MemberUpdateResponse> {
+async fn update(service: &Cluster<TestReplica>, id: u64, urls: &[&str]) -> RpcResult<MemberUpdateResponse> {
     let request = MemberUpdateRequest {
         id,
         peer_ur_ls: urls.iter().map(|url| (*url).to_owned()).collect(),
@@ -76,42 +60,42 @@ async fn update(service: &Cluster<TestNode>, id: u64, urls: &[&str]) -> RpcResul
 async fn members_are_listed_promoted_and_removed() {
     let service = service();
     for linearizable in [true, false] {
-        let listed = list(&service, linearizable).await.expect("a list").into_inner();
+        let listed = list(&service, linearizable).await.unwrap().into_inner();
         let want = MemberListResponse {
-            header: header(),
+            header: header(0),
             members: members(&[1, 2, 3], &[4]),
         };
         assert_eq!(listed, want, "{linearizable}");
     }
-    let promoted = promote(&service, 4).await.expect("promoted").into_inner();
+    let promoted = promote(&service, 4).await.unwrap().into_inner();
     let want = MemberPromoteResponse {
-        header: header(),
+        header: header(0),
         members: members(&[1, 2, 3, 4], &[]),
     };
     assert_eq!(promoted, want);
-    let removed = remove(&service, 1).await.expect("removed").into_inner();
+    let removed = remove(&service, 1).await.unwrap().into_inner();
     let want = MemberRemoveResponse {
-        header: header(),
+        header: header(0),
         members: members(&[2, 3, 4], &[]),
     };
     assert_eq!(removed, want);
-    let listed = list(&service, true).await.expect("a list").into_inner();
+    let listed = list(&service, true).await.unwrap().into_inner();
     assert_eq!(listed.members, members(&[2, 3, 4], &[]));
 }
 
 #[tokio::test]
 async fn adding_a_joined_learner_confirms_or_promotes_it() {
     let service = service();
-    let confirmed = add(&service, &["http://r4:2380"], true).await.expect("a learner");
+    let confirmed = add(&service, &["http://r4:2380"], true).await.unwrap();
     let want = MemberAddResponse {
-        header: header(),
+        header: header(0),
         member: Some(members(&[], &[4]).remove(0)),
         members: members(&[1, 2, 3], &[4]),
     };
     assert_eq!(confirmed.into_inner(), want);
-    let added = add(&service, &["https://r4:2380"], false).await.expect("a voter");
+    let added = add(&service, &["https://r4:2380"], false).await.unwrap();
     let want = MemberAddResponse {
-        header: header(),
+        header: header(0),
         member: Some(members(&[4], &[]).remove(0)),
         members: members(&[1, 2, 3, 4], &[]),
     };
@@ -119,7 +103,7 @@ async fn adding_a_joined_learner_confirms_or_promotes_it() {
     let again = error_of(add(&service, &["http://r4:2380"], false).await);
     assert_eq!(
         again,
-        error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists")
+        failure(Code::FailedPrecondition, "etcdserver: Peer URLs already exists")
     );
 }
 
@@ -129,7 +113,7 @@ async fn a_member_is_listed_as_unstarted_until_it_joins() {
         let service = service();
         let added = add(&service, &["http://new:2380"], is_learner)
             .await
-            .expect("added")
+            .unwrap()
             .into_inner();
         let unstarted = Member {
             id: 6,
@@ -143,18 +127,18 @@ async fn a_member_is_listed_as_unstarted_until_it_joins() {
             [members(&[1, 2, 3], &[4]), vec![unstarted]].concat()
         );
         assert_eq!(
-            list(&service, true).await.expect("a list").into_inner().members,
+            list(&service, true).await.unwrap().into_inner().members,
             added.members
         );
 
-        let taken = error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
+        let taken = failure(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
         assert_eq!(error_of(add(&service, &["http://new:2380"], true).await), taken);
         assert_eq!(error_of(update(&service, 4, &["http://new:2380"]).await), taken);
         assert_eq!(error_of(update(&service, 6, &["http://r1:2380"]).await), taken);
         assert!(error_of(promote(&service, 6).await).1.ends_with(not_promoted));
-        let moved = update(&service, 6, &["http://other:2380"]).await.expect("moved");
+        let moved = update(&service, 6, &["http://other:2380"]).await.unwrap();
         assert_eq!(moved.into_inner().members[4].peer_ur_ls, ["http://other:2380"]);
-        let removed = remove(&service, 6).await.expect("removed");
+        let removed = remove(&service, 6).await.unwrap();
         assert_eq!(removed.into_inner().members, members(&[1, 2, 3], &[4]));
     }
 }
@@ -162,7 +146,7 @@ async fn a_member_is_listed_as_unstarted_until_it_joins() {
 #[tokio::test]
 async fn invalid_member_requests_get_etcds_errors() {
     let service = service();
-    let bad_urls = || error(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
+    let bad_urls = || failure(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
     for urls in [&[][..], &["r4:2380"], &["http://r4:2380/x"]] {
         assert_eq!(error_of(add(&service, urls, true).await), bad_urls(), "{urls:?}");
         assert_eq!(error_of(update(&service, 4, urls).await), bad_urls(), "{urls:?}");
@@ -172,13 +156,13 @@ async fn invalid_member_requests_get_etcds_errors() {
     let several = add(&service, &["http://new:2380", "http://other:2380"], true).await;
     assert_eq!(error_of(several).0, Code::Unimplemented);
 
-    let not_found = || error(Code::NotFound, "etcdserver: member not found");
+    let not_found = || failure(Code::NotFound, "etcdserver: member not found");
     for id in [0, 5, u64::MAX] {
         assert_eq!(error_of(remove(&service, id).await), not_found(), "{id}");
         assert_eq!(error_of(promote(&service, id).await), not_found(), "{id}");
         assert_eq!(error_of(update(&service, id, &[]).await), not_found(), "{id}");
     }
-    let voter = error(
+    let voter = failure(
         Code::FailedPrecondition,
         "etcdserver: can only promote a learner member",
     );
@@ -188,15 +172,15 @@ async fn invalid_member_requests_get_etcds_errors() {
         .await
         .expect("nothing to do");
     assert_eq!(updated.into_inner().members, members(&[1, 2, 3], &[4]));
-    let taken = error(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
+    let taken = failure(Code::FailedPrecondition, "etcdserver: Peer URLs already exists");
     assert_eq!(error_of(update(&service, 4, &["http://r1:2380"]).await), taken);
     let (code, text) = error_of(update(&service, 4, &["http://new:2380", "http://other:2380"]).await);
     assert_eq!(code, Code::Unimplemented);
     assert!(text.contains("one peer URL"), "{text}");
-    let listed = list(&service, true).await.expect("a list").into_inner();
+    let listed = list(&service, true).await.unwrap().into_inner();
     assert_eq!(listed.members, members(&[1, 2, 3], &[4]), "nothing changed");
 
-    let moved = update(&service, 4, &["http://new:2380"]).await.expect("moved");
+    let moved = update(&service, 4, &["http://new:2380"]).await.unwrap();
     assert_eq!(moved.into_inner().members[3].peer_ur_ls, ["http://new:2380"]);
 }
 
@@ -208,26 +192,26 @@ async fn the_leaders_rejections_get_etcds_errors() {
                 node: NodeId(4),
                 why: "it is not connected".to_owned(),
             },
-            error(
+            failure(
                 Code::FailedPrecondition,
                 "etcdserver: can only promote a learner member which is in sync with leader",
             ),
         ),
         (
             MemberError::LastVoter,
-            error(
+            failure(
                 Code::FailedPrecondition,
                 "etcdserver: re-configuration failed due to not enough started members",
             ),
         ),
         (
             MemberError::OutcomeUnknown,
-            error(Code::Unavailable, "etcdserver: request timed out"),
+            failure(Code::Unavailable, "etcdserver: request timed out"),
         ),
     ];
     for (rejection, want) in cases {
         let service = service();
-        service.node.reject_changes_with(rejection);
+        service.replica.reject_changes_with(rejection);
         assert_eq!(error_of(promote(&service, 4).await), want);
         assert_eq!(error_of(remove(&service, 4).await), want);
         assert_eq!(error_of(add(&service, &["http://r4:2380"], false).await), want);
@@ -237,11 +221,8 @@ async fn the_leaders_rejections_get_etcds_errors() {
 #[tokio::test]
 async fn without_a_leader_only_a_serializable_member_list_is_served() {
     let service = service();
-    service.node.fail_with(Unavailable::NotLeader {
-        term: Term(3),
-        leader: None,
-    });
-    let no_leader = error(Code::Unavailable, "etcdserver: no leader");
+    service.replica.fail_without_leader();
+    let no_leader = failure(Code::Unavailable, "etcdserver: no leader");
     assert_eq!(error_of(list(&service, true).await), no_leader);
     assert_eq!(error_of(remove(&service, 4).await), no_leader);
     assert_eq!(error_of(promote(&service, 4).await), no_leader);
@@ -253,6 +234,6 @@ async fn without_a_leader_only_a_serializable_member_list_is_served() {
         error_of(update(&service, 4, &["http://r4:2380"]).await),
         no_leader
     );
-    let listed = list(&service, false).await.expect("a list").into_inner();
+    let listed = list(&service, false).await.unwrap().into_inner();
     assert_eq!(listed.members.len(), 4);
 }

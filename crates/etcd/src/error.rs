@@ -9,9 +9,10 @@ use quorate_replica::machine::{KvAlarmKind, KvAuthRule, Refusal};
 use quorate_replica::{MemberError, TransferError, Unavailable};
 use tonic::{Code, Status};
 
-use crate::auth::Denied;
-use crate::convert::{Declined, Invalid};
-use crate::watch::Full;
+use crate::rejection::{AdminError, ConcurrencyError, Denied, Invalid, WatchRejection};
+
+/// The result of a gRPC handler.
+pub(crate) type RpcResult<T> = Result<tonic::Response<T>, Status>;
 
 /// The prefix of etcd's error messages.
 const ETCD: &str = "etcdserver: ";
@@ -38,44 +39,44 @@ pub(crate) fn invalid(invalid: Invalid) -> Status {
 }
 
 /// The error for a request that conflicts with the cluster's state, or is not supported.
-pub(crate) fn declined(declined: Declined) -> Status {
-    let text = match declined {
-        Declined::MemberNotFound => return Status::not_found("etcdserver: member not found"),
-        Declined::MemberNotLearner => "etcdserver: can only promote a learner member",
-        Declined::PeerUrlTaken => "etcdserver: Peer URLs already exists",
-        Declined::NotLeader => "etcdserver: not leader",
-        Declined::BadTransferee => "etcdserver: bad leader transferee",
-        Declined::NoDowngrade => "etcdserver: no inflight downgrade job",
-        Declined::LearnerNotReady => {
+pub(crate) fn admin(rejection: AdminError) -> Status {
+    let text = match rejection {
+        AdminError::MemberNotFound => return Status::not_found("etcdserver: member not found"),
+        AdminError::MemberNotLearner => "etcdserver: can only promote a learner member",
+        AdminError::PeerUrlTaken => "etcdserver: Peer URLs already exists",
+        AdminError::NotLeader => "etcdserver: not leader",
+        AdminError::BadTransferee => "etcdserver: bad leader transferee",
+        AdminError::NoDowngrade => "etcdserver: no inflight downgrade job",
+        AdminError::LearnerNotReady => {
             "etcdserver: can only promote a learner member which is in sync with leader"
         }
         // Not "no leader", which etcd's clients would silently retry forever.
-        Declined::NoSnapshot => {
+        AdminError::NoSnapshot => {
             "etcdserver: the cluster has no current leader, so a snapshot might lack acknowledged writes; wait for a leader, or see quorate \
              recover when a majority is lost for good"
         }
-        Declined::SeveralPeerUrls => {
+        AdminError::SeveralPeerUrls => {
             return Status::unimplemented("etcdserver: a member has one peer URL; give only one");
         }
-        Declined::UnknownAlarm => return Status::invalid_argument("etcdserver: unknown alarm type"),
+        AdminError::UnknownAlarm => return Status::invalid_argument("etcdserver: unknown alarm type"),
         // etcd also returns these with the code `Unknown`.
-        Declined::TransferTooLong => {
+        AdminError::TransferTooLong => {
             return Status::unknown("etcdserver: request timed out, leader transfer took too long");
         }
-        Declined::UnknownMethod => return Status::unknown("etcdserver: unknown method"),
+        AdminError::UnknownMethod => return Status::unknown("etcdserver: unknown method"),
     };
     Status::failed_precondition(text)
 }
 
 /// The error for a failed membership change.
-pub(crate) fn member(error: &MemberError) -> Status {
+pub(crate) fn member(error: MemberError) -> Status {
     let text = match error {
-        MemberError::NotMember(_) => return declined(Declined::MemberNotFound),
+        MemberError::NotMember(_) => return admin(AdminError::MemberNotFound),
         MemberError::NotLeader => return no_leader(),
         MemberError::Stopped => return stopped(),
         MemberError::Busy => return too_many_requests(),
         MemberError::OutcomeUnknown => return timed_out(),
-        MemberError::Behind { .. } => return declined(Declined::LearnerNotReady),
+        MemberError::Behind { .. } => return admin(AdminError::LearnerNotReady),
         MemberError::QuorumAtRisk { .. } | MemberError::LastVoter => {
             "etcdserver: re-configuration failed due to not enough started members"
         }
@@ -93,16 +94,16 @@ pub(crate) fn member(error: &MemberError) -> Status {
 /// The error for a failed leadership transfer.
 pub(crate) fn transfer(error: TransferError) -> Status {
     match error {
-        TransferError::NotLeader => declined(Declined::NotLeader),
-        TransferError::NotVoter(_) => declined(Declined::BadTransferee),
-        TransferError::NobodyElse | TransferError::TimedOut => declined(Declined::TransferTooLong),
+        TransferError::NotLeader => admin(AdminError::NotLeader),
+        TransferError::NotVoter(_) => admin(AdminError::BadTransferee),
+        TransferError::NobodyElse | TransferError::TimedOut => admin(AdminError::TransferTooLong),
         TransferError::Busy => too_many_requests(),
         TransferError::Stopped => stopped(),
     }
 }
 
 /// The error for a request that the state machine rejected.
-pub(crate) fn rejected(rejection: &Refusal) -> Status {
+pub(crate) fn rejected(rejection: Refusal) -> Status {
     match rejection {
         Refusal::KvCompacted { .. } => compacted(),
         Refusal::KvFutureRevision { .. } => {
@@ -117,7 +118,7 @@ pub(crate) fn rejected(rejection: &Refusal) -> Status {
         Refusal::KvAlarm {
             kind: KvAlarmKind::Corrupt,
         } => Status::data_loss("etcdserver: corrupt cluster"),
-        Refusal::KvAuth { rule: violated } => rule(*violated),
+        Refusal::KvAuth { rule: violated } => rule(violated),
         // Some member runs a release without etcd's keys.
         Refusal::FeatureLevel { .. } => Status::failed_precondition("etcdserver: not capable"),
         // The result for a forwarded write's request id was evicted, so the outcome is unknown.
@@ -158,7 +159,7 @@ pub(crate) fn denied(denied: Denied) -> Status {
     match denied {
         Denied::Token => Status::unauthenticated("etcdserver: invalid auth token"),
         Denied::Rule(violated) => rule(violated),
-        Denied::Unavailable(why) => unavailable(&why),
+        Denied::Unavailable(why) => unavailable(why),
     }
 }
 
@@ -204,7 +205,7 @@ pub(crate) fn auth_not_enabled() -> Status {
 }
 
 /// The error for a request that the replica could not complete.
-pub(crate) fn unavailable(unavailable: &Unavailable) -> Status {
+pub(crate) fn unavailable(unavailable: Unavailable) -> Status {
     match unavailable {
         Unavailable::NotLeader { leader: None, .. } => no_leader(),
         Unavailable::NotLeader { leader: Some(_), .. } => Status::unavailable("etcdserver: leader changed"),
@@ -237,24 +238,6 @@ pub(crate) fn try_another_replica() -> Status {
     Status::unavailable("there is no connection available")
 }
 
-/// A watch limit of this replica is reached.
-pub(crate) fn full(_: Full) -> Status {
-    too_many_requests()
-}
-
-/// Why a lock or election request failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ConcurrencyError {
-    /// The waiter's key was deleted, most likely with its lease.
-    SessionExpired,
-    /// The caller is not the election's leader.
-    NotLeader,
-    /// The election has no leader.
-    NoLeader,
-    /// A `Proclaim` or `Resign` request has no leader key.
-    LeaderMissing,
-}
-
 /// etcd implements locks and elections with an in-process client, whose errors have the code `Unknown`.
 pub(crate) fn concurrency(error: ConcurrencyError) -> Status {
     Status::unknown(match error {
@@ -268,7 +251,8 @@ pub(crate) fn concurrency(error: ConcurrencyError) -> Status {
 /// Converts the error of an internal call that a lock or an election made. As in etcd, an error in the
 /// request or its credentials keeps its message and gets the code `Unknown`. An availability error keeps its
 /// code too, so that clients retry elsewhere.
-pub(crate) fn from_internal_call(status: Status) -> Status {
+#[must_use]
+pub fn from_internal_call(status: Status) -> Status {
     match status.code() {
         Code::InvalidArgument
         | Code::NotFound
@@ -287,23 +271,6 @@ pub(crate) fn from_internal_call(status: Status) -> Status {
 /// The caller's deadline has passed.
 pub(crate) fn deadline_exceeded() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
-}
-
-/// Why a watch was not created. Its stream stays open.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum WatchRejection {
-    /// The start revision is negative.
-    Compacted,
-    /// The key range is empty.
-    EmptyRange,
-    /// Another watch on the stream has the requested id.
-    DuplicateId,
-    /// The stream has too many watches.
-    TooManyOnStream,
-    /// The replica has too many watches, or their keys are too large in total.
-    TooManyOnReplica,
-    /// The caller may not read these keys.
-    Denied(Denied),
 }
 
 /// The `cancel_reason` for a rejected watch. etcd has no watch limits, so those messages are Quorate's own.

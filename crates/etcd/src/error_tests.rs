@@ -2,163 +2,140 @@
 
 use quorate_replica::Leader;
 use quorate_types::{NodeId, Term};
+use tonic::Code::{
+    FailedPrecondition, Internal, InvalidArgument, NotFound, OutOfRange, ResourceExhausted, Unimplemented,
+    Unknown,
+};
 
 use super::*;
 
-fn assert_statuses(cases: &[(Status, Code, &str)]) {
-    for (status, code, text) in cases {
-        assert_eq!((status.code(), status.message()), (*code, *text));
-    }
+/// The message must be `text` after etcd's prefix.
+#[track_caller]
+fn check(status: Status, code: Code, text: &str) {
+    check_exact(status, code, &format!("etcdserver: {text}"));
+}
+
+#[track_caller]
+fn check_exact(status: Status, code: Code, text: &str) {
+    assert_eq!((status.code(), status.message()), (code, text));
 }
 
 #[test]
 fn invalid_request_errors() {
     let cases = [
-        (Invalid::KeyMissing, "etcdserver: key is not provided"),
-        (Invalid::ValueProvided, "etcdserver: value is provided"),
-        (Invalid::LeaseProvided, "etcdserver: lease is provided"),
-        (Invalid::SortOption, "etcdserver: invalid sort option"),
-        (
-            Invalid::TooManyOps,
-            "etcdserver: too many operations in txn request",
-        ),
-        (
-            Invalid::DuplicateKey,
-            "etcdserver: duplicate key given in txn request",
-        ),
-        (Invalid::OpMissing, "etcdserver: key not found"),
-        (Invalid::TooLarge, "etcdserver: request is too large"),
-        (Invalid::MemberUrls, "etcdserver: given member URLs are invalid"),
-        (
-            Invalid::DowngradeFormat,
-            "etcdserver: wrong downgrade target version format",
-        ),
-        (
-            Invalid::DowngradeTarget,
-            "etcdserver: invalid downgrade target version",
-        ),
+        (Invalid::KeyMissing, "key is not provided"),
+        (Invalid::ValueProvided, "value is provided"),
+        (Invalid::LeaseProvided, "lease is provided"),
+        (Invalid::SortOption, "invalid sort option"),
+        (Invalid::TooManyOps, "too many operations in txn request"),
+        (Invalid::DuplicateKey, "duplicate key given in txn request"),
+        (Invalid::OpMissing, "key not found"),
+        (Invalid::TooLarge, "request is too large"),
+        (Invalid::MemberUrls, "given member URLs are invalid"),
+        (Invalid::DowngradeFormat, "wrong downgrade target version format"),
+        (Invalid::DowngradeTarget, "invalid downgrade target version"),
     ];
     for (reason, text) in cases {
-        assert_statuses(&[(invalid(reason), Code::InvalidArgument, text)]);
+        check(invalid(reason), InvalidArgument, text);
     }
-    let text = "etcdserver: mvcc: required revision has been compacted";
-    assert_statuses(&[(invalid(Invalid::Compacted), Code::OutOfRange, text)]);
-    let text = "etcdserver: too large lease TTL";
-    assert_statuses(&[(invalid(Invalid::TtlTooLarge), Code::OutOfRange, text)]);
+    let text = "mvcc: required revision has been compacted";
+    check(invalid(Invalid::Compacted), OutOfRange, text);
+    let text = "too large lease TTL";
+    check(invalid(Invalid::TtlTooLarge), OutOfRange, text);
 }
 
 #[test]
 fn lock_and_election_errors() {
-    let unknown = Code::Unknown;
-    assert_statuses(&[
-        (
-            concurrency(ConcurrencyError::SessionExpired),
-            unknown,
-            "mutex: session is expired",
-        ),
-        (
-            concurrency(ConcurrencyError::NotLeader),
-            unknown,
-            "election: not leader",
-        ),
-        (
-            concurrency(ConcurrencyError::NoLeader),
-            unknown,
-            "election: no leader",
-        ),
-        (
-            concurrency(ConcurrencyError::LeaderMissing),
-            unknown,
-            "\"leader\" field must be provided",
-        ),
-        (
-            from_internal_call(rejected(&Refusal::KvLeaseNotFound { lease: 7 })),
-            unknown,
-            "etcdserver: requested lease not found",
-        ),
-        (
-            from_internal_call(invalid(Invalid::KeyMissing)),
-            unknown,
-            "etcdserver: key is not provided",
-        ),
-        (
-            from_internal_call(rule(KvAuthRule::PermissionDenied)),
-            unknown,
-            "etcdserver: permission denied",
-        ),
-        (
-            from_internal_call(denied(Denied::Token)),
-            unknown,
-            "etcdserver: invalid auth token",
-        ),
-        (
-            from_internal_call(no_leader()),
-            Code::Unavailable,
-            "etcdserver: no leader",
-        ),
-        (
-            from_internal_call(too_many_requests()),
-            Code::ResourceExhausted,
-            "etcdserver: too many requests",
-        ),
-    ]);
+    check_exact(
+        concurrency(ConcurrencyError::SessionExpired),
+        Unknown,
+        "mutex: session is expired",
+    );
+    check_exact(
+        concurrency(ConcurrencyError::NotLeader),
+        Unknown,
+        "election: not leader",
+    );
+    check_exact(
+        concurrency(ConcurrencyError::NoLeader),
+        Unknown,
+        "election: no leader",
+    );
+    check_exact(
+        concurrency(ConcurrencyError::LeaderMissing),
+        Unknown,
+        "\"leader\" field must be provided",
+    );
+    check(
+        from_internal_call(rejected(Refusal::KvLeaseNotFound { lease: 7 })),
+        Unknown,
+        "requested lease not found",
+    );
+    check(
+        from_internal_call(invalid(Invalid::KeyMissing)),
+        Unknown,
+        "key is not provided",
+    );
+    check(
+        from_internal_call(rule(KvAuthRule::PermissionDenied)),
+        Unknown,
+        "permission denied",
+    );
+    check(
+        from_internal_call(denied(Denied::Token)),
+        Unknown,
+        "invalid auth token",
+    );
+    check(from_internal_call(no_leader()), Code::Unavailable, "no leader");
+    check(
+        from_internal_call(too_many_requests()),
+        ResourceExhausted,
+        "too many requests",
+    );
 }
 
 #[test]
-fn declined_request_errors() {
-    let precondition = Code::FailedPrecondition;
+fn admin_request_errors() {
     let cases = [
+        (AdminError::MemberNotFound, NotFound, "member not found"),
         (
-            Declined::MemberNotFound,
-            Code::NotFound,
-            "etcdserver: member not found",
+            AdminError::MemberNotLearner,
+            FailedPrecondition,
+            "can only promote a learner member",
         ),
         (
-            Declined::MemberNotLearner,
-            precondition,
-            "etcdserver: can only promote a learner member",
+            AdminError::PeerUrlTaken,
+            FailedPrecondition,
+            "Peer URLs already exists",
+        ),
+        (AdminError::NotLeader, FailedPrecondition, "not leader"),
+        (
+            AdminError::BadTransferee,
+            FailedPrecondition,
+            "bad leader transferee",
         ),
         (
-            Declined::PeerUrlTaken,
-            precondition,
-            "etcdserver: Peer URLs already exists",
-        ),
-        (Declined::NotLeader, precondition, "etcdserver: not leader"),
-        (
-            Declined::BadTransferee,
-            precondition,
-            "etcdserver: bad leader transferee",
+            AdminError::NoDowngrade,
+            FailedPrecondition,
+            "no inflight downgrade job",
         ),
         (
-            Declined::NoDowngrade,
-            precondition,
-            "etcdserver: no inflight downgrade job",
+            AdminError::TransferTooLong,
+            Unknown,
+            "request timed out, leader transfer took too long",
         ),
-        (
-            Declined::TransferTooLong,
-            Code::Unknown,
-            "etcdserver: request timed out, leader transfer took too long",
-        ),
-        (
-            Declined::UnknownMethod,
-            Code::Unknown,
-            "etcdserver: unknown method",
-        ),
-        (
-            Declined::UnknownAlarm,
-            Code::InvalidArgument,
-            "etcdserver: unknown alarm type",
-        ),
+        (AdminError::UnknownMethod, Unknown, "unknown method"),
+        (AdminError::UnknownAlarm, InvalidArgument, "unknown alarm type"),
     ];
     for (reason, code, text) in cases {
-        assert_statuses(&[(declined(reason), code, text)]);
+        check(admin(reason), code, text);
     }
     // An error that etcd does not have is one line that says what to do.
     for (reason, code, hint) in [
-        (Declined::NoSnapshot, precondition, "quorate recover"),
-        (Declined::SeveralPeerUrls, Code::Unimplemented, "give only one"),
+        (AdminError::NoSnapshot, FailedPrecondition, "quorate recover"),
+        (AdminError::SeveralPeerUrls, Unimplemented, "give only one"),
     ] {
-        let status = declined(reason);
+        let status = admin(reason);
         assert_eq!(status.code(), code, "{reason:?}");
         let line = status.message();
         assert!(
@@ -170,7 +147,6 @@ fn declined_request_errors() {
 
 #[test]
 fn membership_and_transfer_errors() {
-    let precondition = Code::FailedPrecondition;
     let node = NodeId(4);
     let behind = MemberError::Behind {
         node,
@@ -182,119 +158,95 @@ fn membership_and_transfer_errors() {
         reachable: 1,
         needed: 2,
     };
-    let not_enough = "etcdserver: re-configuration failed due to not enough started members";
-    let too_long = "etcdserver: request timed out, leader transfer took too long";
-    assert_statuses(&[
-        (
-            member(&MemberError::NotMember(node)),
-            Code::NotFound,
-            "etcdserver: member not found",
-        ),
-        (
-            member(&MemberError::NotLeader),
-            Code::Unavailable,
-            "etcdserver: no leader",
-        ),
-        (
-            member(&MemberError::Stopped),
-            Code::Unavailable,
-            "etcdserver: server stopped",
-        ),
-        (
-            member(&MemberError::Busy),
-            Code::ResourceExhausted,
-            "etcdserver: too many requests",
-        ),
-        (
-            member(&MemberError::OutcomeUnknown),
-            Code::Unavailable,
-            "etcdserver: request timed out",
-        ),
-        (
-            member(&behind),
-            precondition,
-            "etcdserver: can only promote a learner member which is in sync with leader",
-        ),
-        (member(&at_risk), precondition, not_enough),
-        (member(&MemberError::LastVoter), precondition, not_enough),
-        (
-            member(&MemberError::TooMany { voters: 8, max: 7 }),
-            precondition,
-            "etcdserver: the change would leave 8 voters; the limit is 7, because each write waits for a majority of them",
-        ),
-        (
-            transfer(TransferError::NotLeader),
-            precondition,
-            "etcdserver: not leader",
-        ),
-        (
-            transfer(TransferError::NotVoter(node)),
-            precondition,
-            "etcdserver: bad leader transferee",
-        ),
-        (transfer(TransferError::NobodyElse), Code::Unknown, too_long),
-        (transfer(TransferError::TimedOut), Code::Unknown, too_long),
-        (
-            transfer(TransferError::Busy),
-            Code::ResourceExhausted,
-            "etcdserver: too many requests",
-        ),
-        (
-            transfer(TransferError::Stopped),
-            Code::Unavailable,
-            "etcdserver: server stopped",
-        ),
-    ]);
+    let not_enough = "re-configuration failed due to not enough started members";
+    let too_long = "request timed out, leader transfer took too long";
+    check(member(MemberError::NotMember(node)), NotFound, "member not found");
+    check(member(MemberError::NotLeader), Code::Unavailable, "no leader");
+    check(member(MemberError::Stopped), Code::Unavailable, "server stopped");
+    check(member(MemberError::Busy), ResourceExhausted, "too many requests");
+    check(
+        member(MemberError::OutcomeUnknown),
+        Code::Unavailable,
+        "request timed out",
+    );
+    check(
+        member(behind),
+        FailedPrecondition,
+        "can only promote a learner member which is in sync with leader",
+    );
+    check(member(at_risk), FailedPrecondition, not_enough);
+    check(member(MemberError::LastVoter), FailedPrecondition, not_enough);
+    check(
+        member(MemberError::TooMany { voters: 8, max: 7 }),
+        FailedPrecondition,
+        "the change would leave 8 voters; the limit is 7, because each write waits for a majority of them",
+    );
+    check(
+        transfer(TransferError::NotLeader),
+        FailedPrecondition,
+        "not leader",
+    );
+    check(
+        transfer(TransferError::NotVoter(node)),
+        FailedPrecondition,
+        "bad leader transferee",
+    );
+    check(transfer(TransferError::NobodyElse), Unknown, too_long);
+    check(transfer(TransferError::TimedOut), Unknown, too_long);
+    check(
+        transfer(TransferError::Busy),
+        ResourceExhausted,
+        "too many requests",
+    );
+    check(
+        transfer(TransferError::Stopped),
+        Code::Unavailable,
+        "server stopped",
+    );
 }
 
 #[test]
 fn state_machine_rejection_errors() {
-    assert_statuses(&[
-        (
-            rejected(&Refusal::KvCompacted { floor: 3 }),
-            Code::OutOfRange,
-            "etcdserver: mvcc: required revision has been compacted",
-        ),
-        (
-            rejected(&Refusal::KvFutureRevision { revision: 9 }),
-            Code::OutOfRange,
-            "etcdserver: mvcc: required revision is a future revision",
-        ),
-        (
-            rejected(&Refusal::KvKeyNotFound),
-            Code::InvalidArgument,
-            "etcdserver: key not found",
-        ),
-        (
-            rejected(&Refusal::KvLeaseNotFound { lease: 7 }),
-            Code::NotFound,
-            "etcdserver: requested lease not found",
-        ),
-        (
-            rejected(&Refusal::KvLeaseExists { lease: 7 }),
-            Code::FailedPrecondition,
-            "etcdserver: lease already exists",
-        ),
-        (
-            rejected(&Refusal::KvLeaseLimit),
-            Code::ResourceExhausted,
-            "etcdserver: too many requests",
-        ),
-        (
-            rejected(&Refusal::RequestForgotten {
-                sequence: 1,
-                floor: 2,
-            }),
-            Code::Unavailable,
-            "etcdserver: request timed out",
-        ),
-        (
-            rejected(&Refusal::ClientLimit),
-            Code::ResourceExhausted,
-            "etcdserver: too many requests",
-        ),
-    ]);
-    assert_eq!(rejected(&Refusal::DatabaseLimit).code(), Code::Unknown);
+    check(
+        rejected(Refusal::KvCompacted { floor: 3 }),
+        OutOfRange,
+        "mvcc: required revision has been compacted",
+    );
+    check(
+        rejected(Refusal::KvFutureRevision { revision: 9 }),
+        OutOfRange,
+        "mvcc: required revision is a future revision",
+    );
+    check(rejected(Refusal::KvKeyNotFound), InvalidArgument, "key not found");
+    check(
+        rejected(Refusal::KvLeaseNotFound { lease: 7 }),
+        NotFound,
+        "requested lease not found",
+    );
+    check(
+        rejected(Refusal::KvLeaseExists { lease: 7 }),
+        FailedPrecondition,
+        "lease already exists",
+    );
+    check(
+        rejected(Refusal::KvLeaseLimit),
+        ResourceExhausted,
+        "too many requests",
+    );
+    check(
+        rejected(Refusal::RequestForgotten {
+            sequence: 1,
+            floor: 2,
+        }),
+        Code::Unavailable,
+        "request timed out",
+    );
+    check(
+        rejected(Refusal::ClientLimit),
+        ResourceExhausted,
+        "too many requests",
+    );
+    assert_eq!(rejected(Refusal::DatabaseLimit).code(), Unknown);
 }
 
 #[test]
@@ -304,43 +256,41 @@ fn availability_errors() {
         node: NodeId(2),
         client_address: "b:2379".to_owned(),
     });
-    assert_statuses(&[
-        (
-            unavailable(&Unavailable::NotLeader { term, leader: None }),
-            Code::Unavailable,
-            "etcdserver: no leader",
-        ),
-        (
-            unavailable(&Unavailable::NotLeader { term, leader }),
-            Code::Unavailable,
-            "etcdserver: leader changed",
-        ),
-        (
-            unavailable(&Unavailable::OutcomeUnknown),
-            Code::Unavailable,
-            "etcdserver: request timed out",
-        ),
-        (
-            unavailable(&Unavailable::TimedOut),
-            Code::Unavailable,
-            "etcdserver: request timed out",
-        ),
-        (
-            unavailable(&Unavailable::Overloaded { what: "reads" }),
-            Code::ResourceExhausted,
-            "etcdserver: too many requests",
-        ),
-        (
-            unavailable(&Unavailable::TooLarge { bytes: 2_000_000 }),
-            Code::InvalidArgument,
-            "etcdserver: request is too large",
-        ),
-        (
-            unavailable(&Unavailable::Stopped),
-            Code::Unavailable,
-            "etcdserver: server stopped",
-        ),
-    ]);
+    check(
+        unavailable(Unavailable::NotLeader { term, leader: None }),
+        Code::Unavailable,
+        "no leader",
+    );
+    check(
+        unavailable(Unavailable::NotLeader { term, leader }),
+        Code::Unavailable,
+        "leader changed",
+    );
+    check(
+        unavailable(Unavailable::OutcomeUnknown),
+        Code::Unavailable,
+        "request timed out",
+    );
+    check(
+        unavailable(Unavailable::TimedOut),
+        Code::Unavailable,
+        "request timed out",
+    );
+    check(
+        unavailable(Unavailable::Overloaded { what: "reads" }),
+        ResourceExhausted,
+        "too many requests",
+    );
+    check(
+        unavailable(Unavailable::TooLarge { bytes: 2_000_000 }),
+        InvalidArgument,
+        "request is too large",
+    );
+    check(
+        unavailable(Unavailable::Stopped),
+        Code::Unavailable,
+        "server stopped",
+    );
 }
 
 #[test]
@@ -349,18 +299,18 @@ fn tonics_decode_errors_get_the_messages_of_grpc_for_go() {
         (
             Status::out_of_range("found 3000000 bytes"),
             Some((
-                Code::ResourceExhausted,
+                ResourceExhausted,
                 "grpc: received message larger than max: found 3000000 bytes",
             )),
         ),
         (
             Status::internal("wrong wire type"),
             Some((
-                Code::Internal,
+                Internal,
                 "grpc: failed to unmarshal the received message: wrong wire type",
             )),
         ),
-        (rejected(&Refusal::KvCompacted { floor: 1 }), None),
+        (rejected(Refusal::KvCompacted { floor: 1 }), None),
         (Status::unimplemented(""), None),
     ];
     for (status, want) in cases {

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::{error, leader};
+use crate::{error, require_leader};
 
 /// Only etcd's Go client sends this header.
 const GO_CLIENT_HEADER: &str = "client-api-version";
@@ -79,7 +79,7 @@ pub(crate) async fn around<B, F: Future>(
         contact: contact.clone(),
         connection: connection.cloned(),
         is_go,
-        requires_leader: is_stream && leader::is_in(request.headers()),
+        requires_leader: is_stream && require_leader::is_in(request.headers()),
     }));
     if kind == Kind::Repeatable {
         return gate.repeatable(async { Ok(handler(request).await) }).await;

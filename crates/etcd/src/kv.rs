@@ -13,18 +13,19 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use crate::auth::{Credentials, Guard};
+use crate::convert::header::HeaderFields;
 use crate::convert::request::{self as convert, Limits};
-use crate::convert::{Invalid, answer};
+use crate::convert::response;
+use crate::deadline;
+use crate::error::{self, RpcResult};
 use crate::gate::Gate;
+use crate::large_response::{Built, Delivery, Encoded, Responder, applied_without_response};
 use crate::limits::SHORT_READ_KEYS;
-use crate::node::{Node, Stamp, propose};
-use crate::response::{Built, Delivery, Encoded, Responder, applied_without_response};
-use crate::{deadline, error};
+use crate::rejection::Invalid;
+use crate::replica_api::{ReplicaApi, propose};
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(crate) struct Kv<N> {
-    pub(crate) node: N,
+pub(crate) struct Kv<R> {
+    pub(crate) replica: R,
     pub(crate) guard: Guard,
     pub(crate) limits: Limits,
     pub(crate) responder: Responder,
@@ -49,11 +50,11 @@ impl Call {
     }
 }
 
-impl<N: Node> Kv<N> {
+impl<R: ReplicaApi> Kv<R> {
     /// With etcd's default limits, for callers within the process.
-    pub(crate) fn new(node: N, guard: Guard) -> Self {
+    pub(crate) fn new(replica: R, guard: Guard) -> Self {
         Self {
-            node,
+            replica,
             guard,
             limits: Limits::DEFAULT,
             responder: Responder::whole(),
@@ -62,15 +63,13 @@ impl<N: Node> Kv<N> {
 
     /// The state to read: the local one for a serializable read, and otherwise one behind a read barrier.
     async fn image(&self, is_serializable: bool, deadline: Instant) -> Result<Image, Status> {
-        let image = match is_serializable {
-            true => self
-                .guard
-                .recent(&self.node, deadline)
-                .await
-                .map(|recent| recent.image),
-            false => self.node.read(deadline).await,
+        let image = if is_serializable {
+            let recent = self.guard.recent(&self.replica, deadline).await;
+            recent.map(|recent| recent.image)
+        } else {
+            self.replica.read(deadline).await
         };
-        image.map_err(|unavailable| error::unavailable(&unavailable))
+        image.map_err(error::unavailable)
     }
 
     /// Like [`Self::image`], and checks that the caller may read the state.
@@ -82,16 +81,17 @@ impl<N: Node> Kv<N> {
     ) -> Result<Image, Status> {
         let image = self.image(is_serializable, call.deadline);
         // A serializable read must work without a leader, so it bypasses the gate.
-        let image = match is_serializable {
-            true => image.await?,
-            false => call.gate.repeatable(image).await?,
+        let image = if is_serializable {
+            image.await?
+        } else {
+            call.gate.repeatable(image).await?
         };
         self.guard
-            .read(&self.node, image, &call.credentials, need, call.deadline)
+            .read(&self.replica, image, &call.credentials, need, call.deadline)
             .await
     }
 
-    /// Also returns the current revision.
+    /// Reads a range. Returns the current revision and the rows.
     async fn read_range(
         &self,
         call: &Call,
@@ -105,11 +105,7 @@ impl<N: Node> Kv<N> {
         };
         let image = self.permitted_image(call, is_serializable, &need).await?;
         let revision = image.kv_revision();
-        let read = |image: &Image| {
-            image
-                .kv_range(&range)
-                .map_err(|rejection| error::rejected(&rejection))
-        };
+        let read = |image: &Image| image.kv_range(&range).map_err(error::rejected);
         if image.kv_range_is_short(&range, SHORT_READ_KEYS) {
             return Ok((revision, Built::short(read(&image)?)));
         }
@@ -130,11 +126,7 @@ impl<N: Node> Kv<N> {
         let image = self
             .permitted_image(call, is_serializable, &KvNeed::Txn(txn))
             .await?;
-        let read = |image: &Image| {
-            image
-                .kv_read_txn(txn)
-                .map_err(|rejection| error::rejected(&rejection))
-        };
+        let read = |image: &Image| image.kv_read_txn(txn).map_err(error::rejected);
         if image.kv_txn_is_short(txn, SHORT_READ_KEYS) {
             return Ok(Built::short(read(&image)?));
         }
@@ -149,8 +141,8 @@ impl<N: Node> Kv<N> {
         &self,
         call: &Call,
         command: Command,
-        whole: fn(&Stamp, KvReply) -> Option<M>,
-        encoded: fn(&Stamp, KvReply) -> Option<Encoded>,
+        whole: fn(&HeaderFields, KvReply) -> Option<M>,
+        encoded: fn(&HeaderFields, KvReply) -> Option<Encoded>,
     ) -> RpcResult<M> {
         let txn = match &command {
             Command::Kv(txn) if txn.returns_rows() => Some(txn.clone()),
@@ -158,11 +150,11 @@ impl<N: Node> Kv<N> {
         };
         let result = self
             .guard
-            .propose(&self.node, &call.credentials, command, call.deadline);
+            .propose(&self.replica, &call.credentials, command, call.deadline);
         let Reply::Kv(reply) = result.await? else {
             return Err(error::unexpected());
         };
-        let (stamp, revision) = (self.node.stamp(), reply.revision);
+        let (fields, revision) = (self.replica.header_fields(), reply.revision);
         let without_response = |cause| applied_without_response(revision, &cause);
         let built = match txn {
             Some(txn) if reply.rows_omitted => {
@@ -170,7 +162,7 @@ impl<N: Node> Kv<N> {
             }
             _ => Built::short(reply),
         };
-        let (whole, encoded) = (|reply| whole(&stamp, reply), |reply| encoded(&stamp, reply));
+        let (whole, encoded) = (|reply| whole(&fields, reply), |reply| encoded(&fields, reply));
         let response = self
             .responder
             .respond(built, call.response_deadline, whole, encoded);
@@ -179,10 +171,7 @@ impl<N: Node> Kv<N> {
 
     /// Builds the rows that the state machine left out of a large result.
     async fn rebuild(&self, call: &Call, txn: KvTxn, reply: KvReply) -> Result<Built<KvReply>, Status> {
-        let image = self
-            .node
-            .read_stale()
-            .map_err(|unavailable| error::unavailable(&unavailable))?;
+        let image = self.replica.local_image()?;
         let (revision, command) = (reply.revision, Command::Kv(txn.clone()));
         let cost = |image: &Image| image.kv_applied_txn_cost(&txn, revision);
         let complete = |image: &Image| match image.complete(&command, Ok(Reply::Kv(reply))) {
@@ -195,23 +184,23 @@ impl<N: Node> Kv<N> {
     }
 }
 
-fn whole_txn(stamp: &Stamp, reply: KvReply) -> Option<TxnResponse> {
-    Some(answer::txn(stamp, reply))
+fn whole_txn(fields: &HeaderFields, reply: KvReply) -> Option<TxnResponse> {
+    Some(response::txn(fields, reply))
 }
 
-fn encoded_txn(stamp: &Stamp, reply: KvReply) -> Option<Encoded> {
-    Some(Encoded::txn(stamp.header(reply.revision), reply.result))
+fn encoded_txn(fields: &HeaderFields, reply: KvReply) -> Option<Encoded> {
+    Some(Encoded::txn(fields.header(reply.revision), reply.result))
 }
 
 #[tonic::async_trait]
-impl<N: Node> kv_server::Kv for Kv<N> {
+impl<R: ReplicaApi> kv_server::Kv for Kv<R> {
     type RangeStreamStream = Delivery<RangeStreamResponse>;
 
     async fn range(&self, request: Request<RangeRequest>) -> RpcResult<RangeResponse> {
         let call = Call::of(&request);
         let (revision, built) = self.read_range(&call, request.into_inner()).await?;
-        let header = self.node.stamp().header(revision);
-        let whole = |ranged| Some(answer::range(header, ranged));
+        let header = self.replica.header(revision);
+        let whole = |ranged| Some(response::range(header, ranged));
         let encoded = |ranged| Some(Encoded::range(header, ranged));
         self.responder
             .respond(built, call.response_deadline, whole, encoded)
@@ -221,7 +210,7 @@ impl<N: Node> kv_server::Kv for Kv<N> {
     async fn range_stream(&self, request: Request<RangeRequest>) -> RpcResult<Self::RangeStreamStream> {
         let call = Call::of(&request);
         let (revision, built) = self.read_range(&call, request.into_inner()).await?;
-        let header = self.node.stamp().header(revision);
+        let header = self.replica.header(revision);
         let messages = self.responder.stream(built, header, call.response_deadline);
         messages.await.map(Response::new)
     }
@@ -229,13 +218,14 @@ impl<N: Node> kv_server::Kv for Kv<N> {
     async fn put(&self, request: Request<PutRequest>) -> RpcResult<PutResponse> {
         let call = Call::of(&request);
         let command = convert::put(request.into_inner(), self.limits).map_err(error::invalid)?;
-        self.write(&call, command, answer::put, Encoded::single).await
+        self.write(&call, command, response::put, Encoded::single).await
     }
 
     async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> RpcResult<DeleteRangeResponse> {
         let call = Call::of(&request);
         let command = convert::delete(request.into_inner(), self.limits).map_err(error::invalid)?;
-        self.write(&call, command, answer::delete, Encoded::single).await
+        self.write(&call, command, response::delete, Encoded::single)
+            .await
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<TxnResponse> {
@@ -244,10 +234,10 @@ impl<N: Node> kv_server::Kv for Kv<N> {
         match convert::txn(request.into_inner(), self.limits).map_err(error::invalid)? {
             Command::Kv(txn) if txn.is_read_only() => {
                 let built = self.read_txn(&call, is_serializable, &txn).await?;
-                let stamp = self.node.stamp();
+                let fields = self.replica.header_fields();
                 let (whole, encoded) = (
-                    |reply| whole_txn(&stamp, reply),
-                    |reply| encoded_txn(&stamp, reply),
+                    |reply| whole_txn(&fields, reply),
+                    |reply| encoded_txn(&fields, reply),
                 );
                 self.responder
                     .respond(built, call.response_deadline, whole, encoded)
@@ -265,24 +255,22 @@ impl<N: Node> kv_server::Kv for Kv<N> {
         let credentials = Credentials::of(request.metadata());
         let required = self
             .guard
-            .require(&self.node, &credentials, &KvNeed::Root, deadline);
+            .require(&self.replica, &credentials, &KvNeed::Root, deadline);
         required.await.map_err(error::denied)?;
         let command = convert::compaction(request.into_inner()).map_err(error::invalid)?;
-        match credentials.has_request_id() {
-            true => {
-                Box::pin(
-                    self.guard
-                        .propose_proxied(&self.node, &credentials, command, deadline),
-                )
-                .await?
-            }
-            false => propose(&self.node, command, deadline).await?,
-        };
+        if credentials.has_request_id() {
+            let proposed = self
+                .guard
+                .propose_proxied(&self.replica, &credentials, command, deadline);
+            Box::pin(proposed).await?;
+        } else {
+            propose(&self.replica, command, deadline).await?;
+        }
         // The header needs the current revision. This replica has applied the compaction, so its local state
         // is enough.
         let image = self.image(true, deadline).await?;
-        let header = self.node.stamp().header(image.kv_revision());
-        Ok(Response::new(answer::compaction(header)))
+        let header = self.replica.header(image.kv_revision());
+        Ok(Response::new(CompactionResponse { header: Some(header) }))
     }
 }
 

@@ -1,50 +1,27 @@
-//! Tests of the `KV` service on an in-memory node.
+//! Tests of the `KV` service on an in-memory replica.
 
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::response_op::Response as OpResponse;
-use quorate_replica::Unavailable;
-use quorate_types::Term;
 use tonic::Code;
 
 use super::*;
 use crate::testing::{
-    TestNode, bytes, delete, delete_request, get, get_request, is_absent, put, put_request, txn,
+    TestReplica, bytes, compaction, delete, delete_request, error_of, failure, get, get_request, header,
+    is_absent, put, put_request, txn,
 };
 
-fn service() -> Kv<TestNode> {
-    Kv::new(TestNode::new(), Guard::new())
+fn service() -> Kv<TestReplica> {
+    Kv::new(TestReplica::new(), Guard::new())
 }
 
-fn header(revision: i64) -> Option<ResponseHeader> {
-    Some(ResponseHeader {
-        cluster_id: 7,
-        member_id: 2,
-        revision,
-        raft_term: 3,
-    })
-}
-
-/// The code and message of a failed call.
-fn error_of<T: std::fmt::Debug>(response: RpcResult<T>) -> (Code, String) {
-    let status = response.expect_err("an error");
-    (status.code(), status.message().to_owned())
-}
-
-fn error(code: Code, text: &str) -> (Code, String) {
-    (code, text.to_owned())
-}
-
-async fn put_value(kv: &Kv<TestNode>, key: &str, value: &str) -> PutResponse {
+async fn put_value(kv: &Kv<TestReplica>, key: &str, value: &str) -> PutResponse {
     let response = kv.put(Request::new(put_request(key, value))).await;
-    response.expect("a put").into_inner()
+    response.unwrap().into_inner()
 }
 
-async fn read(kv: &Kv<TestNode>, request: RangeRequest) -> RangeResponse {
-    kv.range(Request::new(request))
-        .await
-        .expect("a range")
-        .into_inner()
+async fn read(kv: &Kv<TestReplica>, request: RangeRequest) -> RangeResponse {
+    kv.range(Request::new(request)).await.unwrap().into_inner()
 }
 
 #[tokio::test]
@@ -54,7 +31,7 @@ async fn put_range_and_delete_round_trip() {
     assert_eq!(put_value(&kv, "a", "1").await.header, header(2));
     let mut request = put_request("a", "2");
     request.prev_kv = true;
-    let response = kv.put(Request::new(request)).await.expect("a put").into_inner();
+    let response = kv.put(Request::new(request)).await.unwrap().into_inner();
     assert_eq!(response.header, header(3));
     assert_eq!(response.prev_kv.map(|kv| kv.value), Some(bytes("1")));
     put_value(&kv, "b", "1").await;
@@ -88,13 +65,13 @@ async fn put_range_and_delete_round_trip() {
     let mut request = delete_request("a", "z");
     request.prev_kv = true;
     let response = kv.delete_range(Request::new(request)).await;
-    let response = response.expect("a delete").into_inner();
+    let response = response.unwrap().into_inner();
     assert_eq!(
         (response.header, response.deleted, response.prev_kvs.len()),
         (header(5), 2, 2)
     );
     let response = kv.delete_range(Request::new(delete_request("a", ""))).await;
-    let response = response.expect("a delete of nothing").into_inner();
+    let response = response.unwrap().into_inner();
     assert_eq!((response.header, response.deleted), (header(5), 0));
 }
 
@@ -106,14 +83,14 @@ async fn a_transaction_takes_one_branch_at_one_revision() {
         success: vec![get("a"), put("a"), txn(&["b"], vec![put("b")], vec![]), get("b")],
         failure: vec![get("a"), delete("a", "c")],
     };
-    let first = kv.txn(Request::new(request())).await.expect("a txn").into_inner();
+    let first = kv.txn(Request::new(request())).await.unwrap().into_inner();
     assert_eq!((first.header, first.succeeded), (header(2), true));
     let revision =
         |header: &Option<ResponseHeader>| header.map(|header| (header.cluster_id, header.revision));
     let revisions: Vec<_> = first
         .responses
         .iter()
-        .map(|op| match op.response.as_ref().expect("a response") {
+        .map(|op| match op.response.as_ref().unwrap() {
             OpResponse::ResponseRange(range) => ("range", revision(&range.header)),
             OpResponse::ResponsePut(put) => ("put", revision(&put.header)),
             OpResponse::ResponseDeleteRange(delete) => ("delete", revision(&delete.header)),
@@ -128,7 +105,7 @@ async fn a_transaction_takes_one_branch_at_one_revision() {
     ];
     assert_eq!(revisions, want);
 
-    let second = kv.txn(Request::new(request())).await.expect("a txn").into_inner();
+    let second = kv.txn(Request::new(request())).await.unwrap().into_inner();
     assert_eq!((second.header, second.succeeded), (header(3), false));
     let Some(OpResponse::ResponseDeleteRange(deleted)) = &second.responses[1].response else {
         panic!("{second:?}");
@@ -143,7 +120,7 @@ async fn a_read_only_transaction_creates_no_revision() {
         success: vec![get("a")],
         ..TxnRequest::default()
     };
-    let response = kv.txn(Request::new(request)).await.expect("a txn").into_inner();
+    let response = kv.txn(Request::new(request)).await.unwrap().into_inner();
     assert_eq!((response.header, response.responses.len()), (header(1), 1));
 }
 
@@ -154,26 +131,23 @@ async fn compacted_and_future_revisions_are_rejected() {
         put_value(&kv, "a", value).await;
     }
     let compact = async |revision| {
-        let request = CompactionRequest {
-            revision,
-            physical: false,
-        };
+        let request = compaction(revision);
         kv.compact(Request::new(request)).await
     };
     let compacted = || {
-        error(
+        failure(
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted",
         )
     };
     let future = || {
-        error(
+        failure(
             Code::OutOfRange,
             "etcdserver: mvcc: required revision is a future revision",
         )
     };
     assert_eq!(error_of(compact(5).await), future());
-    let response = compact(3).await.expect("a compaction").into_inner();
+    let response = compact(3).await.unwrap().into_inner();
     assert_eq!(response.header, header(4));
     assert_eq!(error_of(compact(3).await), compacted());
     assert_eq!(error_of(compact(-1).await), compacted());
@@ -190,7 +164,7 @@ async fn compacted_and_future_revisions_are_rejected() {
 #[tokio::test]
 async fn invalid_kv_requests_get_etcds_errors() {
     let kv = service();
-    let bad = |text| error(Code::InvalidArgument, text);
+    let bad = |text| failure(Code::InvalidArgument, text);
     let key = || bad("etcdserver: key is not provided");
     assert_eq!(error_of(kv.range(Request::new(get_request(""))).await), key());
     assert_eq!(error_of(kv.put(Request::new(put_request("", "v"))).await), key());
@@ -210,7 +184,7 @@ async fn invalid_kv_requests_get_etcds_errors() {
     assert_eq!(error_of(kv.put(Request::new(request)).await), absent);
     let mut request = put_request("a", "v");
     request.lease = 5;
-    let lease = error(Code::NotFound, "etcdserver: requested lease not found");
+    let lease = failure(Code::NotFound, "etcdserver: requested lease not found");
     assert_eq!(error_of(kv.put(Request::new(request)).await), lease);
     assert_eq!(
         read(&kv, get_request("a")).await.header,
@@ -223,11 +197,8 @@ async fn invalid_kv_requests_get_etcds_errors() {
 async fn without_a_leader_only_serializable_reads_are_served() {
     let kv = service();
     put_value(&kv, "a", "1").await;
-    kv.node.fail_with(Unavailable::NotLeader {
-        term: Term(3),
-        leader: None,
-    });
-    let no_leader = error(Code::Unavailable, "etcdserver: no leader");
+    kv.replica.fail_without_leader();
+    let no_leader = failure(Code::Unavailable, "etcdserver: no leader");
     assert_eq!(
         error_of(kv.put(Request::new(put_request("a", "2"))).await),
         no_leader
@@ -243,11 +214,11 @@ async fn without_a_leader_only_serializable_reads_are_served() {
 
 #[tokio::test]
 async fn a_cluster_with_members_of_an_earlier_release_is_not_capable() {
-    let kv = Kv::new(TestNode::at_first_feature_level(), Guard::new());
+    let kv = Kv::new(TestReplica::at_first_feature_level(), Guard::new());
     let rejected = error_of(kv.put(Request::new(put_request("a", "1"))).await);
     assert_eq!(
         rejected,
-        error(Code::FailedPrecondition, "etcdserver: not capable")
+        failure(Code::FailedPrecondition, "etcdserver: not capable")
     );
 }
 
@@ -255,26 +226,22 @@ async fn a_cluster_with_members_of_an_earlier_release_is_not_capable() {
 async fn a_read_only_transaction_does_not_enter_the_log() {
     let kv = service();
     put_value(&kv, "a", "1").await;
-    let position = kv.node.image().position();
+    let position = kv.replica.image().position();
     let request = |success| TxnRequest {
         compare: vec![is_absent("b")],
         success,
         failure: vec![get("b")],
     };
     let read_only = request(vec![get("a"), txn(&["a"], vec![], vec![get("a")])]);
-    let response = kv
-        .txn(Request::new(read_only))
-        .await
-        .expect("a response")
-        .into_inner();
+    let response = kv.txn(Request::new(read_only)).await.unwrap().into_inner();
     assert_eq!(
         (response.header, response.succeeded, response.responses.len()),
         (header(2), true, 2)
     );
-    assert_eq!(kv.node.image().position(), position);
+    assert_eq!(kv.replica.image().position(), position);
 
     // Its write is in a nested branch that is not taken.
     let may_write = request(vec![txn(&["a"], vec![put("c")], vec![])]);
-    kv.txn(Request::new(may_write)).await.expect("a response");
-    assert!(kv.node.image().position() > position);
+    kv.txn(Request::new(may_write)).await.unwrap();
+    assert!(kv.replica.image().position() > position);
 }

@@ -51,7 +51,7 @@ pub const RESPONSE_LAG_MAX: Duration = Duration::from_secs(5);
 pub const RESPONSE_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// The maximum number of passwords being hashed at once; others wait. Each takes about 100 ms of CPU time.
-pub const PASSWORDS_AT_ONCE: usize = 2;
+pub const PASSWORD_HASHES_MAX: usize = 2;
 /// The maximum number of passwords waiting to be hashed; more are rejected with "too many requests".
 pub const PASSWORDS_WAITING_MAX: usize = 256;
 /// Correct passwords that a replica remembers, so that repeated logins skip the slow hash.
@@ -60,7 +60,7 @@ pub const PASSWORDS_VERIFIED_MAX: usize = 16_384;
 pub const TOKEN_TTL: Duration = Duration::from_secs(300);
 /// The maximum number of tokens whose last use a replica tracks. Any other token expires one TTL after it was
 /// issued.
-pub const TOKENS_SEEN_MAX: usize = 65_536;
+pub const TOKENS_TRACKED_MAX: usize = 65_536;
 
 /// The minimum lease TTL, in seconds; a shorter one is raised to it. This is 1.5 times etcd's default
 /// election timeout, rounded up.
@@ -72,9 +72,9 @@ pub const KEEPALIVES_IN_FLIGHT_MAX: usize = 1_024;
 pub const LEASES_BOUND_MAX: usize = 65_536;
 /// The maximum number of reports about lease holders that one replica queues for the leader. Further reports
 /// are dropped, and their leases expire only by TTL.
-pub const KEEPER_NEWS_MAX: usize = 2 * LEASES_BOUND_MAX;
+pub const HOLDER_EVENTS_MAX: usize = 2 * LEASES_BOUND_MAX;
 /// The maximum number of those reports in flight.
-pub const KEEPER_NEWS_IN_FLIGHT_MAX: usize = 4_096;
+pub const HOLDER_EVENTS_IN_FLIGHT_MAX: usize = 4_096;
 /// The maximum number of watch streams at one replica; more are rejected with "too many requests".
 pub const WATCH_STREAMS_MAX: usize = 65_536;
 /// The maximum number of watches on one stream; more are rejected with a cancel reason.
@@ -99,7 +99,7 @@ pub const WATCH_PROGRESS_EVERY: Duration = Duration::from_secs(600);
 
 /// The maximum number of lock waiters, election candidates and observers at one replica; more are rejected
 /// with "too many requests".
-pub const CONTESTANTS_MAX: usize = 16_384;
+pub const WAITERS_MAX: usize = 16_384;
 
 #[cfg(test)]
 mod tests {

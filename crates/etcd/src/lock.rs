@@ -1,30 +1,29 @@
 //! The `Lock` service. The waiter with the oldest key holds the lock for as long as that key exists.
 //!
-//! Waiters queue as described in `contest`. As in etcd, `Unlock` deletes the key without checking that the
+//! Waiters queue as described in `concurrency`. As in etcd, `Unlock` deletes the key without checking that the
 //! caller holds the lock.
 
 use std::sync::Arc;
 
 use quorate_api::v3lockpb::lock_server;
 use quorate_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use crate::contest::{WaitQueues, Waiter};
-use crate::node::Node;
+use crate::concurrency::{WaitQueues, Waiter};
+use crate::error::RpcResult;
+use crate::replica_api::ReplicaApi;
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(crate) struct Lock<N>(pub(crate) Arc<WaitQueues<N>>);
+pub(crate) struct Lock<R>(pub(crate) Arc<WaitQueues<R>>);
 
 #[tonic::async_trait]
-impl<N: Node> lock_server::Lock for Lock<N> {
+impl<R: ReplicaApi> lock_server::Lock for Lock<R> {
     async fn lock(&self, request: Request<LockRequest>) -> RpcResult<LockResponse> {
         let (metadata, _, LockRequest { name, lease }) = request.into_parts();
         let value = None;
         let acquired = self.0.acquire(metadata, Waiter { name, lease, value }).await?;
         Ok(Response::new(LockResponse {
             header: Some(acquired.header),
-            key: acquired.place.key,
+            key: acquired.entry.key,
         }))
     }
 

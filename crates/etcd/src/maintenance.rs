@@ -25,25 +25,25 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::auth::{Credentials, Denied, Guard};
-use crate::convert::{Declined, alarm, maintenance as convert, signed, unsigned};
-use crate::group::{self, Group, StateFile};
+use crate::admin_api::{self, AdminApi, SnapshotFile};
+use crate::auth::{Credentials, Guard};
+use crate::convert::{alarm, maintenance as convert, signed, unsigned};
+use crate::deadline;
+use crate::error::{self, RpcResult};
 use crate::limits::{HASHES_MAX, SNAPSHOTS_MAX};
-use crate::{deadline, error};
+use crate::rejection::{AdminError, Denied};
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(crate) struct Maintenance<N> {
-    node: N,
+pub(crate) struct Maintenance<R> {
+    replica: R,
     guard: Guard,
     hashes: Arc<Semaphore>,
     snapshots: Arc<Semaphore>,
 }
 
-impl<N: Group> Maintenance<N> {
-    pub(crate) fn new(node: N, guard: Guard) -> Self {
+impl<R: AdminApi> Maintenance<R> {
+    pub(crate) fn new(replica: R, guard: Guard) -> Self {
         Self {
-            node,
+            replica,
             guard,
             hashes: Arc::new(Semaphore::new(HASHES_MAX)),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
@@ -54,7 +54,7 @@ impl<N: Group> Maintenance<N> {
     async fn require(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard
-            .require(&self.node, &credentials, &need, deadline)
+            .require(&self.replica, &credentials, &need, deadline)
             .await
     }
 
@@ -62,7 +62,7 @@ impl<N: Group> Maintenance<N> {
     async fn require_local(&self, metadata: &MetadataMap, need: KvNeed<'_>) -> Result<(), Denied> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         self.guard
-            .require_local(&self.node, &credentials, &need, deadline)
+            .require_local(&self.replica, &credentials, &need, deadline)
             .await
     }
 
@@ -70,19 +70,17 @@ impl<N: Group> Maintenance<N> {
     /// operator can compare replicas after a loss of quorum.
     async fn image_for_root(&self, metadata: &MetadataMap) -> Result<Image, Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
-        let recent = self.guard.recent(&self.node, deadline).await;
-        let image = recent
-            .map_err(|unavailable| error::unavailable(&unavailable))?
-            .image;
+        let recent = self.guard.recent(&self.replica, deadline).await;
+        let image = recent.map_err(error::unavailable)?.image;
         let admitted = self
             .guard
-            .admit(&self.node, image, &credentials, &KvNeed::Root, deadline)
+            .admit(&self.replica, image, &credentials, &KvNeed::Root, deadline)
             .await;
         admitted.map(|(image, _)| image).map_err(error::denied_as_unknown)
     }
 
     fn active_alarms(&self, image: &Image) -> Vec<KvAlarm> {
-        alarm::active(image, self.node.stamp().node, &self.node.space())
+        alarm::active(image, self.replica.header_fields().node, &self.replica.space())
     }
 
     /// Raises or clears an alarm. Returns it, unless there was nothing to clear.
@@ -93,25 +91,19 @@ impl<N: Group> Maintenance<N> {
         deadline: Instant,
     ) -> Result<Option<KvAlarm>, Status> {
         // Without a proposal, so that `etcdctl alarm disarm` also works at an earlier feature level.
-        if !active && !self.image()?.kv_alarms().contains(&alarm) {
+        if !active && !self.replica.local_image()?.kv_alarms().contains(&alarm) {
             return Ok(None);
         }
         let command = Command::SetKvAlarm { alarm, active };
-        let reply = group::propose_if_supported(&self.node, command, deadline).await?;
+        let reply = admin_api::propose_if_supported(&self.replica, command, deadline).await?;
         let (kind, member) = (alarm.kind, alarm.member);
         tracing::warn!(%kind, member, "a client {} an alarm", if active { "raised" } else { "cleared" });
         Ok((active || reply == Reply::KvAlarmSet { was_active: true }).then_some(alarm))
     }
-
-    /// This replica's local state.
-    fn image(&self) -> Result<Image, Status> {
-        let image = self.node.read_stale();
-        image.map_err(|unavailable| error::unavailable(&unavailable))
-    }
 }
 
 #[tonic::async_trait]
-impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
+impl<R: AdminApi> maintenance_server::Maintenance for Maintenance<R> {
     async fn alarm(&self, request: Request<AlarmRequest>) -> RpcResult<AlarmResponse> {
         let need = match request.get_ref().action() {
             AlarmAction::Get => KvNeed::Known,
@@ -123,14 +115,14 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let has_type = request.alarm != i32::from(AlarmType::None);
         let alarms = match (AlarmAction::try_from(request.action), alarm::named(&request)) {
-            (Err(_), _) => return Err(error::declined(Declined::UnknownMethod)),
+            (Err(_), _) => return Err(error::admin(AdminError::UnknownMethod)),
             (Ok(AlarmAction::Get), named) => {
-                let mut alarms = self.active_alarms(&self.image()?);
+                let mut alarms = self.active_alarms(&self.replica.local_image()?);
                 alarms.retain(|alarm| !has_type || named.is_some_and(|named| named.kind == alarm.kind));
                 alarms
             }
             (Ok(AlarmAction::Activate), None) if has_type => {
-                return Err(error::declined(Declined::UnknownAlarm));
+                return Err(error::admin(AdminError::UnknownAlarm));
             }
             (Ok(_), None) => Vec::new(),
             (Ok(action), Some(alarm)) => Vec::from_iter(
@@ -139,17 +131,17 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
             ),
         };
         let alarms = alarms.into_iter().map(alarm::message).collect();
-        let header = Some(self.node.stamp().header(self.image()?.kv_revision()));
+        let header = Some(self.replica.header(self.replica.local_image()?.kv_revision()));
         Ok(Response::new(AlarmResponse { header, alarms }))
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> RpcResult<StatusResponse> {
         let required = self.require_local(request.metadata(), KvNeed::Known).await;
         required.map_err(error::denied)?;
-        let image = self.image()?;
-        let header = self.node.stamp().header(image.kv_revision());
+        let image = self.replica.local_image()?;
+        let header = self.replica.header(image.kv_revision());
         let alarms = self.active_alarms(&image);
-        let status = convert::status(header, &self.node.space(), &alarms, self.node.progress());
+        let status = convert::status(header, &self.replica.space(), &alarms, self.replica.raft_status());
         Ok(Response::new(status))
     }
 
@@ -163,7 +155,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         let image = self.image_for_root(request.metadata()).await?;
         let [.., a, b, c, d] = image.content_digest().to_be_bytes();
         Ok(Response::new(HashResponse {
-            header: Some(self.node.stamp().header(image.kv_revision())),
+            header: Some(self.replica.header(image.kv_revision())),
             hash: u32::from_be_bytes([a, b, c, d]),
         }))
     }
@@ -171,7 +163,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> RpcResult<HashKvResponse> {
         let image = self.image_for_root(request.metadata()).await?;
         let hash = image.kv_hash(unsigned(request.get_ref().revision));
-        let hash = hash.map_err(|rejection| error::rejected(&rejection))?;
+        let hash = hash.map_err(error::rejected)?;
         let _permit = self
             .hashes
             .try_acquire()
@@ -179,7 +171,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         let (compacted, revision) = (hash.compacted(), hash.revision());
         Ok(Response::new(HashKvResponse {
             hash: compute_hash(hash).await,
-            header: Some(self.node.stamp().header(image.kv_revision())),
+            header: Some(self.replica.header(image.kv_revision())),
             // etcd reports -1 before the first compaction.
             compact_revision: if compacted.0 == 0 { -1 } else { signed(compacted.0) },
             hash_revision: signed(revision.0),
@@ -194,7 +186,7 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
         required.map_err(snapshot_error)?;
         let permit = Arc::clone(&self.snapshots).try_acquire_owned();
         let permit = permit.map_err(|_| error::too_many_requests())?;
-        let file = self.node.state_file(deadline).await;
+        let file = self.replica.snapshot(deadline).await;
         let file = file.map_err(Denied::Unavailable).map_err(snapshot_error)?;
         // Authentication may have been enabled since the first check, and the file would then hold the token
         // secret.
@@ -220,14 +212,18 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
             deadline::of(request.metadata()),
             NodeId(request.get_ref().target_id),
         );
-        if !self.node.progress().leads {
-            return Err(error::declined(Declined::NotLeader));
+        if !self.replica.raft_status().is_leader {
+            return Err(error::admin(AdminError::NotLeader));
         }
-        let new_leader = self.node.hand_over(to, deadline).await.map_err(error::transfer)?;
+        let new_leader = self
+            .replica
+            .transfer_leadership(to, deadline)
+            .await
+            .map_err(error::transfer)?;
         // If the target does not take over promptly, leadership goes to another voter, which is better than
         // having no leader.
         if new_leader != Some(to) {
-            return Err(error::declined(Declined::TransferTooLong));
+            return Err(error::admin(AdminError::TransferTooLong));
         }
         Ok(Response::new(MoveLeaderResponse { header: None }))
     }
@@ -235,15 +231,15 @@ impl<N: Group> maintenance_server::Maintenance for Maintenance<N> {
     async fn downgrade(&self, request: Request<DowngradeRequest>) -> RpcResult<DowngradeResponse> {
         let required = self.require(request.metadata(), KvNeed::Root).await;
         required.map_err(error::denied)?;
-        let declined = convert::downgrade(request.get_ref()).map_err(error::invalid)?;
-        Err(error::declined(declined))
+        let rejection = convert::downgrade(request.get_ref()).map_err(error::invalid)?;
+        Err(error::admin(rejection))
     }
 }
 
 fn snapshot_error(why: Denied) -> Status {
     match why {
         Denied::Unavailable(Unavailable::NotLeader { leader: None, .. }) => {
-            error::declined(Declined::NoSnapshot)
+            error::admin(AdminError::NoSnapshot)
         }
         other => error::denied_as_unknown(other),
     }
@@ -261,7 +257,7 @@ async fn compute_hash(mut hash: KvHash) -> u32 {
 
 /// A snapshot that is being sent.
 struct SnapshotTransfer {
-    file: StateFile,
+    file: SnapshotFile,
     _permit: OwnedSemaphorePermit,
 }
 

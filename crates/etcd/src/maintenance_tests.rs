@@ -1,55 +1,37 @@
-//! Tests of the `Maintenance` service on an in-memory node that leads three voters.
+//! Tests of the `Maintenance` service on an in-memory replica that leads three voters.
 
 use futures_util::TryStreamExt;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::lease_server::Lease as _;
 use quorate_api::etcdserverpb::maintenance_server::Maintenance as _;
-use quorate_api::etcdserverpb::{
-    AlarmMember, AlarmType, CompactionRequest, LeaseGrantRequest, ResponseHeader, TxnRequest,
-};
-use quorate_types::Term;
+use quorate_api::etcdserverpb::{AlarmMember, AlarmType, LeaseGrantRequest, TxnRequest};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use super::*;
 use crate::kv::Kv;
-use crate::lease::{Lease, LeasePolicy};
-use crate::testing::{TestNode, delete, delete_request, get_request, is_absent, put, put_request, txn};
+use crate::lease::Lease;
+use crate::lease::policy::LeasePolicy;
+use crate::testing::{
+    TestReplica, compaction, delete, delete_request, error_of, failure, get_request, header, is_absent, put,
+    put_request, txn,
+};
 
-fn services() -> (Kv<TestNode>, Maintenance<TestNode>) {
-    let node = TestNode::new();
+fn services() -> (Kv<TestReplica>, Maintenance<TestReplica>) {
+    let replica = TestReplica::new();
     (
-        Kv::new(node.clone(), Guard::new()),
-        Maintenance::new(node, Guard::new()),
+        Kv::new(replica.clone(), Guard::new()),
+        Maintenance::new(replica, Guard::new()),
     )
 }
 
-fn header(revision: i64) -> Option<ResponseHeader> {
-    Some(ResponseHeader {
-        cluster_id: 7,
-        member_id: 2,
-        revision,
-        raft_term: 3,
-    })
-}
-
-/// The code and message of a failed call.
-fn error_of<T>(response: RpcResult<T>) -> (Code, String) {
-    let status = response.err().expect("an error");
-    (status.code(), status.message().to_owned())
-}
-
-fn error(code: Code, text: &str) -> (Code, String) {
-    (code, text.to_owned())
-}
-
-async fn write(kv: &Kv<TestNode>, keys: &[&str]) {
+async fn write(kv: &Kv<TestReplica>, keys: &[&str]) {
     for key in keys {
-        kv.put(Request::new(put_request(key, "v"))).await.expect("a put");
+        kv.put(Request::new(put_request(key, "v"))).await.unwrap();
     }
 }
 
-async fn hash_kv(service: &Maintenance<TestNode>, revision: i64) -> RpcResult<HashKvResponse> {
+async fn hash_kv(service: &Maintenance<TestReplica>, revision: i64) -> RpcResult<HashKvResponse> {
     service.hash_kv(Request::new(HashKvRequest { revision })).await
 }
 
@@ -58,7 +40,7 @@ async fn status_reports_the_replicas_state() {
     let (kv, service) = services();
     write(&kv, &["a", "b"]).await;
     let status = service.status(Request::new(StatusRequest {})).await;
-    let status = status.expect("a status").into_inner();
+    let status = status.unwrap().into_inner();
     assert_eq!(status.header, header(3));
     assert_eq!((status.leader, status.raft_term), (2, 3));
     assert!(status.raft_index >= status.raft_applied_index && status.raft_applied_index > 0);
@@ -68,11 +50,8 @@ async fn status_reports_the_replicas_state() {
         "{status:?}"
     );
 
-    service.node.set_leader(None);
-    service.node.fail_with(Unavailable::NotLeader {
-        term: Term(3),
-        leader: None,
-    });
+    service.replica.set_leader(None);
+    service.replica.fail_without_leader();
     let status = service.status(Request::new(StatusRequest {})).await;
     let status = status.expect("without a leader, too").into_inner();
     assert_eq!(
@@ -85,15 +64,15 @@ async fn status_reports_the_replicas_state() {
 async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
     let (kv, service) = services();
     write(&kv, &["a", "a", "b", "c"]).await;
-    service.node.set_free_quota(1);
+    service.replica.set_free_quota(1);
     let alarms = async || {
         let alarms = service.alarm(Request::new(AlarmRequest::default())).await;
-        alarms.expect("listed").into_inner().alarms
+        alarms.unwrap().into_inner().alarms
     };
     assert_eq!(alarms().await, []);
     write(&kv, &["b"]).await;
 
-    let full = error(
+    let full = failure(
         Code::ResourceExhausted,
         "etcdserver: mvcc: database space exceeded",
     );
@@ -113,7 +92,7 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
     let nested = txn(&[], vec![put("d")], vec![]);
     assert_eq!(error_of(either(vec![], vec![nested]).await), full);
     let lease = Lease::new(
-        service.node.clone(),
+        service.replica.clone(),
         Guard::new(),
         CancellationToken::new(),
         &LeasePolicy::default(),
@@ -127,20 +106,12 @@ async fn a_full_quota_blocks_growth_until_a_compaction_frees_space() {
     assert_eq!(alarms().await, [no_space]);
 
     let read = kv.range(Request::new(get_request("b"))).await;
-    assert_eq!(read.expect("read").into_inner().count, 1);
-    either(vec![], vec![delete("c", "")]).await.expect("deleted");
+    assert_eq!(read.unwrap().into_inner().count, 1);
+    either(vec![], vec![delete("c", "")]).await.unwrap();
     let deleted = kv.delete_range(Request::new(delete_request("b", ""))).await;
-    let revision = deleted
-        .expect("deleted")
-        .into_inner()
-        .header
-        .expect("the response has a header")
-        .revision;
-    let compact = CompactionRequest {
-        revision,
-        physical: false,
-    };
-    kv.compact(Request::new(compact)).await.expect("compacted");
+    let revision = deleted.unwrap().into_inner().header.unwrap().revision;
+    let compact = compaction(revision);
+    kv.compact(Request::new(compact)).await.unwrap();
     assert_eq!(alarms().await, []);
     write(&kv, &["d"]).await;
 }
@@ -150,7 +121,7 @@ async fn keys_are_hashed_up_to_a_revision() {
     let ((kv, one), (other_kv, other)) = (services(), services());
     write(&kv, &["a", "b", "a"]).await;
     write(&other_kv, &["a", "b"]).await;
-    let hash = |response: RpcResult<HashKvResponse>| response.expect("a hash").into_inner();
+    let hash = |response: RpcResult<HashKvResponse>| response.unwrap().into_inner();
     let third = hash(hash_kv(&one, 3).await);
     assert_eq!(
         (third.header, third.hash_revision, third.compact_revision),
@@ -167,16 +138,13 @@ async fn keys_are_hashed_up_to_a_revision() {
     assert_eq!(fourth.hash_revision, 4);
     assert_ne!(fourth.hash, third.hash);
 
-    let compact = CompactionRequest {
-        revision: 3,
-        physical: false,
-    };
-    kv.compact(Request::new(compact)).await.expect("compacted");
+    let compact = compaction(3);
+    kv.compact(Request::new(compact)).await.unwrap();
     let again = hash(hash_kv(&one, 3).await);
     assert_eq!((again.hash, again.compact_revision), (third.hash, 3));
     assert_eq!(
         error_of(hash_kv(&one, 2).await),
-        error(
+        failure(
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted"
         )
@@ -184,7 +152,7 @@ async fn keys_are_hashed_up_to_a_revision() {
     for future in [5, i64::MAX] {
         assert_eq!(
             error_of(hash_kv(&one, future).await),
-            error(
+            failure(
                 Code::OutOfRange,
                 "etcdserver: mvcc: required revision is a future revision"
             )
@@ -195,9 +163,9 @@ async fn keys_are_hashed_up_to_a_revision() {
 #[tokio::test]
 async fn hash_depends_only_on_the_state() {
     let ((kv, one), (other_kv, other)) = (services(), services());
-    let hash = async |service: &Maintenance<TestNode>| {
+    let hash = async |service: &Maintenance<TestReplica>| {
         let response = service.hash(Request::new(HashRequest {})).await;
-        response.expect("a hash").into_inner()
+        response.unwrap().into_inner()
     };
     assert_eq!(hash(&one).await, hash(&other).await);
     write(&kv, &["a"]).await;
@@ -210,8 +178,8 @@ async fn hash_depends_only_on_the_state() {
 #[tokio::test]
 async fn concurrent_hashes_and_snapshots_are_limited() {
     let (_, service) = services();
-    let busy = error(Code::ResourceExhausted, "etcdserver: too many requests");
-    let permits = service.hashes.try_acquire_many(2).expect("free");
+    let busy = failure(Code::ResourceExhausted, "etcdserver: too many requests");
+    let permits = service.hashes.try_acquire_many(2).unwrap();
     assert_eq!(error_of(hash_kv(&service, 0).await), busy);
     drop(permits);
     assert!(hash_kv(&service, 0).await.is_ok());
@@ -228,49 +196,41 @@ async fn concurrent_hashes_and_snapshots_are_limited() {
 async fn snapshot_chunks_report_the_remaining_bytes() {
     let (_, service) = services();
     let chunks = service.snapshot(Request::new(SnapshotRequest {})).await;
-    let chunks: Vec<_> = chunks
-        .expect("a snapshot")
-        .into_inner()
-        .try_collect()
-        .await
-        .expect("whole");
+    let chunks: Vec<_> = chunks.unwrap().into_inner().try_collect().await.unwrap();
     let seen: Vec<_> = chunks
         .iter()
         .map(|chunk| (&chunk.blob[..], chunk.remaining_bytes))
         .collect();
     assert_eq!(seen, [(&b"piece"[..], 7), (b"by", 5), (b"piece", 0)]);
 
-    service.node.fail_with(Unavailable::NotLeader {
-        term: Term(3),
-        leader: None,
-    });
+    service.replica.fail_without_leader();
     let (code, text) = error_of(service.snapshot(Request::new(SnapshotRequest {})).await);
     assert_eq!(code, Code::FailedPrecondition, "clients do not retry this code");
     assert!(text.contains("no current leader"), "{text}");
-    service.node.fail_with(Unavailable::Stopped);
+    service.replica.fail_with(Unavailable::Stopped);
     let rejected = error_of(service.snapshot(Request::new(SnapshotRequest {})).await);
-    assert_eq!(rejected, error(Code::Unavailable, "etcdserver: server stopped"));
+    assert_eq!(rejected, failure(Code::Unavailable, "etcdserver: server stopped"));
 }
 
 #[tokio::test]
 async fn only_the_leader_transfers_leadership_and_only_to_voters() {
-    let move_to = async |service: &Maintenance<TestNode>, target_id| {
+    let move_to = async |service: &Maintenance<TestReplica>, target_id| {
         let request = MoveLeaderRequest { target_id };
         service.move_leader(Request::new(request)).await
     };
     let (_, service) = services();
-    let bad = error(Code::FailedPrecondition, "etcdserver: bad leader transferee");
+    let bad = failure(Code::FailedPrecondition, "etcdserver: bad leader transferee");
     for target in [0, 4, 5, u64::MAX] {
         assert_eq!(error_of(move_to(&service, target).await), bad, "{target}");
     }
-    let moved = move_to(&service, 3).await.expect("moved").into_inner();
+    let moved = move_to(&service, 3).await.unwrap().into_inner();
     assert_eq!(moved, MoveLeaderResponse { header: None });
-    let not_leader = error(Code::FailedPrecondition, "etcdserver: not leader");
+    let not_leader = failure(Code::FailedPrecondition, "etcdserver: not leader");
     assert_eq!(error_of(move_to(&service, 2).await), not_leader);
 
     let (_, service) = services();
-    service.node.divert_transfers_to(1);
-    let too_long = error(
+    service.replica.divert_transfers_to(1);
+    let too_long = failure(
         Code::Unknown,
         "etcdserver: request timed out, leader transfer took too long",
     );
@@ -281,10 +241,7 @@ async fn only_the_leader_transfers_leadership_and_only_to_voters() {
 async fn defragment_does_nothing_and_downgrade_is_rejected() {
     let (_, service) = services();
     let done = service.defragment(Request::new(DefragmentRequest {})).await;
-    assert_eq!(
-        done.expect("done").into_inner(),
-        DefragmentResponse { header: None }
-    );
+    assert_eq!(done.unwrap().into_inner(), DefragmentResponse { header: None });
 
     let downgrade = async |action, version: &str| {
         let request = DowngradeRequest {
@@ -296,26 +253,23 @@ async fn defragment_does_nothing_and_downgrade_is_rejected() {
     let (validate, cancel) = (0, 2);
     assert_eq!(
         downgrade(validate, "3.4").await,
-        error(
+        failure(
             Code::InvalidArgument,
             "etcdserver: invalid downgrade target version"
         )
     );
     assert_eq!(
         downgrade(cancel, "").await,
-        error(Code::FailedPrecondition, "etcdserver: no inflight downgrade job")
+        failure(Code::FailedPrecondition, "etcdserver: no inflight downgrade job")
     );
 
-    service.node.fail_with(Unavailable::NotLeader {
-        term: Term(3),
-        leader: None,
-    });
+    service.replica.fail_without_leader();
     let cut_off = error_of(alarm_call(&service, AlarmAction::Get, 0).await);
-    assert_eq!(cut_off, error(Code::Unavailable, "etcdserver: no leader"));
+    assert_eq!(cut_off, failure(Code::Unavailable, "etcdserver: no leader"));
 }
 
 async fn alarm_call(
-    service: &Maintenance<TestNode>,
+    service: &Maintenance<TestReplica>,
     action: AlarmAction,
     alarm: i32,
 ) -> RpcResult<AlarmResponse> {
@@ -349,7 +303,7 @@ async fn an_alarm_is_listed_and_blocks_puts_until_it_is_cleared() {
     for (action, kind, want, put_error) in steps {
         let alarms = alarm_call(&service, action, kind)
             .await
-            .expect("a response")
+            .unwrap()
             .into_inner()
             .alarms;
         let want = Vec::from_iter(want.into_iter().map(|alarm| AlarmMember { member_id: 7, alarm }));
@@ -369,16 +323,16 @@ async fn an_alarm_is_listed_and_blocks_puts_until_it_is_cleared() {
 
 #[tokio::test]
 async fn no_alarm_enters_the_log_while_a_member_runs_an_earlier_release() {
-    let node = TestNode::at_first_feature_level();
-    let service = Maintenance::new(node.clone(), Guard::new());
-    let position = node.image().position();
+    let replica = TestReplica::at_first_feature_level();
+    let service = Maintenance::new(replica.clone(), Guard::new());
+    let position = replica.image().position();
     let raised = alarm_call(&service, AlarmAction::Activate, 1).await;
     assert_eq!(
         error_of(raised),
-        error(Code::FailedPrecondition, "etcdserver: not capable")
+        failure(Code::FailedPrecondition, "etcdserver: not capable")
     );
     alarm_call(&service, AlarmAction::Deactivate, 1)
         .await
         .expect("nothing to clear");
-    assert_eq!(node.image().position(), position);
+    assert_eq!(replica.image().position(), position);
 }

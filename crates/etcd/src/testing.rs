@@ -1,7 +1,7 @@
-//! Test helpers: request builders, and an in-memory node that stands in for a replica.
+//! Test helpers: request builders, and an in-memory replica.
 
-mod contest;
-mod group;
+mod admin_api;
+mod concurrency;
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,22 +11,46 @@ use bytes::Bytes;
 use quorate_api::etcdserverpb::compare::TargetUnion;
 use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
+    TxnRequest,
 };
 use quorate_replica::machine::{Command, FEATURE_LEVEL_MAX, Image, Machine, Outcome, RequestId};
 use quorate_replica::{KeeperNews, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
 use quorate_types::{ClusterId, Index, NodeId, Revision, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tonic::{Code, Status};
 
+use crate::convert::header::HeaderFields;
 use crate::convert::request::{self as convert, Limits};
-use crate::node::{Node, Stamp};
+use crate::replica_api::ReplicaApi;
 
-pub(crate) use contest::Fixture;
-pub(crate) use group::roster;
+pub(crate) use admin_api::membership;
+pub(crate) use concurrency::Fixture;
 
 pub(crate) fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
+}
+
+/// The header of a [`TestReplica`]'s response.
+pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
+    Some(ResponseHeader {
+        cluster_id: 7,
+        member_id: 2,
+        revision,
+        raft_term: 3,
+    })
+}
+
+/// The code and message of a failed call.
+pub(crate) fn error_of<T>(response: Result<T, Status>) -> (Code, String) {
+    let status = response.map(drop).expect_err("the call fails");
+    failure(status.code(), status.message())
+}
+
+/// An expected value of [`error_of`].
+pub(crate) fn failure(code: Code, text: &str) -> (Code, String) {
+    (code, text.to_owned())
 }
 
 pub(crate) fn get_request(key: &str) -> RangeRequest {
@@ -52,7 +76,12 @@ pub(crate) fn delete_request(key: &str, range_end: &str) -> DeleteRangeRequest {
     }
 }
 
-fn op(request: Request) -> RequestOp {
+pub(crate) fn compaction(revision: i64) -> CompactionRequest {
+    let physical = false;
+    CompactionRequest { revision, physical }
+}
+
+pub(crate) fn op(request: Request) -> RequestOp {
     RequestOp {
         request: Some(request),
     }
@@ -89,11 +118,11 @@ pub(crate) fn is_absent(key: &str) -> Compare {
 }
 
 pub(crate) fn put_command(key: &str, value: &str) -> Command {
-    convert::put(put_request(key, value), Limits::DEFAULT).expect("a put")
+    convert::put(put_request(key, value), Limits::DEFAULT).unwrap()
 }
 
 pub(crate) fn delete_command(key: &str, range_end: &str) -> Command {
-    convert::delete(delete_request(key, range_end), Limits::DEFAULT).expect("a deletion")
+    convert::delete(delete_request(key, range_end), Limits::DEFAULT).unwrap()
 }
 
 pub(crate) fn txn_command(success: Vec<RequestOp>) -> Command {
@@ -101,12 +130,12 @@ pub(crate) fn txn_command(success: Vec<RequestOp>) -> Command {
         success,
         ..TxnRequest::default()
     };
-    convert::txn(request, Limits::DEFAULT).expect("a transaction")
+    convert::txn(request, Limits::DEFAULT).unwrap()
 }
 
 /// A single in-memory state machine, without Raft or a log.
 #[derive(Clone)]
-pub(crate) struct TestNode {
+pub(crate) struct TestReplica {
     inner: Arc<Mutex<Inner>>,
     revision: watch::Sender<Revision>,
     leadership: watch::Sender<Leadership>,
@@ -122,21 +151,22 @@ struct Inner {
     lagging: Option<Image>,
     is_behind: bool,
     /// The reports about lease holders that the leader has received.
-    keeper_news: Vec<KeeperNews>,
+    holder_events: Vec<KeeperNews>,
     spared_leases: usize,
     kv_quota_bytes: u64,
-    group: group::State,
+    cluster: admin_api::State,
 }
 
-impl TestNode {
+impl TestReplica {
     /// At the highest feature level.
     pub(crate) fn new() -> Self {
-        let node = Self::at_first_feature_level();
+        let replica = Self::at_first_feature_level();
         let level = FEATURE_LEVEL_MAX;
-        node.apply(&Command::RaiseFeatureLevel { level })
-            .expect("the node is available")
-            .expect("the next level");
-        node
+        replica
+            .apply(&Command::RaiseFeatureLevel { level })
+            .expect("the replica is available")
+            .unwrap();
+        replica
     }
 
     pub(crate) fn at_first_feature_level() -> Self {
@@ -146,22 +176,21 @@ impl TestNode {
             failure: None,
             lagging: None,
             is_behind: false,
-            keeper_news: Vec::new(),
+            holder_events: Vec::new(),
             spared_leases: 0,
             kv_quota_bytes: u64::MAX,
-            group: group::State::default(),
+            cluster: admin_api::State::default(),
         };
-        let node = Self {
+        let replica = Self {
             inner: Arc::new(Mutex::new(inner)),
             revision: watch::Sender::default(),
             leadership: watch::Sender::default(),
             leader_lost: watch::Sender::default(),
         };
-        node.set_has_leader(true);
-        node
+        replica.set_has_leader(true);
+        replica
     }
 
-    /// Sets whether there is a leader.
     pub(crate) fn set_has_leader(&self, has_leader: bool) {
         let leader = || Leader {
             node: NodeId(2),
@@ -188,12 +217,11 @@ impl TestNode {
         self.leadership.send_modify(|now| now.term = Term(term + 1));
     }
 
-    /// The current state.
     pub(crate) fn image(&self) -> Image {
         self.with(|inner| inner.machine.image())
     }
 
-    /// A new node that is restored from a snapshot of this one.
+    /// A new replica that is restored from a snapshot of this one.
     pub(crate) fn restored(&self) -> Self {
         let records = self.image().snapshot_records().map(Ok::<_, Infallible>);
         let machine = Machine::restore(records).expect("the snapshot decodes");
@@ -207,7 +235,7 @@ impl TestNode {
     /// Executes commands that must succeed, and announces the new revision.
     pub(crate) fn apply_all(&self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
-            let outcome = self.execute(&command).expect("the node is available");
+            let outcome = self.execute(&command).expect("the replica is available");
             outcome.expect("the command is accepted");
         }
         self.announce();
@@ -216,6 +244,14 @@ impl TestNode {
     /// Writes keys, each in a revision of its own.
     pub(crate) fn put(&self, keys: &[(&str, &str)]) {
         self.apply_all(keys.iter().map(|(key, value)| put_command(key, value)));
+    }
+
+    pub(crate) fn grant_leases(&self, leases: &[i64]) {
+        self.apply_all(
+            leases
+                .iter()
+                .map(|&lease| Command::GrantKvLease { lease, ttl_s: 60 }),
+        );
     }
 
     pub(crate) fn compact(&self, revision: u64) {
@@ -237,6 +273,11 @@ impl TestNode {
         self.with(|inner| inner.failure = Some(unavailable));
     }
 
+    pub(crate) fn fail_without_leader(&self) {
+        let (term, leader) = (Term(3), None);
+        self.fail_with(Unavailable::NotLeader { term, leader });
+    }
+
     /// Keeps the local state as it is until the next read barrier. `is_known` if the replica can tell that it
     /// lags.
     pub(crate) fn start_lagging(&self, is_known: bool) {
@@ -244,7 +285,7 @@ impl TestNode {
         self.with(|inner| (inner.lagging, inner.is_behind) = (Some(image), is_known));
     }
 
-    fn local_image(&self) -> Image {
+    fn lagging_image(&self) -> Image {
         self.with(|inner| inner.lagging.clone())
             .unwrap_or_else(|| self.image())
     }
@@ -255,14 +296,14 @@ impl TestNode {
     }
 
     /// The reports that the leader has received, and the number of spared leases.
-    pub(crate) fn keeper_news(&self) -> (Vec<KeeperNews>, usize) {
-        self.with(|inner| (inner.keeper_news.clone(), inner.spared_leases))
+    pub(crate) fn holder_events(&self) -> (Vec<KeeperNews>, usize) {
+        self.with(|inner| (inner.holder_events.clone(), inner.spared_leases))
     }
 
     /// Sets the quota to the current usage plus `bytes`.
     pub(crate) fn set_free_quota(&self, bytes: u64) {
-        let taken = self.image().kv_bytes();
-        self.with(|inner| inner.kv_quota_bytes = taken + bytes);
+        let used = self.image().kv_bytes();
+        self.with(|inner| inner.kv_quota_bytes = used + bytes);
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Inner) -> T) -> T {
@@ -298,7 +339,7 @@ impl TestNode {
     }
 }
 
-impl Node for TestNode {
+impl ReplicaApi for TestReplica {
     async fn propose(&self, command: Command, _: Instant) -> Result<Outcome, Unavailable> {
         self.apply(&command)
     }
@@ -334,11 +375,11 @@ impl Node for TestNode {
         self.time(lease)
     }
 
-    async fn keeper_news(&self, report: KeeperNews, _: Instant) -> Result<(), Unavailable> {
+    async fn report_holder_event(&self, report: KeeperNews, _: Instant) -> Result<(), Unavailable> {
         self.with(|inner| match &inner.failure {
             Some(unavailable) => Err(unavailable.clone()),
             None => {
-                inner.keeper_news.push(report);
+                inner.holder_events.push(report);
                 Ok(())
             }
         })
@@ -353,11 +394,11 @@ impl Node for TestNode {
     }
 
     fn read_stale(&self) -> Result<Image, Unavailable> {
-        Ok(self.local_image())
+        Ok(self.lagging_image())
     }
 
     fn auth_is_on(&self) -> bool {
-        self.local_image().kv_auth().is_on()
+        self.lagging_image().kv_auth().is_on()
     }
 
     fn is_behind(&self) -> bool {
@@ -383,8 +424,8 @@ impl Node for TestNode {
         self.leader_lost.subscribe()
     }
 
-    fn stamp(&self) -> Stamp {
-        Stamp {
+    fn header_fields(&self) -> HeaderFields {
+        HeaderFields {
             cluster: ClusterId(7),
             node: NodeId(2),
             term: Term(3),

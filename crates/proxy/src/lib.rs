@@ -9,7 +9,7 @@
 //! | `replicas`, `selector` | Probe all replicas, and choose the one to use |
 //! | `upstream`, `connection` | Give each client its own connection to that replica |
 //! | `call`, `request_ids`, `tokens` | Resend unary calls, and keep logins valid at every replica |
-//! | `watch`, `keep_alive`, `contest`, `observe` | Continue streams, locks and elections |
+//! | `watch`, `keep_alive`, `concurrency`, `observe` | Continue streams, locks and elections |
 //! | `leases`, `fence` | End a program's leases when it exits, and set a deadline for it before they expire |
 //! | `routes`, `server` | Accept clients, and dispatch their requests |
 
@@ -17,8 +17,8 @@ mod budget;
 mod call;
 mod caller;
 mod client;
+mod concurrency;
 mod connection;
-mod contest;
 mod duplex;
 mod fence;
 mod gateway;

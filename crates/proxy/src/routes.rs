@@ -20,7 +20,7 @@ use tonic::body::Body;
 use crate::call::Kind;
 use crate::caller::Caller;
 use crate::client::{Client, Shared};
-use crate::contest;
+use crate::concurrency;
 use crate::gateway::{self, page};
 use crate::grpc::{self, GRANT, KEEP_ALIVE, Messages, REVOKE};
 use crate::keep_alive;
@@ -169,10 +169,10 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
             }))
         }
         "/v3lockpb.Lock/Lock" => Ok(grpc::single(
-            &contest::lock(&shared, caller, grpc::decode(&request)?).await?,
+            &concurrency::lock(&shared, caller, grpc::decode(&request)?).await?,
         )),
         "/v3electionpb.Election/Campaign" => Ok(grpc::single(
-            &contest::campaign(&shared, caller, grpc::decode(&request)?).await?,
+            &concurrency::campaign(&shared, caller, grpc::decode(&request)?).await?,
         )),
         GRANT => Box::pin(grant(&client, &caller, &request)).await,
         _ => {
@@ -200,7 +200,7 @@ async fn grant(client: &Client, caller: &Caller, request: &Bytes) -> Result<Mess
         fence.grant(caller, request).await?
     } else {
         if request.id == 0 {
-            request.id = contest::new_lease_id();
+            request.id = concurrency::new_lease_id();
         }
         client
             .upstream

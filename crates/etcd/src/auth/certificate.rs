@@ -78,8 +78,8 @@ mod tests {
         let tokens = CertificateTokens::new();
         let mut request = request("zoë / ops");
         tokens.attach(&mut request);
-        let token = request.headers()["token"].to_str().expect("ASCII");
-        assert_eq!(tokens.caller(token).expect("a user").user, "zoë / ops");
+        let token = request.headers()["token"].to_str().unwrap();
+        assert_eq!(tokens.caller(token).unwrap().user, "zoë / ops");
         assert_eq!(CertificateTokens::new().caller(token), None);
         for other in ["", "/", "/726f6f74", "0/726f6f74"] {
             assert_eq!(tokens.caller(other), None, "{other}");

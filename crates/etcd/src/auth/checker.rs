@@ -1,4 +1,4 @@
-//! Checks etcd's tokens for the other API on the client port.
+//! Checks etcd's tokens for the coordinator API, which shares the client port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,9 @@ use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tower::util::MapRequestLayer;
 
-use super::guard::{Credentials, Denied, Guard};
+use super::credentials::Credentials;
+use super::guard::Guard;
+use crate::rejection::Denied;
 
 /// Checks a replica's requests against etcd's users. Everything is permitted while authentication is off.
 /// Cheap to clone.
@@ -67,9 +69,7 @@ impl TokenChecker {
     }
 
     /// Checks that the caller is logged in as any user. Most calls pass no read barrier of their own.
-    ///
-    /// # Errors
-    /// [`Denied`] if it is not, or if no leader confirms the state before `deadline`.
+    /// Also fails if no leader confirms the state before `deadline`.
     pub fn require_login(
         &self,
         metadata: &MetadataMap,
@@ -84,10 +84,8 @@ impl TokenChecker {
         })
     }
 
-    /// Checks that the caller has the root role in the current state.
-    ///
-    /// # Errors
-    /// [`Denied`] if it does not, or if no leader confirms the state before `deadline`.
+    /// Checks that the caller has the root role in the current state. Also fails if no leader confirms that
+    /// state before `deadline`.
     pub fn require_root(
         &self,
         metadata: &MetadataMap,

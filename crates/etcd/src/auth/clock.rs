@@ -12,7 +12,7 @@ use quorate_replica::machine::Command;
 use quorate_types::Term;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::replica_api::ReplicaApi;
 
 /// The largest correction. Log time never goes back, so one wrong clock must not make tokens last for ever.
 const SKEW_MAX_MS: u64 = 3_600_000;
@@ -55,8 +55,8 @@ impl TokenClock {
     }
 
     /// Samples the leader's clock. If that fails, the wall clock is used alone.
-    pub(super) async fn synchronize<N: Node>(&self, node: &N, deadline: Instant) {
-        let (taken, term) = (Instant::now(), node.stamp().term);
+    pub(super) async fn synchronize<R: ReplicaApi>(&self, replica: &R, deadline: Instant) {
+        let (taken, term) = (Instant::now(), replica.header_fields().term);
         let latest = *self.sample();
         if latest.is_some_and(|sample| sample.term == term && sample.taken.elapsed() < SAMPLE_EVERY) {
             return;
@@ -64,8 +64,8 @@ impl TokenClock {
         // Log time advances only with an entry. This one changes nothing, and every release with users can
         // apply it.
         let no_op = Command::ExpireKvLeases { grants: Vec::new() };
-        if Box::pin(node.propose(no_op, deadline)).await.is_ok()
-            && let Ok(image) = node.read_stale()
+        if Box::pin(replica.propose(no_op, deadline)).await.is_ok()
+            && let Ok(image) = replica.read_stale()
         {
             let leader_ms = image.log_time().0;
             *self.sample() = Some(Sample {

@@ -10,7 +10,7 @@ use quorate_replica::Unavailable;
 use quorate_replica::machine::{Image, KV_ROOT};
 use tokio::time::{Instant, sleep_until};
 
-use crate::node::Node;
+use crate::replica_api::ReplicaApi;
 
 /// How long one barrier covers local reads and new watches. A client gains only what it could have had by
 /// calling this much earlier, because a read is authorised against the state that it is served from, and an
@@ -43,9 +43,13 @@ struct Barriers {
 
 impl Freshness {
     /// A state that includes everything acknowledged before this call.
-    pub(super) async fn current<N: Node>(&self, node: &N, deadline: Instant) -> Result<Image, Unavailable> {
+    pub(super) async fn current<R: ReplicaApi>(
+        &self,
+        replica: &R,
+        deadline: Instant,
+    ) -> Result<Image, Unavailable> {
         let began = Instant::now();
-        let image = node.read(deadline).await?;
+        let image = replica.read(deadline).await?;
         let mut barriers = self.barriers();
         barriers.passed = barriers.passed.max(Some(began));
         barriers.waiting_since = None;
@@ -58,34 +62,39 @@ impl Freshness {
     }
 
     /// A state that was current within [`BARRIER_VALID_FOR`].
-    pub(super) async fn recent<N: Node>(&self, node: &N, deadline: Instant) -> Result<Image, Unavailable> {
-        match self.is_valid() {
-            true => node.read_stale(),
-            false => self.current(node, deadline).await,
+    pub(super) async fn recent<R: ReplicaApi>(
+        &self,
+        replica: &R,
+        deadline: Instant,
+    ) -> Result<Image, Unavailable> {
+        if self.is_valid() {
+            replica.read_stale()
+        } else {
+            self.current(replica, deadline).await
         }
     }
 
     /// Like [`Self::recent`], but a cluster that does not use authentication stays readable without a leader.
-    pub(super) async fn recent_or_local<N: Node>(
+    pub(super) async fn recent_or_local<R: ReplicaApi>(
         &self,
-        node: &N,
+        replica: &R,
         deadline: Instant,
     ) -> Result<Recent, Unavailable> {
         let confirmed = |image| Recent {
             image,
             is_confirmed: true,
         };
-        if !self.is_valid() && fallback(node).is_some() {
+        if !self.is_valid() && fallback(replica).is_some() {
             let now = Instant::now();
             let fallback_at = *self.barriers().waiting_since.get_or_insert(now) + FALLBACK_AFTER;
             let give_up_at = fallback_at.max(now + RETRY_FOR).min(deadline);
-            if let Ok(image) = self.current(node, give_up_at).await {
+            if let Ok(image) = self.current(replica, give_up_at).await {
                 return Ok(confirmed(image));
             }
             // The caller chooses the deadline, so a short one must not bring the fallback forward.
             if fallback_at <= deadline {
                 sleep_until(fallback_at).await;
-                if let Some(image) = fallback(node) {
+                if let Some(image) = fallback(replica) {
                     return Ok(Recent {
                         image,
                         is_confirmed: false,
@@ -93,7 +102,7 @@ impl Freshness {
                 }
             }
         }
-        self.recent(node, deadline).await.map(confirmed)
+        self.recent(replica, deadline).await.map(confirmed)
     }
 
     fn is_valid(&self) -> bool {
@@ -108,11 +117,11 @@ impl Freshness {
 
 /// The local state, unless it is known to be old or has the root user, which must be added before
 /// `auth enable`.
-fn fallback<N: Node>(node: &N) -> Option<Image> {
-    if node.is_behind() {
+fn fallback<R: ReplicaApi>(replica: &R) -> Option<Image> {
+    if replica.is_behind() {
         return None;
     }
-    let image = node.read_stale().ok()?;
+    let image = replica.read_stale().ok()?;
     let has_root = image.kv_auth().user(KV_ROOT).is_some();
     (!has_root).then_some(image)
 }

@@ -7,17 +7,18 @@
 //! As in etcd, a change to users or roles does not advance the keys' revision, and does not affect open
 //! watches, which were authorised when they were created.
 //!
-//! The other services call `guard`. `freshness` chooses the state that it checks, and `seen` tracks when
-//! tokens expire.
+//! The other services pass a request's `credentials` to the `guard`. `freshness` chooses the state that it
+//! checks, `expiry` tracks when tokens expire, and `proposal` attaches the caller to a write.
 
 mod certificate;
 mod checker;
 mod clock;
+mod credentials;
+mod expiry;
 mod freshness;
 mod guard;
 mod password;
-mod proxied;
-mod seen;
+mod proposal;
 #[cfg(test)]
 pub(crate) mod testing;
 mod token;
@@ -46,26 +47,25 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use crate::convert::auth as convert;
-use crate::node::Node;
-use crate::{deadline, error};
+use crate::deadline;
+use crate::error::{self, RpcResult};
+use crate::replica_api::{self, ReplicaApi};
 pub use checker::TokenChecker;
-pub use guard::Denied;
-pub(crate) use guard::{Credentials, Guard};
+pub(crate) use credentials::Credentials;
+pub(crate) use guard::Guard;
 use password::Passwords;
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(crate) struct Auth<N> {
-    node: N,
+pub(crate) struct Auth<R> {
+    replica: R,
     guard: Guard,
     passwords: Passwords,
 }
 
-impl<N: Node> Auth<N> {
+impl<R: ReplicaApi> Auth<R> {
     /// Passwords are hashed on blocking threads of `hashing`, tracked by `tasks`.
-    pub(crate) fn new(node: N, guard: Guard, tasks: TaskTracker, hashing: Handle) -> Self {
+    pub(crate) fn new(replica: R, guard: Guard, tasks: TaskTracker, hashing: Handle) -> Self {
         Self {
-            node,
+            replica,
             guard,
             passwords: Passwords::new(tasks, hashing),
         }
@@ -79,12 +79,9 @@ impl<N: Node> Auth<N> {
         deadline: Instant,
     ) -> Result<Option<ResponseHeader>, Status> {
         let command = Command::KvAuth(change);
-        match self
-            .guard
-            .propose(&self.node, credentials, command, deadline)
-            .await?
-        {
-            Reply::KvAuthChanged { revision } => Ok(Some(self.node.stamp().header(revision))),
+        let result = self.guard.propose(&self.replica, credentials, command, deadline);
+        match result.await? {
+            Reply::KvAuthChanged { revision } => Ok(Some(self.replica.header(revision))),
             _ => Err(error::unexpected()),
         }
     }
@@ -107,18 +104,19 @@ impl<N: Node> Auth<N> {
     ) -> Result<(Option<ResponseHeader>, Image), Status> {
         let (deadline, credentials) = (deadline::of(metadata), Credentials::of(metadata));
         let image = self.current_image(deadline).await?;
-        let checked = self.guard.check(&self.node, &image, &credentials, need, deadline);
+        let checked = self
+            .guard
+            .check(&self.replica, &image, &credentials, need, deadline);
         checked.await.map_err(error::denied)?;
         Ok((Some(self.header(&image)), image))
     }
 
     async fn current_image(&self, deadline: Instant) -> Result<Image, Status> {
-        let image = self.node.read(deadline).await;
-        image.map_err(|unavailable| error::unavailable(&unavailable))
+        self.replica.read(deadline).await.map_err(error::unavailable)
     }
 
     fn header(&self, image: &Image) -> ResponseHeader {
-        self.node.stamp().header(image.kv_revision())
+        self.replica.header(image.kv_revision())
     }
 
     /// The hash to store for a new password. Checks the caller first, so that only root can cause the work.
@@ -130,7 +128,7 @@ impl<N: Node> Auth<N> {
     ) -> Result<KvPassword, Status> {
         let required = self
             .guard
-            .require(&self.node, credentials, &KvNeed::Root, deadline);
+            .require(&self.replica, credentials, &KvNeed::Root, deadline);
         required.await.map_err(error::denied)?;
         let has_bcrypt = self.current_image(deadline).await?.feature_level() >= ETCD_OPERATIONS;
         match password {
@@ -150,7 +148,7 @@ impl<N: Node> Auth<N> {
         }
         let secret = random_secret();
         let command = Command::KvAuth(KvAuthChange::InitSecret { secret });
-        crate::node::propose(&self.node, command, deadline).await?;
+        replica_api::propose(&self.replica, command, deadline).await?;
         // A concurrent login may have set its own first.
         let image = self.current_image(deadline).await?;
         image.kv_auth().secret().cloned().ok_or_else(error::unexpected)
@@ -169,7 +167,7 @@ fn random_secret() -> KvSecret {
 }
 
 #[tonic::async_trait]
-impl<N: Node> auth_server::Auth for Auth<N> {
+impl<R: ReplicaApi> auth_server::Auth for Auth<R> {
     async fn auth_enable(&self, request: Request<AuthEnableRequest>) -> RpcResult<AuthEnableResponse> {
         let secret = random_secret();
         let change = KvAuthChange::Enable { secret };
@@ -212,7 +210,7 @@ impl<N: Node> auth_server::Auth for Auth<N> {
             return Err(error::auth_failed());
         }
         let secret = self.secret(&image, deadline).await?;
-        self.guard.synchronize_clock(&self.node, deadline).await;
+        self.guard.synchronize_clock(&self.replica, deadline).await;
         // Use the auth revision at which the password was read, so that a concurrent password change
         // invalidates the token.
         let caller = KvCaller {
@@ -230,16 +228,16 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         let credentials = Credentials::of(request.metadata());
         let request = request.into_inner();
         let no_password = request.options.is_some_and(|options| options.no_password);
-        let password = match no_password {
-            true => None,
-            false => {
-                // With both, etcd uses the password here, and the hash in a change of password.
-                let password = match request.password.is_empty() && !request.hashed_password.is_empty() {
-                    true => NewPassword::Hashed(request.hashed_password),
-                    false => NewPassword::Plain(request.password),
-                };
-                Some(self.hash(&credentials, password, deadline).await?)
-            }
+        let password = if no_password {
+            None
+        } else {
+            // With both, etcd uses the password here, and the hash in a change of password.
+            let password = if request.password.is_empty() && !request.hashed_password.is_empty() {
+                NewPassword::Hashed(request.hashed_password)
+            } else {
+                NewPassword::Plain(request.password)
+            };
+            Some(self.hash(&credentials, password, deadline).await?)
         };
         let change = KvAuthChange::AddUser {
             name: request.name,
@@ -291,14 +289,12 @@ impl<N: Node> auth_server::Auth for Auth<N> {
         let password = match (password.is_empty(), hashed_password.is_empty()) {
             // As in etcd, no password matches from then on.
             (true, true) => None,
-            (false, true) => Some(
-                self.hash(&credentials, NewPassword::Plain(password), deadline)
-                    .await?,
-            ),
-            (_, false) => Some(
-                self.hash(&credentials, NewPassword::Hashed(hashed_password), deadline)
-                    .await?,
-            ),
+            (false, true) => Some(NewPassword::Plain(password)),
+            (_, false) => Some(NewPassword::Hashed(hashed_password)),
+        };
+        let password = match password {
+            Some(password) => Some(self.hash(&credentials, password, deadline).await?),
+            None => None,
         };
         let change = KvAuthChange::ChangePassword { name, password };
         let header = self.change(&credentials, change, deadline).await?;

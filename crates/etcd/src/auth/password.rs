@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
 
-use crate::limits::{PASSWORDS_AT_ONCE, PASSWORDS_VERIFIED_MAX, PASSWORDS_WAITING_MAX};
+use crate::limits::{PASSWORD_HASHES_MAX, PASSWORDS_VERIFIED_MAX, PASSWORDS_WAITING_MAX};
 
 /// etcd's default, and the minimum that OWASP recommends.
 const BCRYPT_COST: u32 = if cfg!(test) { 4 } else { 10 };
@@ -121,7 +121,7 @@ impl Passwords {
     pub(super) fn new(tasks: TaskTracker, runtime: Handle) -> Self {
         Self {
             waiting: Semaphore::new(PASSWORDS_WAITING_MAX),
-            permits: Arc::new(Semaphore::new(PASSWORDS_AT_ONCE)),
+            permits: Arc::new(Semaphore::new(PASSWORD_HASHES_MAX)),
             verified: Arc::default(),
             tasks,
             runtime,
@@ -219,10 +219,7 @@ mod tests {
             ("secret", false, Pbkdf2HmacSha512),
         ] {
             let hash = || passwords.hash(password.to_owned(), has_bcrypt, soon());
-            let (stored, again) = (
-                hash().await.expect("hashing succeeds"),
-                hash().await.expect("hashing succeeds"),
-            );
+            let (stored, again) = (hash().await.unwrap(), hash().await.unwrap());
             assert_eq!(stored.kind, kind, "{password:?}");
             assert_ne!(stored, again, "each has a salt of its own");
             let longer = format!("{password}x");
@@ -238,7 +235,7 @@ mod tests {
         // What libc's crypt gives for the password "U*U".
         let hash = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
         let parse = |text: &str| parse_hashed(&base64::engine::general_purpose::STANDARD.encode(text));
-        let parsed = parse(hash).expect("a hash");
+        let parsed = parse(hash).unwrap();
         assert!(verify("U*U", &parsed) && !verify("U*U*", &parsed));
         assert!(parse(&hash.replace("$05$", "$14$")).is_some());
         for (from, to) in [
@@ -258,10 +255,7 @@ mod tests {
     async fn only_a_repeated_correct_password_skips_the_slow_hash() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
         let hash = || passwords.hash("secret".to_owned(), true, soon());
-        let (stored, changed) = (
-            hash().await.expect("hashing succeeds"),
-            hash().await.expect("hashing succeeds"),
-        );
+        let (stored, changed) = (hash().await.unwrap(), hash().await.unwrap());
         for (password, want) in [("secret", true), ("guess", false)] {
             assert_eq!(
                 passwords
@@ -292,14 +286,14 @@ mod tests {
     async fn hashing_fails_at_the_deadline_or_when_the_queue_is_full() {
         let passwords = Passwords::new(TaskTracker::new(), Handle::current());
         let busy = Arc::clone(&passwords.permits);
-        let concurrency = u32::try_from(PASSWORDS_AT_ONCE).expect("a few");
+        let concurrency = u32::try_from(PASSWORD_HASHES_MAX).unwrap();
         let permits = busy
             .acquire_many(concurrency)
             .await
             .expect("all permits are free");
         let late = passwords.hash("a".to_owned(), true, Instant::now()).await;
         assert_eq!(late, Err(Busy), "the deadline has passed");
-        let full = u32::try_from(PASSWORDS_WAITING_MAX).expect("not many");
+        let full = u32::try_from(PASSWORDS_WAITING_MAX).unwrap();
         let waiting = passwords
             .waiting
             .acquire_many(full)

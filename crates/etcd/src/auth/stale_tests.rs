@@ -6,12 +6,10 @@ use quorate_api::etcdserverpb::cluster_server::Cluster as _;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::maintenance_server::Maintenance as _;
 use quorate_api::etcdserverpb::{
-    AlarmRequest, CompactionRequest, HashKvRequest, HashRequest, MemberListRequest, MemberRemoveRequest,
-    MoveLeaderRequest, RangeRequest, SnapshotRequest,
+    AlarmRequest, HashKvRequest, HashRequest, MemberListRequest, MemberRemoveRequest, MoveLeaderRequest,
+    RangeRequest, SnapshotRequest,
 };
-use quorate_replica::Unavailable;
 use quorate_replica::machine::{Command, KvAuthChange, KvNeed};
-use quorate_types::Term;
 use tokio::time::{Instant, advance};
 use tonic::{Request, Status};
 
@@ -23,7 +21,7 @@ use crate::convert::member::Scheme;
 use crate::error;
 use crate::kv::Kv;
 use crate::maintenance::Maintenance;
-use crate::testing::{TestNode, get_request};
+use crate::testing::{TestReplica, compaction, get_request};
 
 const CALLS: [&str; 10] = [
     "Range",
@@ -38,17 +36,10 @@ const CALLS: [&str; 10] = [
     "LeaseKeepAlive",
 ];
 
-fn with_a_key() -> TestNode {
-    let node = TestNode::new();
-    node.put(&[("a", "secret")]);
-    node
-}
-
-fn lose_leader(node: &TestNode) {
-    node.fail_with(Unavailable::NotLeader {
-        term: Term(3),
-        leader: None,
-    });
+fn with_a_key() -> TestReplica {
+    let replica = TestReplica::new();
+    replica.put(&[("a", "secret")]);
+    replica
 }
 
 fn serializable(user: &str) -> Request<RangeRequest> {
@@ -62,56 +53,47 @@ fn serializable(user: &str) -> Request<RangeRequest> {
 }
 
 /// Makes a call without credentials, as the first one after the replica's start.
-async fn call(node: &TestNode, name: &str) -> Result<(), Status> {
+async fn call(replica: &TestReplica, name: &str) -> Result<(), Status> {
     let guard = Guard::new();
-    let kv = Kv::new(node.clone(), guard.clone());
-    let maintenance = Maintenance::new(node.clone(), guard.clone());
+    let kv = Kv::new(replica.clone(), guard.clone());
+    let maintenance = Maintenance::new(replica.clone(), guard.clone());
     let cluster = Cluster {
-        node: node.clone(),
+        replica: replica.clone(),
         guard: guard.clone(),
         scheme: Scheme::Http,
         list_access: crate::cluster::ListAccess::new(false),
     };
     match name {
         "Range" => kv.range(serializable("")).await.map(drop),
-        "Compact" => kv
-            .compact(request_as(
-                "",
-                CompactionRequest {
-                    revision: 2,
-                    physical: false,
-                },
-            ))
-            .await
-            .map(drop),
+        "Compact" => kv.compact(Request::new(compaction(2))).await.map(drop),
         "Snapshot" => maintenance
-            .snapshot(request_as("", SnapshotRequest {}))
+            .snapshot(Request::new(SnapshotRequest {}))
             .await
             .map(drop),
-        "Hash" => maintenance.hash(request_as("", HashRequest {})).await.map(drop),
+        "Hash" => maintenance.hash(Request::new(HashRequest {})).await.map(drop),
         "HashKV" => maintenance
-            .hash_kv(request_as("", HashKvRequest { revision: 0 }))
+            .hash_kv(Request::new(HashKvRequest { revision: 0 }))
             .await
             .map(drop),
         "Alarm" => maintenance
-            .alarm(request_as("", AlarmRequest::default()))
+            .alarm(Request::new(AlarmRequest::default()))
             .await
             .map(drop),
         "MoveLeader" => maintenance
-            .move_leader(request_as("", MoveLeaderRequest { target_id: 1 }))
+            .move_leader(Request::new(MoveLeaderRequest { target_id: 1 }))
             .await
             .map(drop),
         "MemberRemove" => cluster
-            .member_remove(request_as("", MemberRemoveRequest { id: 4 }))
+            .member_remove(Request::new(MemberRemoveRequest { id: 4 }))
             .await
             .map(drop),
         "MemberList" => cluster
-            .member_list(request_as("", MemberListRequest { linearizable: true }))
+            .member_list(Request::new(MemberListRequest { linearizable: true }))
             .await
             .map(drop),
         "LeaseKeepAlive" => {
             let (credentials, need) = (Credentials::default(), KvNeed::WriteLease(7));
-            let required = guard.require_for_keepalive(node, &credentials, &need, Instant::now());
+            let required = guard.require_for_keepalive(replica, &credentials, &need, Instant::now());
             required.await.map_err(error::denied)
         }
         other => panic!("no such call: {other}"),
@@ -121,10 +103,10 @@ async fn call(node: &TestNode, name: &str) -> Result<(), Status> {
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
     for name in CALLS {
-        let node = with_a_key();
-        node.start_lagging(false);
-        enable(&node);
-        let status = call(&node, name).await.expect_err(name);
+        let replica = with_a_key();
+        replica.start_lagging(false);
+        enable(&replica);
+        let status = call(&replica, name).await.expect_err(name);
         assert!(
             status.message().ends_with("user name is empty"),
             "{name}: {status:?}"
@@ -135,11 +117,11 @@ async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
 #[tokio::test(start_paused = true)]
 async fn a_joining_replica_without_a_leader_serves_nothing() {
     for name in CALLS {
-        let node = with_a_key();
-        node.start_lagging(true);
-        enable(&node);
-        lose_leader(&node);
-        let status = call(&node, name).await.expect_err(name);
+        let replica = with_a_key();
+        replica.start_lagging(true);
+        enable(&replica);
+        replica.fail_without_leader();
+        let status = call(&replica, name).await.expect_err(name);
         assert!(status.message().contains("leader"), "{name}: {status:?}");
     }
 }
@@ -147,12 +129,12 @@ async fn a_joining_replica_without_a_leader_serves_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
     let kv = Kv::new(with_a_key(), Guard::new());
-    enable(&kv.node);
-    kv.range(serializable("one")).await.expect("permitted");
-    kv.node.start_lagging(false);
+    enable(&kv.replica);
+    kv.range(serializable("one")).await.unwrap();
+    kv.replica.start_lagging(false);
     let (user, role) = ("one".to_owned(), "r".to_owned());
     let revoke = Command::KvAuth(KvAuthChange::RevokeRole { user, role });
-    kv.node.apply_all([as_root(&kv.node, revoke)]);
+    kv.replica.apply_all([as_root(&kv.replica, revoke)]);
     advance(BARRIER_VALID_FOR).await;
     let status = kv.range(serializable("one")).await.expect_err("revoked");
     assert_eq!(status.message(), "etcdserver: permission denied");
@@ -161,7 +143,7 @@ async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
 #[tokio::test(start_paused = true)]
 async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     let kv = Kv::new(with_a_key(), Guard::new());
-    lose_leader(&kv.node);
+    kv.replica.fail_without_leader();
     let began = Instant::now();
     let mut short_timeout = serializable("");
     short_timeout.set_timeout(Duration::from_millis(10));
@@ -173,11 +155,11 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     let began = Instant::now();
     kv.range(serializable("")).await.expect("no users");
     assert!(began.elapsed() < FALLBACK_AFTER, "only the first request waits");
-    call(&kv.node, "HashKV").await.expect("no users");
+    call(&kv.replica, "HashKV").await.expect("no users");
 
-    kv.node.recover();
-    enable(&kv.node);
-    lose_leader(&kv.node);
+    kv.replica.recover();
+    enable(&kv.replica);
+    kv.replica.fail_without_leader();
     let status = kv.range(serializable("root")).await.expect_err("unconfirmed");
     assert_eq!(status.message(), "etcdserver: no leader");
 }

@@ -7,7 +7,7 @@ use quorate_replica::machine::{
 use tonic::Request;
 
 use super::Guard;
-use crate::testing::TestNode;
+use crate::testing::TestReplica;
 
 const SECRET: &[u8] = &[7; 32];
 
@@ -17,7 +17,7 @@ fn secret() -> KvSecret {
 
 /// Enables authentication with root, and a user `one` that may read `a` to `m` and write `a` to `c`. No
 /// password matches either user.
-pub(crate) fn enable(node: &TestNode) {
+pub(crate) fn enable(replica: &TestReplica) {
     let named = str::to_owned;
     let user = |name| KvAuthChange::AddUser {
         name: named(name),
@@ -51,7 +51,7 @@ pub(crate) fn enable(node: &TestNode) {
         permission(KvAccess::Write, "c"),
         KvAuthChange::Enable { secret: secret() },
     ];
-    node.apply_all(changes.map(Command::KvAuth));
+    replica.apply_all(changes.map(Command::KvAuth));
 }
 
 /// A request with the user's token, or without a token if `user` is empty.
@@ -61,14 +61,14 @@ pub(crate) fn request_as<T>(user: &str, message: T) -> Request<T> {
         let user = user.to_owned();
         let revision = 1_000;
         let token = Guard::new().issue_token(&secret(), &KvCaller { user, revision });
-        let token = token.parse().expect("hexadecimal");
+        let token = token.parse().unwrap();
         request.metadata_mut().insert("token", token);
     }
     request
 }
 
 /// The command on behalf of root.
-pub(crate) fn as_root(node: &TestNode, command: Command) -> Command {
-    let (user, revision) = ("root".to_owned(), node.image().kv_auth().revision());
+pub(crate) fn as_root(replica: &TestReplica, command: Command) -> Command {
+    let (user, revision) = ("root".to_owned(), replica.image().kv_auth().revision());
     Command::By(KvCaller { user, revision }, Box::new(command))
 }

@@ -1,4 +1,4 @@
-//! Tests of logins and permissions on an in-memory node.
+//! Tests of logins and permissions on an in-memory replica.
 
 use bytes::Bytes;
 use quorate_api::authpb::permission::Type;
@@ -8,8 +8,8 @@ use quorate_api::etcdserverpb::cluster_server::Cluster as _;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::maintenance_server::Maintenance as _;
 use quorate_api::etcdserverpb::{
-    AlarmRequest, CompactionRequest, DefragmentRequest, HashKvRequest, HashRequest, MemberListRequest,
-    MemberRemoveRequest, MoveLeaderRequest, RangeResponse, SnapshotRequest, StatusRequest, TxnRequest,
+    AlarmRequest, DefragmentRequest, HashKvRequest, HashRequest, MemberListRequest, MemberRemoveRequest,
+    MoveLeaderRequest, RangeResponse, SnapshotRequest, StatusRequest, TxnRequest,
 };
 use quorate_replica::Unavailable;
 use tonic::Code;
@@ -20,26 +20,23 @@ use crate::cluster::Cluster;
 use crate::convert::member::Scheme;
 use crate::kv::Kv;
 use crate::maintenance::Maintenance;
-use crate::testing::{TestNode, delete_request, get_request, is_absent, put, put_request, txn};
+use crate::testing::{
+    TestReplica, compaction, delete_request, error_of, failure, get_request, is_absent, put, put_request, txn,
+};
 
-fn services() -> (Auth<TestNode>, Kv<TestNode>) {
-    let (node, guard) = (TestNode::new(), Guard::new());
-    let auth = Auth::new(node.clone(), guard.clone(), TaskTracker::new(), Handle::current());
-    (auth, Kv::new(node, guard))
-}
-
-/// The code and message of a failed call.
-fn error_of<T>(response: RpcResult<T>) -> (Code, String) {
-    let status = response.map(drop).expect_err("an error");
-    (status.code(), status.message().to_owned())
-}
-
-fn error(code: Code, text: &str) -> (Code, String) {
-    (code, format!("etcdserver: {text}"))
+fn services() -> (Auth<TestReplica>, Kv<TestReplica>) {
+    let (replica, guard) = (TestReplica::new(), Guard::new());
+    let auth = Auth::new(
+        replica.clone(),
+        guard.clone(),
+        TaskTracker::new(),
+        Handle::current(),
+    );
+    (auth, Kv::new(replica, guard))
 }
 
 fn denied() -> (Code, String) {
-    error(Code::PermissionDenied, "permission denied")
+    failure(Code::PermissionDenied, "etcdserver: permission denied")
 }
 
 fn add(name: &str, password: &str) -> AuthUserAddRequest {
@@ -57,7 +54,7 @@ fn grant(user: &str, role: &str) -> AuthUserGrantRoleRequest {
     }
 }
 
-async fn log_in(auth: &Auth<TestNode>, name: &str, password: &str) -> RpcResult<AuthenticateResponse> {
+async fn log_in(auth: &Auth<TestReplica>, name: &str, password: &str) -> RpcResult<AuthenticateResponse> {
     let request = AuthenticateRequest {
         name: name.to_owned(),
         password: password.to_owned(),
@@ -67,7 +64,7 @@ async fn log_in(auth: &Auth<TestNode>, name: &str, password: &str) -> RpcResult<
 
 fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    let token = format!("Bearer {token}").parse().expect("a token");
+    let token = format!("Bearer {token}").parse().unwrap();
     request.metadata_mut().insert("authorization", token);
     request
 }
@@ -77,43 +74,42 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
     let (auth, kv) = services();
     assert_eq!(
         error_of(log_in(&auth, "root", "secret").await),
-        error(Code::FailedPrecondition, "authentication is not enabled")
+        failure(
+            Code::FailedPrecondition,
+            "etcdserver: authentication is not enabled"
+        )
     );
     assert_eq!(
         error_of(auth.auth_enable(Request::new(AuthEnableRequest {})).await),
-        error(Code::FailedPrecondition, "root user does not exist")
+        failure(Code::FailedPrecondition, "etcdserver: root user does not exist")
     );
     let added = auth.user_add(Request::new(add("root", "secret"))).await;
-    let header = added.expect("a user").into_inner().header;
+    let header = added.unwrap().into_inner().header;
     assert_eq!(header.map(|header| header.revision), Some(1));
     let granted = auth.user_grant_role(Request::new(grant("root", "root"))).await;
-    granted.expect("a role");
+    granted.unwrap();
     let enabled = auth.auth_enable(Request::new(AuthEnableRequest {})).await;
     enabled.expect("root exists and has the root role");
 
     assert_eq!(
         error_of(kv.put(Request::new(put_request("a", "1"))).await),
-        error(Code::InvalidArgument, "user name is empty")
+        failure(Code::InvalidArgument, "etcdserver: user name is empty")
     );
     for (name, password) in [("root", "wrong"), ("root", ""), ("none", "secret"), ("", "")] {
         assert_eq!(
             error_of(log_in(&auth, name, password).await),
-            error(
+            failure(
                 Code::InvalidArgument,
-                "authentication failed, invalid user ID or password"
+                "etcdserver: authentication failed, invalid user ID or password"
             ),
             "{name} {password}"
         );
     }
-    let token = log_in(&auth, "root", "secret")
-        .await
-        .expect("a login")
-        .into_inner()
-        .token;
+    let token = log_in(&auth, "root", "secret").await.unwrap().into_inner().token;
     kv.put(with_token(&token, put_request("a", "1")))
         .await
         .expect("root is permitted");
-    let invalid = error(Code::Unauthenticated, "invalid auth token");
+    let invalid = failure(Code::Unauthenticated, "etcdserver: invalid auth token");
     assert_eq!(
         error_of(kv.put(with_token("00", put_request("a", "1"))).await),
         invalid
@@ -127,9 +123,7 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
         options: Some(UserAddOptions { no_password: true }),
         ..add("bare", "x")
     };
-    auth.user_add(with_token(&token, no_password))
-        .await
-        .expect("a user");
+    auth.user_add(with_token(&token, no_password)).await.unwrap();
     assert_eq!(
         error_of(log_in(&auth, "bare", "x").await),
         (
@@ -151,11 +145,7 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
         "it was issued for the old password"
     );
     assert!(log_in(&auth, "root", "secret").await.is_err());
-    let token = log_in(&auth, "root", "new")
-        .await
-        .expect("a login")
-        .into_inner()
-        .token;
+    let token = log_in(&auth, "root", "new").await.unwrap().into_inner().token;
     let changed = auth.user_change_password(with_token(&token, change(""))).await;
     changed.expect("root is permitted");
     for password in ["", "new"] {
@@ -169,8 +159,8 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
 #[tokio::test]
 async fn kv_requests_need_permission_for_their_keys() {
     let (auth, kv) = services();
-    auth.node.put(&[("a", "1"), ("d", "1"), ("z", "1")]);
-    enable(&auth.node);
+    auth.replica.put(&[("a", "1"), ("d", "1"), ("z", "1")]);
+    enable(&auth.replica);
     let rows = |response: RpcResult<RangeResponse>| {
         response
             .map(|response| response.into_inner().count)
@@ -223,10 +213,7 @@ async fn kv_requests_need_permission_for_their_keys() {
     );
     let deletes = kv.delete_range(request_as("one", delete_request("a", "d"))).await;
     assert_eq!(error_of(deletes), denied());
-    let compact = CompactionRequest {
-        revision: 2,
-        physical: false,
-    };
+    let compact = compaction(2);
     assert_eq!(error_of(kv.compact(request_as("one", compact)).await), denied());
     assert!(kv.compact(request_as("root", compact)).await.is_ok());
 }
@@ -234,7 +221,7 @@ async fn kv_requests_need_permission_for_their_keys() {
 #[tokio::test]
 async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
     let (auth, _) = services();
-    enable(&auth.node);
+    enable(&auth.replica);
     let named = str::to_owned;
     let get = |name| AuthUserGetRequest { name: named(name) };
     let roles =
@@ -250,16 +237,16 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
     );
     assert_eq!(
         error_of(auth.user_get(request_as("root", get("none"))).await),
-        error(Code::FailedPrecondition, "user name not found")
+        failure(Code::FailedPrecondition, "etcdserver: user name not found")
     );
     assert_eq!(
         error_of(auth.role_get(request_as("root", role("none"))).await),
-        error(Code::FailedPrecondition, "role name not found")
+        failure(Code::FailedPrecondition, "etcdserver: role name not found")
     );
     let perm = auth
         .role_get(request_as("one", role("r")))
         .await
-        .expect("its own")
+        .unwrap()
         .into_inner()
         .perm;
     assert_eq!(perm.len(), 2);
@@ -296,7 +283,7 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
             auth.role_grant_permission(request_as("root", request.clone()))
                 .await
         ),
-        error(Code::InvalidArgument, "permission not given")
+        failure(Code::InvalidArgument, "etcdserver: permission not given")
     );
     let request = AuthRoleGrantPermissionRequest {
         perm: Some(Permission {
@@ -321,7 +308,7 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
     let perm = auth
         .role_get(request_as("one", role("r")))
         .await
-        .expect("its own")
+        .unwrap()
         .into_inner()
         .perm;
     assert_eq!(perm.len(), 3);
@@ -337,10 +324,10 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
 
 #[tokio::test]
 async fn the_quota_also_applies_to_users() {
-    let node = TestNode::new();
-    enable(&node);
-    node.set_free_quota(0);
-    let kv = Kv::new(node, Guard::new());
+    let replica = TestReplica::new();
+    enable(&replica);
+    replica.set_free_quota(0);
+    let kv = Kv::new(replica, Guard::new());
     let (code, _) = error_of(kv.put(request_as("one", put_request("a", "v"))).await);
     assert_eq!(code, Code::ResourceExhausted);
     assert!(
@@ -353,10 +340,10 @@ async fn the_quota_also_applies_to_users() {
 #[tokio::test]
 async fn maintenance_and_membership_changes_need_root() {
     let (auth, _) = services();
-    enable(&auth.node);
-    let maintenance = Maintenance::new(auth.node.clone(), Guard::new());
+    enable(&auth.replica);
+    let maintenance = Maintenance::new(auth.replica.clone(), Guard::new());
     let cluster = Cluster {
-        node: auth.node.clone(),
+        replica: auth.replica.clone(),
         guard: Guard::new(),
         scheme: Scheme::Http,
         list_access: crate::cluster::ListAccess::new(false),
@@ -395,7 +382,7 @@ async fn maintenance_and_membership_changes_need_root() {
         error_of(cluster.member_remove(request_as("one", removal)).await),
         denied()
     );
-    let not_found = error(Code::NotFound, "member not found");
+    let not_found = failure(Code::NotFound, "etcdserver: member not found");
     assert_eq!(
         error_of(cluster.member_remove(request_as("root", removal)).await),
         not_found
@@ -415,22 +402,22 @@ async fn maintenance_and_membership_changes_need_root() {
 #[tokio::test]
 async fn a_stale_or_malformed_token_is_rejected_even_without_a_leader() {
     let (auth, kv) = services();
-    enable(&auth.node);
+    enable(&auth.replica);
     // This token's auth revision is from before authentication was enabled.
     let root = KvCaller {
         user: "root".to_owned(),
         revision: 1,
     };
-    let secret = auth.node.image().kv_auth().secret().cloned().expect("enabled");
+    let secret = auth.replica.image().kv_auth().secret().cloned().unwrap();
     let token = auth.guard.issue_token(&secret, &root);
     assert_eq!(
         error_of(kv.put(with_token(&token, put_request("a", "1"))).await),
-        error(Code::Unauthenticated, "invalid auth token")
+        failure(Code::Unauthenticated, "etcdserver: invalid auth token")
     );
-    auth.node.fail_with(Unavailable::TimedOut);
+    auth.replica.fail_with(Unavailable::TimedOut);
     assert_eq!(
         error_of(kv.put(with_token("00", put_request("a", "1"))).await),
-        error(Code::Unauthenticated, "invalid auth token"),
+        failure(Code::Unauthenticated, "etcdserver: invalid auth token"),
         "the local rejection stands without a newer state"
     );
 }
@@ -448,19 +435,19 @@ fn add_hashed(name: &str, hashed_password: &str) -> AuthUserAddRequest {
 #[tokio::test]
 async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
     let (auth, _) = services();
-    enable(&auth.node);
-    let invalid = error(
+    enable(&auth.replica);
+    let invalid = failure(
         Code::InvalidArgument,
-        "hashedPassword must be a bcrypt hash in base64, with a cost of at most 14",
+        "etcdserver: hashedPassword must be a bcrypt hash in base64, with a cost of at most 14",
     );
     let added = auth
         .user_add(request_as("root", add_hashed("two", "JDJhJDEwJA==")))
         .await;
     assert_eq!(error_of(added), invalid);
-    assert!(auth.node.image().kv_auth().user("two").is_none());
+    assert!(auth.replica.image().kv_auth().user("two").is_none());
     auth.user_add(request_as("root", add_hashed("two", HASHED)))
         .await
-        .expect("a user");
+        .unwrap();
     assert!(log_in(&auth, "two", "").await.is_err());
     log_in(&auth, "two", "U*U").await.expect("the hashed password");
 
@@ -471,7 +458,7 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
     };
     auth.user_change_password(request_as("root", change(HASHED)))
         .await
-        .expect("a change");
+        .unwrap();
     assert_eq!(
         error_of(auth.user_change_password(request_as("root", change("?"))).await),
         invalid
@@ -482,28 +469,33 @@ async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
 #[tokio::test]
 async fn bcrypt_waits_until_every_replica_has_it_and_older_hashes_keep_working() {
     use quorate_replica::machine::KvPasswordKind::{Bcrypt, Pbkdf2HmacSha512};
-    let node = TestNode::at_first_feature_level();
+    let replica = TestReplica::at_first_feature_level();
     let raise = |level| {
         assert!(matches!(
-            node.apply(&Command::RaiseFeatureLevel { level }),
+            replica.apply(&Command::RaiseFeatureLevel { level }),
             Ok(Ok(_))
         ))
     };
-    let kind = |name: &str| Some(node.image().kv_auth().user(name)?.password.as_ref()?.kind);
-    let auth = Auth::new(node.clone(), Guard::new(), TaskTracker::new(), Handle::current());
+    let kind = |name: &str| Some(replica.image().kv_auth().user(name)?.password.as_ref()?.kind);
+    let auth = Auth::new(
+        replica.clone(),
+        Guard::new(),
+        TaskTracker::new(),
+        Handle::current(),
+    );
     raise(ETCD_OPERATIONS - 1);
-    enable(&node);
+    enable(&replica);
     let added = auth.user_add(request_as("root", add_hashed("old", HASHED))).await;
     assert_eq!(error_of(added).0, Code::FailedPrecondition);
     auth.user_add(request_as("root", add("old", "secret")))
         .await
-        .expect("a user");
+        .unwrap();
     raise(ETCD_OPERATIONS);
     auth.user_add(request_as("root", add("new", "secret")))
         .await
-        .expect("a user");
+        .unwrap();
     assert_eq!((kind("old"), kind("new")), (Some(Pbkdf2HmacSha512), Some(Bcrypt)));
     for name in ["old", "new"] {
-        log_in(&auth, name, "secret").await.expect("the password");
+        log_in(&auth, name, "secret").await.unwrap();
     }
 }

@@ -3,7 +3,7 @@
 //! Issuing or changing a token requires the cluster's secret, and every replica can verify one locally.
 //! etcd's simple token is a number that every member must remember. This token contains the user, the auth
 //! revision of the login and the issue time, so it also works at a new leader or at a replica that missed the
-//! login. [`super::seen`] decides whether it has expired, and the guard checks that its user still exists.
+//! login. [`super::expiry`] decides whether it has expired, and the guard checks that its user still exists.
 //!
 //! A token is hexadecimal, because it is sent in a header. It consists of a format byte (1), the issue time
 //! (8 bytes, big-endian, Unix milliseconds), the auth revision (8 bytes, big-endian), the user name, and an
@@ -111,7 +111,7 @@ mod tests {
         for at in 0..token.len() {
             let mut changed = token.clone().into_bytes();
             changed[at] = if changed[at] == b'0' { b'1' } else { b'0' };
-            let changed = String::from_utf8(changed).expect("digits");
+            let changed = String::from_utf8(changed).unwrap();
             assert_eq!(verify(&secret(1), &changed), None, "{at}");
             assert_eq!(verify(&secret(1), &token[..at]), None, "{at}");
         }

@@ -1,15 +1,16 @@
 //! Converts lease requests and responses.
 
 use quorate_api::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
-    LeaseStatus, LeaseTimeToLiveResponse, ResponseHeader,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseStatus,
+    LeaseTimeToLiveResponse, ResponseHeader,
 };
 use quorate_replica::KvLeaseTime;
 use quorate_replica::machine::{Command, KvLeases};
 use quorate_types::limits::KV_LEASE_TTL_S_MAX;
 
-use super::{Invalid, signed};
+use super::signed;
 use crate::limits::LEASE_TTL_S_MIN;
+use crate::rejection::Invalid;
 
 /// Returns the lease id, the TTL in seconds and the command for a grant. The id is derived from `random` if
 /// the client chose none. The TTL is capped at `ttl_max_s`.
@@ -39,10 +40,6 @@ pub(crate) fn granted(header: ResponseHeader, lease: i64, ttl_s: u64) -> LeaseGr
         ttl: signed(ttl_s),
         error: String::new(),
     }
-}
-
-pub(crate) fn revoked(header: ResponseHeader) -> LeaseRevokeResponse {
-    LeaseRevokeResponse { header: Some(header) }
 }
 
 /// The response to a keepalive. Its TTL is 0 if the lease does not exist.

@@ -5,26 +5,38 @@ use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_api::etcdserverpb::{DowngradeRequest, ResponseHeader, StatusResponse};
 use quorate_replica::KvSpace;
 use quorate_replica::machine::KvAlarm;
-use quorate_types::Index;
+use quorate_types::{Index, NodeId};
 
-use super::{Declined, Invalid, alarm, signed};
-use crate::group::Progress;
+use super::{alarm, signed};
+use crate::rejection::{AdminError, Invalid};
 
 /// The etcd version that this API reports. Clients compare it to detect features. Quorate's own version
 /// appears in `quorate status`, in `/status.json` and in snapshots.
 pub const ETCD_RELEASE: &str = "3.5.33";
 
+/// A replica's local view of its Raft status.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct RaftStatus {
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) is_leader: bool,
+    pub(crate) is_learner: bool,
+    pub(crate) committed: Option<Index>,
+    pub(crate) applied: Option<Index>,
+    /// The fault that stopped this replica, if any.
+    pub(crate) fault: Option<String>,
+}
+
 pub(crate) fn status(
     header: ResponseHeader,
     space: &KvSpace,
     alarms: &[KvAlarm],
-    progress: Progress,
+    raft_status: RaftStatus,
 ) -> StatusResponse {
     let index = |index: Option<Index>| index.map_or(0, |index| index.0);
     // The state is in memory and has no free pages, so both sizes are equal. They are never 0, because
     // etcdctl 3.6 divides by the size.
     let bytes = signed(space.taken_bytes.max(1));
-    let no_leader = progress
+    let no_leader = raft_status
         .leader
         .is_none()
         .then(|| "etcdserver: no leader".to_owned());
@@ -32,31 +44,32 @@ pub(crate) fn status(
         version: ETCD_RELEASE.to_owned(),
         db_size: bytes,
         db_size_in_use: bytes,
-        leader: progress.leader.map_or(0, |leader| leader.0),
-        raft_index: index(progress.committed),
+        leader: raft_status.leader.map_or(0, |leader| leader.0),
+        raft_index: index(raft_status.committed),
         raft_term: header.raft_term,
-        raft_applied_index: index(progress.applied),
+        raft_applied_index: index(raft_status.applied),
         errors: no_leader
             .into_iter()
             .chain(alarms.iter().map(alarm::text))
-            .chain(progress.fault)
+            .chain(raft_status.fault)
             .collect(),
         db_size_quota: signed(space.quota_bytes),
-        is_learner: progress.is_learner,
+        is_learner: raft_status.is_learner,
         header: Some(header),
         ..StatusResponse::default()
     }
 }
 
 /// Downgrades are not supported. Returns the error for this request.
-pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<Declined, Invalid> {
+pub(crate) fn downgrade(request: &DowngradeRequest) -> Result<AdminError, Invalid> {
     match DowngradeAction::try_from(request.action) {
-        Ok(DowngradeAction::Validate | DowngradeAction::Enable) => Err(match is_release(&request.version) {
-            true => Invalid::DowngradeTarget,
-            false => Invalid::DowngradeFormat,
+        Ok(DowngradeAction::Validate | DowngradeAction::Enable) => Err(if is_release(&request.version) {
+            Invalid::DowngradeTarget
+        } else {
+            Invalid::DowngradeFormat
         }),
-        Ok(DowngradeAction::Cancel) => Ok(Declined::NoDowngrade),
-        Err(_) => Ok(Declined::UnknownMethod),
+        Ok(DowngradeAction::Cancel) => Ok(AdminError::NoDowngrade),
+        Err(_) => Ok(AdminError::UnknownMethod),
     }
 }
 
@@ -74,7 +87,6 @@ fn is_release(version: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use quorate_replica::machine::KvAlarmKind;
-    use quorate_types::NodeId;
 
     use super::*;
 
@@ -98,9 +110,9 @@ mod tests {
 
     #[test]
     fn a_status_has_the_replicas_own_figures() {
-        let progress = Progress {
+        let raft_status = RaftStatus {
             leader: Some(NodeId(1)),
-            leads: false,
+            is_leader: false,
             is_learner: true,
             committed: Some(Index(12)),
             applied: Some(Index(11)),
@@ -121,10 +133,10 @@ mod tests {
             db_size_quota: 5_000,
             downgrade_info: None,
         };
-        assert_eq!(status(header(), &BELOW_QUOTA, &[], progress), want);
-        let faulty = Progress {
+        assert_eq!(status(header(), &BELOW_QUOTA, &[], raft_status), want);
+        let faulty = RaftStatus {
             fault: Some("the disk failed".to_owned()),
-            ..Progress::default()
+            ..RaftStatus::default()
         };
         let alarms = [(KvAlarmKind::NoSpace, 2), (KvAlarmKind::Corrupt, 0)]
             .map(|(kind, member)| KvAlarm { kind, member });
@@ -147,7 +159,7 @@ mod tests {
                 taken_bytes,
                 ..BELOW_QUOTA
             };
-            let status = status(header(), &space, &[], Progress::default());
+            let status = status(header(), &space, &[], RaftStatus::default());
             assert_eq!((status.db_size, status.db_size_in_use), (want, want));
         }
     }
@@ -167,8 +179,8 @@ mod tests {
             (enable, "v3.4", Err(Invalid::DowngradeFormat)),
             (enable, "3.+4", Err(Invalid::DowngradeFormat)),
             (enable, "3.99999999999999999999", Err(Invalid::DowngradeFormat)),
-            (cancel, "", Ok(Declined::NoDowngrade)),
-            (3, "3.4", Ok(Declined::UnknownMethod)),
+            (cancel, "", Ok(AdminError::NoDowngrade)),
+            (3, "3.4", Ok(AdminError::UnknownMethod)),
         ];
         for (action, version, want) in cases {
             let request = DowngradeRequest {

@@ -11,7 +11,7 @@ use quorate_replica::machine::PendingMember;
 use quorate_replica::{MemberChange, Relocation};
 use quorate_types::{Member, NodeId, check_address};
 
-use super::{Declined, Invalid};
+use crate::rejection::{AdminError, Invalid};
 
 /// The schemes of the members' client and peer URLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,9 +75,9 @@ impl Members {
     }
 
     /// The node id, if it is a member's.
-    pub(crate) fn find(&self, id: u64) -> Result<NodeId, Declined> {
+    pub(crate) fn find(&self, id: u64) -> Result<NodeId, AdminError> {
         let mut nodes = self.peer_addresses().map(|(node, _)| node);
-        nodes.find(|node| node.0 == id).ok_or(Declined::MemberNotFound)
+        nodes.find(|node| node.0 == id).ok_or(AdminError::MemberNotFound)
     }
 
     pub(crate) fn is_unstarted(&self, node: NodeId) -> bool {
@@ -109,15 +109,15 @@ pub(crate) enum Addition {
 }
 
 /// The started members as etcd lists them.
-pub(crate) fn listed(roster: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Member> {
-    let listed = |(member, votes): &(Member, bool)| pb::Member {
+pub(crate) fn listed(membership: &[(Member, bool)], scheme: Scheme) -> Vec<pb::Member> {
+    let listed = |(member, is_voter): &(Member, bool)| pb::Member {
         id: member.node.0,
         name: member.name.to_string(),
         peer_ur_ls: vec![scheme.peer_url(&member.peer_address)],
         client_ur_ls: vec![scheme.client_url(&member.client_address)],
-        is_learner: !votes,
+        is_learner: !is_voter,
     };
-    roster.iter().map(listed).collect()
+    membership.iter().map(listed).collect()
 }
 
 /// The `host:port` of each URL. At least one URL is required. The scheme is ignored, because the cluster's
@@ -133,9 +133,10 @@ fn address(url: &str) -> Result<String, Invalid> {
     let (scheme, address) = url.trim().split_once("://").ok_or(Invalid::MemberUrls)?;
     // etcd accepts Unix socket URLs too, although no member listens on one here.
     let is_known = ["http", "https", "unix", "unixs"].contains(&scheme);
-    match is_known && check_address(address).is_ok() {
-        true => Ok(address.to_owned()),
-        false => Err(Invalid::MemberUrls),
+    if is_known && check_address(address).is_ok() {
+        Ok(address.to_owned())
+    } else {
+        Err(Invalid::MemberUrls)
     }
 }
 
@@ -143,8 +144,9 @@ pub(crate) fn addition(
     addresses: BTreeSet<String>,
     is_learner: bool,
     members: &Members,
-) -> Result<Addition, Declined> {
-    let is_joined = |(member, votes): &&(Member, bool)| !votes && addresses.iter().eq([&member.peer_address]);
+) -> Result<Addition, AdminError> {
+    let is_joined =
+        |(member, is_voter): &&(Member, bool)| !is_voter && addresses.iter().eq([&member.peer_address]);
     let joined = members
         .started
         .iter()
@@ -158,7 +160,7 @@ pub(crate) fn addition(
     })
 }
 
-pub(crate) fn removal(id: u64, members: &Members) -> Result<MemberChange, Declined> {
+pub(crate) fn removal(id: u64, members: &Members) -> Result<MemberChange, AdminError> {
     Ok(MemberChange {
         remove: BTreeSet::from([members.find(id)?]),
         force: true,
@@ -166,16 +168,16 @@ pub(crate) fn removal(id: u64, members: &Members) -> Result<MemberChange, Declin
     })
 }
 
-pub(crate) fn promotion(id: u64, members: &Members) -> Result<MemberChange, Declined> {
+pub(crate) fn promotion(id: u64, members: &Members) -> Result<MemberChange, AdminError> {
     let node = members.find(id)?;
-    let votes = members
+    let is_voter = members
         .started
         .iter()
-        .any(|(member, votes)| member.node == node && *votes);
+        .any(|(member, is_voter)| member.node == node && *is_voter);
     match members.unstarted.iter().find(|pending| pending.node == node) {
-        None if !votes => Ok(promote_change(node)),
-        Some(pending) if !pending.new.promote => Err(Declined::LearnerNotReady),
-        _ => Err(Declined::MemberNotLearner),
+        None if !is_voter => Ok(promote_change(node)),
+        Some(pending) if !pending.new.promote => Err(AdminError::LearnerNotReady),
+        _ => Err(AdminError::MemberNotLearner),
     }
 }
 
@@ -193,16 +195,16 @@ pub(crate) fn free_address(
     mut addresses: BTreeSet<String>,
     owner: Option<NodeId>,
     members: &Members,
-) -> Result<String, Declined> {
+) -> Result<String, AdminError> {
     if members
         .peer_addresses()
         .any(|(node, address)| Some(node) != owner && addresses.contains(address))
     {
-        return Err(Declined::PeerUrlTaken);
+        return Err(AdminError::PeerUrlTaken);
     }
     match (addresses.pop_first(), addresses.first()) {
         (Some(address), None) => Ok(address),
-        _ => Err(Declined::SeveralPeerUrls),
+        _ => Err(AdminError::SeveralPeerUrls),
     }
 }
 
@@ -218,7 +220,7 @@ pub(crate) fn relocation(node: NodeId, peer_address: String) -> MemberChange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::roster;
+    use crate::testing::membership;
 
     fn urls(urls: &[&str]) -> Vec<String> {
         urls.iter().map(|url| (*url).to_owned()).collect()
@@ -226,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_member_is_listed_with_its_urls() {
-        let list_with = |scheme| listed(&roster(&[1], &[4]), scheme);
+        let list_with = |scheme| listed(&membership(&[1], &[4]), scheme);
         let member = |id, name: &str, peer: &str, client: &str, is_learner| pb::Member {
             id,
             name: name.to_owned(),
@@ -279,12 +281,12 @@ mod tests {
 
     #[test]
     fn adding_a_member_depends_on_the_owner_of_its_peer_url() {
-        let members = Members::new(roster(&[1, 2, 3], &[4, 5]), Vec::new());
+        let members = Members::new(membership(&[1, 2, 3], &[4, 5]), Vec::new());
         let (joined, promote) = (
             |id| Ok(Addition::Joined(NodeId(id))),
             |id| Ok(Addition::Promote(NodeId(id))),
         );
-        let cases: Vec<(&str, &[&str], bool, Result<Addition, Declined>)> = vec![
+        let cases: Vec<(&str, &[&str], bool, Result<Addition, AdminError>)> = vec![
             ("a learner that has joined", &["http://r4:2380"], true, joined(4)),
             (
                 "a learner, added as a voter",
@@ -304,44 +306,49 @@ mod tests {
                 false,
                 Ok(Addition::Unstarted("r4:2379".to_owned())),
             ),
-            ("a voter", &["http://r1:2380"], true, Err(Declined::PeerUrlTaken)),
+            (
+                "a voter",
+                &["http://r1:2380"],
+                true,
+                Err(AdminError::PeerUrlTaken),
+            ),
             (
                 "a voter, added as a voter",
                 &["http://r1:2380"],
                 false,
-                Err(Declined::PeerUrlTaken),
+                Err(AdminError::PeerUrlTaken),
             ),
             (
                 "two learners",
                 &["http://r4:2380", "http://r5:2380"],
                 true,
-                Err(Declined::PeerUrlTaken),
+                Err(AdminError::PeerUrlTaken),
             ),
             (
                 "a learner with two addresses",
                 &["http://r4:2380", "http://r9:2380"],
                 true,
-                Err(Declined::PeerUrlTaken),
+                Err(AdminError::PeerUrlTaken),
             ),
         ];
         for (case, given, is_learner, want) in cases {
-            let addresses = addresses(&urls(given)).expect("good URLs");
+            let addresses = addresses(&urls(given)).unwrap();
             assert_eq!(addition(addresses, is_learner, &members), want, "{case}");
         }
     }
 
     #[test]
     fn only_members_are_removed_and_only_learners_are_promoted() {
-        let members = Members::new(roster(&[1, 2, 3], &[4]), Vec::new());
+        let members = Members::new(membership(&[1, 2, 3], &[4]), Vec::new());
         let change = |promote: &[u64], remove: &[u64]| MemberChange {
             promote: promote.iter().copied().map(NodeId).collect(),
             remove: remove.iter().copied().map(NodeId).collect(),
             force: true,
             relocate: None,
         };
-        let not_found = || Err(Declined::MemberNotFound);
+        let not_found = || Err(AdminError::MemberNotFound);
         let cases = [
-            (1, Ok(change(&[], &[1])), Err(Declined::MemberNotLearner)),
+            (1, Ok(change(&[], &[1])), Err(AdminError::MemberNotLearner)),
             (4, Ok(change(&[], &[4])), Ok(change(&[4], &[]))),
             (0, not_found(), not_found()),
             (9, not_found(), not_found()),
@@ -355,8 +362,8 @@ mod tests {
 
     #[test]
     fn a_member_moves_to_one_address_that_is_free() {
-        let members = Members::new(roster(&[1, 2, 3], &[4]), Vec::new());
-        let cases: Vec<(&str, &[&str], Result<&str, Declined>)> = vec![
+        let members = Members::new(membership(&[1, 2, 3], &[4]), Vec::new());
+        let cases: Vec<(&str, &[&str], Result<&str, AdminError>)> = vec![
             ("as it is", &["http://r2:2380"], Ok("r2:2380")),
             (
                 "as it is, twice",
@@ -367,21 +374,21 @@ mod tests {
             (
                 "one more",
                 &["http://r2:2380", "http://r9:2380"],
-                Err(Declined::SeveralPeerUrls),
+                Err(AdminError::SeveralPeerUrls),
             ),
             (
                 "another member's",
                 &["http://r1:2380"],
-                Err(Declined::PeerUrlTaken),
+                Err(AdminError::PeerUrlTaken),
             ),
             (
                 "another member's beside its own",
                 &["http://r2:2380", "http://r4:2380"],
-                Err(Declined::PeerUrlTaken),
+                Err(AdminError::PeerUrlTaken),
             ),
         ];
         for (case, given, want) in cases {
-            let addresses = addresses(&urls(given)).expect("good URLs");
+            let addresses = addresses(&urls(given)).unwrap();
             let got = free_address(addresses, Some(NodeId(2)), &members);
             let want = want.map(str::to_owned);
             assert_eq!(got, want, "{case}");

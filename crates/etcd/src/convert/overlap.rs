@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::{RequestOp, TxnRequest};
 
-use super::Invalid;
+use crate::rejection::Invalid;
 
 /// Checks each branch separately, because only one of them runs.
 pub(super) fn check(request: &TxnRequest) -> Result<(), Invalid> {

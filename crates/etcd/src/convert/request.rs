@@ -8,8 +8,9 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_replica::machine::{Command, KvDelete, KvOp, KvOrder, KvPut, KvRange, KvTarget, KvTxn};
 
-use super::{Invalid, compare, overlap, unsigned};
+use super::{compare, overlap, unsigned};
 use crate::limits::{REQUEST_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX};
+use crate::rejection::Invalid;
 
 /// The configurable limits on a request.
 #[derive(Debug, Clone, Copy)]
@@ -98,10 +99,8 @@ pub(crate) fn is_serializable(request: &TxnRequest) -> bool {
 
 /// The quota is released at once, so `physical` has nothing more to wait for.
 pub(crate) fn compaction(request: CompactionRequest) -> Result<Command, Invalid> {
-    match u64::try_from(request.revision) {
-        Ok(revision) => Ok(Command::CompactKv { revision }),
-        Err(_) => Err(Invalid::Compacted),
-    }
+    let revision = u64::try_from(request.revision).map_err(|_| Invalid::Compacted)?;
+    Ok(Command::CompactKv { revision })
 }
 
 fn single_op_txn(op: KvOp) -> Command {

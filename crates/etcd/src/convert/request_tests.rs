@@ -5,7 +5,7 @@ use quorate_api::etcdserverpb::Compare;
 
 use super::*;
 use crate::testing::{
-    bytes, delete, delete_request, get, get_request, is_absent, put, put_request, txn as nested,
+    bytes, delete, delete_request, get, get_request, is_absent, op, put, put_request, txn as nested,
 };
 
 fn txn_request(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> TxnRequest {
@@ -20,8 +20,7 @@ fn txn_request(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> TxnRequest {
 fn deep(depth: usize) -> TxnRequest {
     let mut request = txn_request(vec![put("k")], Vec::new());
     for _ in 1..depth {
-        let op = Request::RequestTxn(request);
-        request = txn_request(vec![RequestOp { request: Some(op) }], Vec::new());
+        request = txn_request(vec![op(Request::RequestTxn(request))], Vec::new());
     }
     request
 }
@@ -37,53 +36,28 @@ fn reads_are_checked_as_etcd_checks_them() {
         change(&mut request);
         range(request).map(drop)
     };
-    let cases: Vec<(&str, Result<(), Invalid>, Result<(), Invalid>)> = vec![
-        ("a key", convert_with(|_| ()), Ok(())),
-        (
-            "no key",
-            convert_with(|r| r.key.clear()),
-            Err(Invalid::KeyMissing),
-        ),
-        (
-            "a range without a key",
-            convert_with(|r| (r.key, r.range_end) = (Bytes::new(), bytes("z"))),
-            Err(Invalid::KeyMissing),
-        ),
-        (
-            "no key and no order",
-            convert_with(|r| (r.key, r.sort_order) = (Bytes::new(), 9)),
-            Err(Invalid::KeyMissing),
-        ),
-        ("an order", convert_with(|r| r.sort_order = 2), Ok(())),
-        (
-            "no such order",
-            convert_with(|r| r.sort_order = 3),
-            Err(Invalid::SortOption),
-        ),
-        (
-            "a negative order",
-            convert_with(|r| r.sort_order = -1),
-            Err(Invalid::SortOption),
-        ),
-        (
-            "no such target",
-            convert_with(|r| r.sort_target = 5),
-            Err(Invalid::SortOption),
-        ),
-        (
-            "a negative target",
-            convert_with(|r| r.sort_target = i32::MIN),
-            Err(Invalid::SortOption),
-        ),
-        (
-            "a binary key",
-            convert_with(|r| r.key = Bytes::from_static(&[0xff, 0x00])),
-            Ok(()),
-        ),
-    ];
-    for (name, got, want) in cases {
-        assert_eq!(got, want, "{name}");
-    }
+    assert_eq!(convert_with(|_| ()), Ok(()));
+    assert_eq!(convert_with(|r| r.key.clear()), Err(Invalid::KeyMissing));
+    assert_eq!(
+        convert_with(|r| (r.key, r.range_end) = (Bytes::new(), bytes("z"))),
+        Err(Invalid::KeyMissing)
+    );
+    assert_eq!(
+        convert_with(|r| (r.key, r.sort_order) = (Bytes::new(), 9)),
+        Err(Invalid::KeyMissing)
+    );
+    assert_eq!(convert_with(|r| r.sort_order = 2), Ok(()));
+    assert_eq!(convert_with(|r| r.sort_order = 3), Err(Invalid::SortOption));
+    assert_eq!(convert_with(|r| r.sort_order = -1), Err(Invalid::SortOption));
+    assert_eq!(convert_with(|r| r.sort_target = 5), Err(Invalid::SortOption));
+    assert_eq!(
+        convert_with(|r| r.sort_target = i32::MIN),
+        Err(Invalid::SortOption)
+    );
+    assert_eq!(
+        convert_with(|r| r.key = Bytes::from_static(&[0xff, 0x00])),
+        Ok(())
+    );
 }
 
 #[test]
@@ -147,65 +121,44 @@ fn writes_are_checked_as_etcd_checks_them() {
         change(&mut request);
         put_command(request)
     };
-    let cases: Vec<(&str, Result<(), Invalid>, Result<(), Invalid>)> = vec![
-        ("a put", convert_with(|_| ()), Ok(())),
-        (
-            "no key",
-            convert_with(|p| p.key.clear()),
-            Err(Invalid::KeyMissing),
-        ),
-        ("no value", convert_with(|p| p.value.clear()), Ok(())),
-        (
-            "a value to ignore",
-            convert_with(|p| p.ignore_value = true),
-            Err(Invalid::ValueProvided),
-        ),
-        (
-            "a lease to ignore",
-            convert_with(|p| (p.lease, p.ignore_lease) = (-1, true)),
-            Err(Invalid::LeaseProvided),
-        ),
-        (
-            "both",
-            convert_with(|p| (p.lease, p.ignore_lease, p.ignore_value) = (1, true, true)),
-            Err(Invalid::ValueProvided),
-        ),
-        (
-            "all faults",
-            convert_with(|p| (p.key, p.ignore_lease, p.ignore_value) = (Bytes::new(), true, true)),
-            Err(Invalid::KeyMissing),
-        ),
-        (
-            "too large",
-            convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX].into()),
-            Err(Invalid::TooLarge),
-        ),
-        (
-            "too large and no key",
-            convert_with(|p| (p.key, p.value) = (Bytes::new(), vec![0; REQUEST_BYTES_MAX].into())),
-            Err(Invalid::KeyMissing),
-        ),
-        // The encoding adds 7 bytes: 3 for the one-byte key, and 4 for the value's tag and length.
-        (
-            "the maximum size",
-            convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX - 7].into()),
-            Ok(()),
-        ),
-        (
-            "one byte more",
-            convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX - 6].into()),
-            Err(Invalid::TooLarge),
-        ),
-        ("a delete", delete_command("k", ""), Ok(())),
-        (
-            "a delete without a key",
-            delete_command("", "z"),
-            Err(Invalid::KeyMissing),
-        ),
-    ];
-    for (name, got, want) in cases {
-        assert_eq!(got, want, "{name}");
-    }
+    assert_eq!(convert_with(|_| ()), Ok(()));
+    assert_eq!(convert_with(|p| p.key.clear()), Err(Invalid::KeyMissing));
+    assert_eq!(convert_with(|p| p.value.clear()), Ok(()));
+    assert_eq!(
+        convert_with(|p| p.ignore_value = true),
+        Err(Invalid::ValueProvided)
+    );
+    assert_eq!(
+        convert_with(|p| (p.lease, p.ignore_lease) = (-1, true)),
+        Err(Invalid::LeaseProvided)
+    );
+    assert_eq!(
+        convert_with(|p| (p.lease, p.ignore_lease, p.ignore_value) = (1, true, true)),
+        Err(Invalid::ValueProvided)
+    );
+    assert_eq!(
+        convert_with(|p| (p.key, p.ignore_lease, p.ignore_value) = (Bytes::new(), true, true)),
+        Err(Invalid::KeyMissing)
+    );
+    assert_eq!(
+        convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX].into()),
+        Err(Invalid::TooLarge)
+    );
+    assert_eq!(
+        convert_with(|p| (p.key, p.value) = (Bytes::new(), vec![0; REQUEST_BYTES_MAX].into())),
+        Err(Invalid::KeyMissing)
+    );
+    // The encoding adds 7 bytes: 3 for the one-byte key, and 4 for the value's tag and length.
+    assert_eq!(
+        convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX - 7].into()),
+        Ok(())
+    );
+    assert_eq!(
+        convert_with(|p| p.value = vec![0; REQUEST_BYTES_MAX - 6].into()),
+        Err(Invalid::TooLarge)
+    );
+    assert_eq!(delete_command("k", ""), Ok(()));
+    assert_eq!(delete_command("", "z"), Err(Invalid::KeyMissing));
 }
 
 fn put_command(request: PutRequest) -> Result<(), Invalid> {
@@ -221,16 +174,12 @@ fn transactions_are_checked_as_etcd_checks_them() {
     let bad_put = || {
         let mut request = put_request("k", "v");
         request.ignore_value = true;
-        RequestOp {
-            request: Some(Request::RequestPut(request)),
-        }
+        op(Request::RequestPut(request))
     };
     let bad_get = || {
         let mut request = get_request("k");
         request.sort_order = 7;
-        RequestOp {
-            request: Some(Request::RequestRange(request)),
-        }
+        op(Request::RequestRange(request))
     };
     let none = || RequestOp { request: None };
     let compares = |count| TxnRequest {
@@ -363,9 +312,7 @@ fn the_size_of_a_transaction_is_checked_last() {
     let large = |key: &str| {
         let mut request = put_request(key, "");
         request.value = vec![0; REQUEST_BYTES_MAX / 2].into();
-        RequestOp {
-            request: Some(Request::RequestPut(request)),
-        }
+        op(Request::RequestPut(request))
     };
     let apart = txn_request(vec![large("a"), large("b")], vec![]);
     assert_eq!(txn(apart, Limits::DEFAULT).map(drop), Err(Invalid::TooLarge));

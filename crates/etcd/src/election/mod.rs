@@ -1,6 +1,6 @@
 //! The `Election` service. The candidate with the oldest key leads, and publishes a value.
 //!
-//! Candidates queue as described in `contest`. `Proclaim` and `Resign` take effect only if the key and create
+//! Candidates queue as described in `concurrency`. `Proclaim` and `Resign` take effect only if the key and create
 //! revision in the request still match. Observers receive the leaders' values ([`observe`]).
 
 mod observe;
@@ -18,17 +18,16 @@ use quorate_api::v3electionpb::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::contest::queue::{Place, Queue};
-use crate::contest::{WaitQueues, Waiter};
-use crate::error::{self, ConcurrencyError};
-use crate::node::Node;
+use crate::concurrency::queue::{Queue, QueueEntry};
+use crate::concurrency::{WaitQueues, Waiter};
+use crate::error::{self, RpcResult};
+use crate::rejection::ConcurrencyError;
+use crate::replica_api::ReplicaApi;
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(crate) struct Election<N>(pub(crate) Arc<WaitQueues<N>>);
+pub(crate) struct Election<R>(pub(crate) Arc<WaitQueues<R>>);
 
 #[tonic::async_trait]
-impl<N: Node> election_server::Election for Election<N> {
+impl<R: ReplicaApi> election_server::Election for Election<R> {
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
     async fn campaign(&self, request: Request<CampaignRequest>) -> RpcResult<CampaignResponse> {
@@ -41,8 +40,8 @@ impl<N: Node> election_server::Election for Election<N> {
         let acquired = self.0.acquire(metadata, waiter).await?;
         let leader = LeaderKey {
             name,
-            key: acquired.place.key,
-            rev: acquired.place.created,
+            key: acquired.entry.key,
+            rev: acquired.entry.create_revision,
             lease: acquired.lease,
         };
         Ok(Response::new(CampaignResponse {
@@ -54,9 +53,9 @@ impl<N: Node> election_server::Election for Election<N> {
 
     async fn proclaim(&self, request: Request<ProclaimRequest>) -> RpcResult<ProclaimResponse> {
         let (metadata, _, ProclaimRequest { leader, value }) = request.into_parts();
-        let (place, lease) = parse_leader_key(leader)?;
+        let (entry, lease) = parse_leader_key(leader)?;
         let (lease, _) = self.0.lease_or_grant(&metadata, lease).await?;
-        let header = self.0.proclaim(&metadata, &place, &value, lease).await?;
+        let header = self.0.proclaim(&metadata, &entry, &value, lease).await?;
         Ok(Response::new(ProclaimResponse { header }))
     }
 
@@ -78,19 +77,19 @@ impl<N: Node> election_server::Election for Election<N> {
 
     async fn resign(&self, request: Request<ResignRequest>) -> RpcResult<ResignResponse> {
         let (metadata, _, ResignRequest { leader }) = request.into_parts();
-        let (place, _) = parse_leader_key(leader)?;
-        let header = self.0.txn(&metadata, place.give_up()).await?.header;
+        let (entry, _) = parse_leader_key(leader)?;
+        let header = self.0.txn(&metadata, entry.dequeue()).await?.header;
         Ok(Response::new(ResignResponse { header }))
     }
 }
 
 /// The queue entry and the lease that a request's `LeaderKey` names.
-fn parse_leader_key(leader: Option<LeaderKey>) -> Result<(Place, i64), Status> {
+fn parse_leader_key(leader: Option<LeaderKey>) -> Result<(QueueEntry, i64), Status> {
     let leader = leader.ok_or_else(|| error::concurrency(ConcurrencyError::LeaderMissing))?;
-    let place = Place {
+    let entry = QueueEntry {
         queue: Queue::of(&leader.name),
         key: leader.key,
-        created: leader.rev,
+        create_revision: leader.rev,
     };
-    Ok((place, leader.lease))
+    Ok((entry, leader.lease))
 }

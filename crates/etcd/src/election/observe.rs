@@ -18,16 +18,16 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use crate::contest::WaitQueues;
-use crate::contest::queue::Queue;
+use crate::concurrency::WaitQueues;
+use crate::concurrency::queue::Queue;
 use crate::error;
-use crate::node::Node;
+use crate::replica_api::ReplicaApi;
 
 type WatchResponses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
 /// The state of one `Observe` stream.
-struct Observer<N> {
-    queues: Arc<WaitQueues<N>>,
+struct Observer<R> {
+    queues: Arc<WaitQueues<R>>,
     metadata: MetadataMap,
     queue: Queue,
     watching: Watching,
@@ -47,8 +47,8 @@ enum Watching {
 }
 
 /// Streams the values of the leaders of `queue` until the stream is dropped.
-pub(super) fn responses<N: Node>(
-    queues: Arc<WaitQueues<N>>,
+pub(super) fn responses<R: ReplicaApi>(
+    queues: Arc<WaitQueues<R>>,
     metadata: MetadataMap,
     queue: Queue,
     permit: OwnedSemaphorePermit,
@@ -70,7 +70,7 @@ pub(super) fn responses<N: Node>(
     })
 }
 
-impl<N: Node> Observer<N> {
+impl<R: ReplicaApi> Observer<R> {
     async fn next(&mut self) -> Result<LeaderResponse, Status> {
         loop {
             if matches!(self.watching, Watching::Nothing) {
@@ -199,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn an_observer_behind_a_compaction_resumes_with_the_current_leader() {
         let fixture = Fixture::with_leases(&[]);
-        fixture.node.put(&[("e/1", "a"), ("e/1", "b")]);
+        fixture.replica.put(&[("e/1", "a"), ("e/1", "b")]);
         let compacted = WatchResponse {
             canceled: true,
             compact_revision: 3,
@@ -211,9 +211,9 @@ mod tests {
             queue: Queue::of(b"e"),
             watching: Watching::Leader(Box::pin(stream::iter([Ok(compacted)]))),
             events: VecDeque::new(),
-            _permit: fixture.queues.try_permit().expect("a permit is free"),
+            _permit: fixture.queues.try_permit().unwrap(),
         };
-        let leader = observer.next().await.expect("a leader").kv.expect("its key");
+        let leader = observer.next().await.unwrap().kv.unwrap();
         assert_eq!((leader.key, leader.value), (bytes("e/1"), bytes("b")));
 
         let full = WatchResponse {
@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(status.message(), "etcdserver: too many requests");
 
         // A watch that is denied looks the same.
-        enable(&fixture.node);
+        enable(&fixture.replica);
         observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(full)])));
         let status = observer.next().await.expect_err("no user");
         assert_eq!(status.message(), "etcdserver: user name is empty");

@@ -1,4 +1,4 @@
-//! Tests of elections on an in-memory node.
+//! Tests of elections on an in-memory replica.
 
 use futures_util::{FutureExt, StreamExt};
 use quorate_api::v3electionpb::election_server::Election as _;
@@ -7,11 +7,11 @@ use tokio::task::{JoinHandle, yield_now};
 use tonic::Code;
 
 use super::*;
-use crate::testing::{Fixture, bytes, delete_command};
+use crate::testing::{Fixture, bytes, delete_command, error_of};
 
 type Observed = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
-fn election(fixture: &Fixture) -> Election<crate::testing::TestNode> {
+fn election(fixture: &Fixture) -> Election<crate::testing::TestReplica> {
     Election(Arc::clone(&fixture.queues))
 }
 
@@ -36,12 +36,9 @@ fn spawn_campaign(
 
 /// Waits for a campaign to succeed. Returns the header revision and the leader key.
 async fn elected(campaign: JoinHandle<Result<CampaignResponse, Status>>) -> (i64, LeaderKey) {
-    let response = campaign
-        .await
-        .expect("the task does not panic")
-        .expect("a leader");
-    let header = response.header.expect("the response has a header");
-    (header.revision, response.leader.expect("its key"))
+    let response = campaign.await.unwrap().unwrap();
+    let header = response.header.unwrap();
+    (header.revision, response.leader.unwrap())
 }
 
 fn key(lease: i64, rev: i64) -> LeaderKey {
@@ -59,11 +56,7 @@ async fn proclaim(fixture: &Fixture, leader: &LeaderKey, value: &str) -> Result<
         value: bytes(value),
     };
     let response = election(fixture).proclaim(Request::new(request)).await?;
-    Ok(response
-        .into_inner()
-        .header
-        .expect("the response has a header")
-        .revision)
+    Ok(response.into_inner().header.unwrap().revision)
 }
 
 async fn resign(fixture: &Fixture, leader: &LeaderKey) -> i64 {
@@ -71,12 +64,7 @@ async fn resign(fixture: &Fixture, leader: &LeaderKey) -> i64 {
     let response = election(fixture)
         .resign(Request::new(ResignRequest { leader }))
         .await;
-    response
-        .expect("resigned")
-        .into_inner()
-        .header
-        .expect("the response has a header")
-        .revision
+    response.unwrap().into_inner().header.unwrap().revision
 }
 
 async fn leader(fixture: &Fixture) -> Result<(i64, String), Status> {
@@ -88,24 +76,18 @@ async fn leader(fixture: &Fixture) -> Result<(i64, String), Status> {
 async fn observe(fixture: &Fixture) -> Observed {
     let request = LeaderRequest { name: bytes("e") };
     let response = election(fixture).observe(Request::new(request)).await;
-    response.expect("a stream").into_inner()
+    response.unwrap().into_inner()
 }
 
 async fn next(observed: &mut Observed) -> (i64, String) {
-    summarize(
-        observed
-            .next()
-            .await
-            .expect("the stream is open")
-            .expect("a leader"),
-    )
+    summarize(observed.next().await.expect("the stream is open").unwrap())
 }
 
 /// The header revision, and the leader as `key=value@mod_revision`.
 fn summarize(response: LeaderResponse) -> (i64, String) {
-    let kv = response.kv.expect("a key");
+    let kv = response.kv.unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let revision = response.header.expect("the response has a header").revision;
+    let revision = response.header.unwrap().revision;
     (
         revision,
         format!("{}={}@{}", text(&kv.key), text(&kv.value), kv.mod_revision),
@@ -114,11 +96,6 @@ fn summarize(response: LeaderResponse) -> (i64, String) {
 
 fn expected(revision: i64, what: &str) -> (i64, String) {
     (revision, what.to_owned())
-}
-
-fn error_of<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
-    let status = response.expect_err("an error");
-    (status.code(), status.message().to_owned())
 }
 
 fn unknown(text: &str) -> (Code, String) {
@@ -133,13 +110,13 @@ async fn candidates_lead_one_after_the_other() {
     assert_eq!((revision, &first), (2, &key(1, 2)));
     let second = spawn_campaign(&fixture, 2, "b");
     fixture.wait_for_key("e/2", true).await;
-    assert_eq!(leader(&fixture).await.expect("a leader"), expected(3, "e/1=a@2"));
-    assert_eq!(proclaim(&fixture, &first, "c").await.expect("the leader"), 4);
+    assert_eq!(leader(&fixture).await.unwrap(), expected(3, "e/1=a@2"));
+    assert_eq!(proclaim(&fixture, &first, "c").await.unwrap(), 4);
     yield_now().await;
     assert!(!second.is_finished(), "a proclamation ends no wait");
     // Campaigning again with another value proclaims that value.
     assert_eq!(elected(spawn_campaign(&fixture, 1, "d")).await, (4, key(1, 2)));
-    assert_eq!(leader(&fixture).await.expect("a leader"), expected(5, "e/1=d@5"));
+    assert_eq!(leader(&fixture).await.unwrap(), expected(5, "e/1=d@5"));
 
     assert_eq!(resign(&fixture, &first).await, 6);
     let (revision, second) = elected(second).await;
@@ -157,7 +134,7 @@ async fn candidates_lead_one_after_the_other() {
         6,
         "resigning again changes nothing"
     );
-    assert_eq!(leader(&fixture).await.expect("a leader"), expected(6, "e/2=b@3"));
+    assert_eq!(leader(&fixture).await.unwrap(), expected(6, "e/2=b@3"));
 }
 
 #[tokio::test]
@@ -166,8 +143,8 @@ async fn a_candidate_without_a_key_does_not_lead() {
     elected(spawn_campaign(&fixture, 1, "a")).await;
     let second = spawn_campaign(&fixture, 2, "b");
     fixture.wait_for_key("e/2", true).await;
-    fixture.node.apply_all([Command::RevokeKvLease { lease: 2 }]);
-    let result = second.await.expect("the task does not panic").map(drop);
+    fixture.replica.apply_all([Command::RevokeKvLease { lease: 2 }]);
+    let result = second.await.unwrap().map(drop);
     assert_eq!(error_of(result), unknown("mutex: session is expired"));
 }
 
@@ -193,7 +170,7 @@ async fn observers_receive_each_leaders_values() {
     let fixture = Fixture::with_leases(&[1, 2]);
     let mut early = observe(&fixture).await;
     assert!(early.next().now_or_never().is_none(), "there is no leader yet");
-    fixture.node.put(&[("e", "none"), ("e0", "none")]);
+    fixture.replica.put(&[("e", "none"), ("e0", "none")]);
     let (_, first) = elected(spawn_campaign(&fixture, 1, "a")).await;
     assert_eq!(next(&mut early).await, expected(4, "e/1=a@4"));
     let mut late = observe(&fixture).await;
@@ -201,8 +178,8 @@ async fn observers_receive_each_leaders_values() {
 
     let second = spawn_campaign(&fixture, 2, "b");
     fixture.wait_for_key("e/2", true).await;
-    proclaim(&fixture, &first, "c").await.expect("the leader");
-    proclaim(&fixture, &first, "d").await.expect("the leader");
+    proclaim(&fixture, &first, "c").await.unwrap();
+    proclaim(&fixture, &first, "d").await.unwrap();
     for observed in [&mut early, &mut late] {
         // Both events may arrive in one watch response, so the first one's header revision is not checked.
         assert_eq!(next(observed).await.1, "e/1=c@6");
@@ -215,7 +192,7 @@ async fn observers_receive_each_leaders_values() {
         assert_eq!(next(observed).await, expected(8, "e/2=b@5"));
     }
     // The election has no leader for a while. An observer that does not read misses a short-lived leader.
-    fixture.node.apply_all([delete_command("e/2", "")]);
+    fixture.replica.apply_all([delete_command("e/2", "")]);
     assert!(early.next().now_or_never().is_none());
     let (_, first) = elected(spawn_campaign(&fixture, 1, "f")).await;
     assert_eq!(next(&mut early).await, expected(10, "e/1=f@10"));

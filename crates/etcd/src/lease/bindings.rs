@@ -4,7 +4,7 @@
 //! one-off renewal binds nothing. The lease stays bound for [`CLOSE_WINDOW`] after the client closes that
 //! stream, because an exiting program closes its streams just before its connection. If the server ends the
 //! stream, the binding is removed at once, because the client will move to another replica. A lease is not
-//! orphaned while an open stream on another connection to this replica renews it. [`super::breaks`] and
+//! orphaned while an open stream on another connection to this replica renews it. [`super::bursts`] and
 //! [`super::outbox`] handle a broken connection.
 //!
 //! Times are durations since an arbitrary start, so this module needs no clock.
@@ -124,15 +124,9 @@ impl Bindings {
             .collect();
         let mut orphans = Vec::new();
         for lease in leases {
-            let is_bound = self
-                .by_connection
-                .get(&(connection, lease))
-                .is_some_and(|binding| {
-                    let is_current = binding
-                        .closed_at
-                        .is_none_or(|closed_at| now.saturating_sub(closed_at) <= CLOSE_WINDOW);
-                    binding.is_bound && is_current
-                });
+            let binding = &self.by_connection[&(connection, lease)];
+            let is_recent = |closed_at| now.saturating_sub(closed_at) <= CLOSE_WINDOW;
+            let is_bound = binding.is_bound && binding.closed_at.is_none_or(is_recent);
             self.remove(connection, lease);
             if is_bound && !self.has_open_stream(lease) {
                 orphans.push(lease);
@@ -326,7 +320,7 @@ mod tests {
     #[test]
     fn a_full_table_accepts_no_new_bindings() {
         let mut bindings = Bindings::new(RETENTION);
-        let max = i64::try_from(LEASES_BOUND_MAX).expect("a small number");
+        let max = i64::try_from(LEASES_BOUND_MAX).unwrap();
         assert!((0..max).all(|lease| bindings.begin(1, lease, s(1))));
         assert!(!bindings.begin(1, max, s(1)));
         bindings.bind(1, max);

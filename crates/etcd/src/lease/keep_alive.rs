@@ -5,10 +5,10 @@
 //! opens another. The number of renewals in flight is bounded. At the limit the stream is not read, so flow
 //! control slows the client down.
 //!
-//! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::leader`]), even if it
+//! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::require_leader`]), even if it
 //! is idle. The Go client's ends sooner ([`crate::gate`]).
 //!
-//! With the lease policy, the stream also records which leases its connection renews ([`super::keepers`]).
+//! With the lease policy, the stream also records which leases its connection renews ([`super::holders`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,20 +21,20 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::keepers::TrackedStream;
+use super::holders::TrackedStream;
 use crate::auth::{Credentials, Guard};
 use crate::convert::lease as convert;
 use crate::gate::Gate;
 use crate::limits::KEEPALIVES_IN_FLIGHT_MAX;
-use crate::node::Node;
-use crate::{deadline, error, leader};
+use crate::replica_api::ReplicaApi;
+use crate::{deadline, error, require_leader};
 
 /// The responses of a keepalive stream.
 pub(crate) type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
 /// Authorises and performs the renewals of one stream.
-pub(super) struct Renewer<N> {
-    pub(super) node: N,
+pub(super) struct Renewer<R> {
+    pub(super) replica: R,
     pub(super) guard: Guard,
     pub(super) credentials: Credentials,
     /// The client sent `hasleader`.
@@ -43,19 +43,19 @@ pub(super) struct Renewer<N> {
 }
 
 /// Responds to `requests` until they end, one of them fails, or the server shuts down.
-pub(super) fn responses<N, R>(
-    renewer: Renewer<N>,
-    requests: R,
+pub(super) fn responses<R, S>(
+    renewer: Renewer<R>,
+    requests: S,
     shutdown: CancellationToken,
-    tracked: Option<TrackedStream<N>>,
+    tracked: Option<TrackedStream<R>>,
 ) -> KeepAlives
 where
-    N: Node,
-    R: Stream<Item = Result<LeaseKeepAliveRequest, Status>> + Send + 'static,
+    R: ReplicaApi,
+    S: Stream<Item = Result<LeaseKeepAliveRequest, Status>> + Send + 'static,
 {
     let connection = tracked.as_ref().map_or(0, TrackedStream::connection);
     let has_request = tracked.as_ref().map(TrackedStream::request_flag);
-    let leader_lost = renewer.requires_leader.then(|| renewer.node.leader_lost());
+    let leader_lost = renewer.requires_leader.then(|| renewer.replica.leader_lost());
     let rejection = renewer.gate.rejection();
     let renewer = Arc::new(renewer);
     let renewals = requests.map(move |request| {
@@ -78,7 +78,7 @@ where
                 biased;
                 response = responses.next() => break response?,
                 () = shutdown.cancelled() => break Err(Failed::Server(error::stopped())),
-                () = leader::lost(&mut leader_lost) => break Err(Failed::Server(error::no_leader())),
+                () = require_leader::lost(&mut leader_lost) => break Err(Failed::Server(error::no_leader())),
                 status = &mut rejection => break Err(Failed::Server(status)),
                 () = async { sleep_until(tick.unwrap_or_else(Instant::now)).await }, if tick.is_some() => {
                     if let Some(tracked) = &mut tracked {
@@ -120,32 +120,30 @@ impl From<Failed> for Status {
     }
 }
 
-impl<N: Node> Renewer<N> {
+impl<R: ReplicaApi> Renewer<R> {
     async fn renew(
         &self,
         connection: u64,
         request: LeaseKeepAliveRequest,
     ) -> Result<LeaseKeepAliveResponse, Status> {
         let Self {
-            node,
+            replica,
             guard,
             credentials,
             ..
         } = self;
         let lease = request.id;
-        if credentials.is_end_marker(lease) {
+        if credentials.end_marker == Some(lease) {
             return Err(error::stopped());
         }
         let deadline = Instant::now() + deadline::REQUEST_TIMEOUT_MAX;
         let need = KvNeed::WriteLease(lease);
-        let required = guard.require_for_keepalive(node, credentials, &need, deadline);
+        let required = guard.require_for_keepalive(replica, credentials, &need, deadline);
         required.await.map_err(error::denied)?;
         // Before the renewal, as in etcd: the revision must not be later than a revoke that follows it.
-        let revision = node.read_stale().map(|image| image.kv_revision());
-        let revision = revision.map_err(|unavailable| error::unavailable(&unavailable))?;
-        let header = node.stamp().header(revision);
-        let time = node.renew_lease(connection, lease, deadline).await;
-        let time = time.map_err(|unavailable| error::unavailable(&unavailable))?;
+        let header = replica.header(replica.local_image()?.kv_revision());
+        let time = replica.renew_lease(connection, lease, deadline).await;
+        let time = time.map_err(error::unavailable)?;
         Ok(convert::keep_alive(header, lease, time))
     }
 }

@@ -6,11 +6,11 @@
 //! behaviour are off unless the [`LeasePolicy`] enables them.
 
 mod bindings;
-mod breaks;
-mod keep_alive;
-mod keepers;
+mod bursts;
+mod holders;
 #[cfg(test)]
-mod keepers_tests;
+mod holders_tests;
+mod keep_alive;
 mod outbox;
 pub(crate) mod policy;
 #[cfg(test)]
@@ -24,43 +24,42 @@ use quorate_api::etcdserverpb::{
 use quorate_host::{Connection, entropy};
 use quorate_replica::machine::{Command, KvNeed, Reply};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Streaming};
 
 use crate::auth::{Credentials, Guard};
 use crate::convert::lease as convert;
+use crate::error::{self, RpcResult};
 use crate::gate::Gate;
-use crate::node::Node;
-use crate::{deadline, error, leader};
+use crate::replica_api::ReplicaApi;
+use crate::{deadline, require_leader};
+use holders::HolderTracker;
 use keep_alive::{KeepAlives, Renewer};
-use keepers::HolderTracker;
-pub(crate) use policy::LeasePolicy;
+use policy::LeasePolicy;
 
-type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(crate) struct Lease<N> {
-    node: N,
+pub(crate) struct Lease<R> {
+    replica: R,
     guard: Guard,
     /// Ends the keepalive streams, so that their clients move to another replica.
     shutdown: CancellationToken,
     /// The longest TTL to grant, in seconds.
     ttl_max_s: Option<u64>,
     /// `None` unless the lease policy has a grace period.
-    tracker: Option<HolderTracker<N>>,
+    tracker: Option<HolderTracker<R>>,
 }
 
-impl<N: Node> Lease<N> {
-    pub(crate) fn new(node: N, guard: Guard, shutdown: CancellationToken, policy: &LeasePolicy) -> Self {
+impl<R: ReplicaApi> Lease<R> {
+    pub(crate) fn new(replica: R, guard: Guard, shutdown: CancellationToken, policy: &LeasePolicy) -> Self {
         Self {
-            tracker: HolderTracker::new(node.clone(), policy),
+            tracker: HolderTracker::new(replica.clone(), policy),
             ttl_max_s: policy.ttl_max_s,
-            node,
+            replica,
             guard,
             shutdown,
         }
     }
 
     /// The task that reports lease holders to the leader until shutdown.
-    pub(crate) fn background_task(&self) -> impl Future<Output = ()> + Send + use<N> {
+    pub(crate) fn background_task(&self) -> impl Future<Output = ()> + Send + use<R> {
         let (tracker, shutdown) = (self.tracker.clone(), self.shutdown.clone());
         async move {
             if let Some(tracker) = tracker {
@@ -71,7 +70,7 @@ impl<N: Node> Lease<N> {
 }
 
 #[tonic::async_trait]
-impl<N: Node> lease_server::Lease for Lease<N> {
+impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
     type LeaseKeepAliveStream = KeepAlives;
 
     async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> RpcResult<LeaseGrantResponse> {
@@ -80,13 +79,10 @@ impl<N: Node> lease_server::Lease for Lease<N> {
         let (lease, ttl_s, command) =
             convert::grant(request.get_ref(), entropy::random_u64(), self.ttl_max_s)
                 .map_err(error::invalid)?;
-        match self
-            .guard
-            .propose(&self.node, &credentials, command, deadline)
-            .await?
-        {
+        let result = self.guard.propose(&self.replica, &credentials, command, deadline);
+        match result.await? {
             Reply::KvLeaseGranted { revision } => {
-                let header = self.node.stamp().header(revision);
+                let header = self.replica.header(revision);
                 Ok(Response::new(convert::granted(header, lease, ttl_s)))
             }
             _ => Err(error::unexpected()),
@@ -99,14 +95,11 @@ impl<N: Node> lease_server::Lease for Lease<N> {
         let command = Command::RevokeKvLease {
             lease: request.into_inner().id,
         };
-        match self
-            .guard
-            .propose(&self.node, &credentials, command, deadline)
-            .await?
-        {
+        let result = self.guard.propose(&self.replica, &credentials, command, deadline);
+        match result.await? {
             Reply::KvLeaseRevoked { revision } => {
-                let header = self.node.stamp().header(revision);
-                Ok(Response::new(convert::revoked(header)))
+                let header = Some(self.replica.header(revision));
+                Ok(Response::new(LeaseRevokeResponse { header }))
             }
             _ => Err(error::unexpected()),
         }
@@ -117,10 +110,10 @@ impl<N: Node> lease_server::Lease for Lease<N> {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> RpcResult<KeepAlives> {
         let renewer = Renewer {
-            node: self.node.clone(),
+            replica: self.replica.clone(),
             guard: self.guard.clone(),
             credentials: Credentials::of(request.metadata()),
-            requires_leader: leader::is_required(request.metadata()),
+            requires_leader: require_leader::is_required(request.metadata()),
             gate: Gate::of(&request),
         };
         // An in-process call has no connection that could break.
@@ -140,39 +133,43 @@ impl<N: Node> lease_server::Lease for Lease<N> {
         let credentials = Credentials::of(request.metadata());
         let (deadline, request) = (deadline::of(request.metadata()), request.into_inner());
         let lease = request.id;
-        let need = match request.keys {
-            true => KvNeed::ReadLease(lease),
-            false => KvNeed::Known,
+        let need = if request.keys {
+            KvNeed::ReadLease(lease)
+        } else {
+            KvNeed::Known
         };
-        let required = self.guard.require(&self.node, &credentials, &need, deadline);
+        let required = self.guard.require(&self.replica, &credentials, &need, deadline);
         required.await.map_err(error::denied)?;
-        let unavailable = |unavailable| error::unavailable(&unavailable);
-        let time = self.node.lease_time(lease, deadline).await.map_err(unavailable)?;
-        let image = self.node.read(deadline).await.map_err(unavailable)?;
+        let time = self
+            .replica
+            .lease_time(lease, deadline)
+            .await
+            .map_err(error::unavailable)?;
+        let image = self.replica.read(deadline).await.map_err(error::unavailable)?;
         // Authorise again, against the state from which the keys are read.
         let image = self
             .guard
-            .read(&self.node, image, &credentials, &need, deadline)
+            .read(&self.replica, image, &credentials, &need, deadline)
             .await?;
-        let keys = match time.is_some() && request.keys {
-            true => image.kv_lease_keys(lease).cloned().collect(),
-            false => Vec::new(),
+        let keys = if time.is_some() && request.keys {
+            image.kv_lease_keys(lease).cloned().collect()
+        } else {
+            Vec::new()
         };
-        let header = self.node.stamp().header(image.kv_revision());
+        let header = self.replica.header(image.kv_revision());
         Ok(Response::new(convert::time_to_live(header, lease, time, keys)))
     }
 
     async fn lease_leases(&self, request: Request<LeaseLeasesRequest>) -> RpcResult<LeaseLeasesResponse> {
         let deadline = deadline::of(request.metadata());
         let credentials = Credentials::of(request.metadata());
-        let image = self.node.read(deadline).await;
-        let image = image.map_err(|unavailable| error::unavailable(&unavailable))?;
+        let image = self.replica.read(deadline).await.map_err(error::unavailable)?;
         let need = KvNeed::ReadLeases;
         let image = self
             .guard
-            .read(&self.node, image, &credentials, &need, deadline)
+            .read(&self.replica, image, &credentials, &need, deadline)
             .await?;
-        let header = self.node.stamp().header(image.kv_revision());
+        let header = self.replica.header(image.kv_revision());
         Ok(Response::new(convert::leases(header, &image.kv_leases())))
     }
 }

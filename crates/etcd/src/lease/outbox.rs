@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quorate_replica::KeeperNewsKind;
 
-use crate::limits::KEEPER_NEWS_MAX;
+use crate::limits::HOLDER_EVENTS_MAX;
 
 /// A report that no leader has received for this long is out of date, and is dropped.
 const UNSENT_MAX: Duration = Duration::from_secs(30);
@@ -72,7 +72,7 @@ impl Outbox {
     /// Adds a report to send no earlier than `due`. Returns false, and drops the report, if the outbox is
     /// full.
     pub(super) fn put(&mut self, report: Report, due: Duration) -> bool {
-        if self.items.len() >= KEEPER_NEWS_MAX {
+        if self.items.len() >= HOLDER_EVENTS_MAX {
             return false;
         }
         let item = Item {
@@ -262,11 +262,11 @@ mod tests {
     fn a_full_outbox_drops_new_reports() {
         let mut outbox = outbox(BROKE, 0);
         let report = outbox.take(ms(0), 1)[0].1;
-        for _ in 1..KEEPER_NEWS_MAX {
+        for _ in 1..HOLDER_EVENTS_MAX {
             assert!(outbox.put(report, ms(0)));
         }
         assert!(!outbox.put(report, ms(0)));
-        assert_eq!(outbox.len(), KEEPER_NEWS_MAX);
+        assert_eq!(outbox.len(), HOLDER_EVENTS_MAX);
         assert_eq!(outbox.take(ms(0), 100).len(), 100, "a batch is limited");
     }
 }

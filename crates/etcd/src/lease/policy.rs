@@ -86,10 +86,7 @@ impl std::fmt::Display for LeasePolicyError {
 impl std::error::Error for LeasePolicyError {}
 
 impl LeasePolicy {
-    /// Validates the policy.
-    ///
-    /// # Errors
-    /// [`LeasePolicyError`] if a value is out of range.
+    /// Returns the policy, or an error if one of its values is out of range.
     pub fn checked(self) -> Result<Self, LeasePolicyError> {
         if let Some(grace) = self.orphan_grace
             && !(ORPHAN_GRACE_MIN..=ORPHAN_GRACE_MAX).contains(&grace)

@@ -1,28 +1,26 @@
-//! Tests of the `Lease` service on an in-memory node, where leases never expire.
+//! Tests of the `Lease` service on an in-memory replica, where leases never expire.
 
 use futures_util::{FutureExt, StreamExt, stream};
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::lease_server::Lease as _;
-use quorate_replica::Unavailable;
-use quorate_types::Term;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::*;
 use crate::auth::testing::{enable, request_as};
 use crate::kv::Kv;
-use crate::testing::{TestNode, get_request, put_request};
+use crate::testing::{TestReplica, error_of, failure, get_request, put_request};
 
-fn service() -> Lease<TestNode> {
+fn service() -> Lease<TestReplica> {
     service_with_policy(&LeasePolicy::default())
 }
 
-fn service_with_policy(policy: &LeasePolicy) -> Lease<TestNode> {
-    Lease::new(TestNode::new(), Guard::new(), CancellationToken::new(), policy)
+fn service_with_policy(policy: &LeasePolicy) -> Lease<TestReplica> {
+    Lease::new(TestReplica::new(), Guard::new(), CancellationToken::new(), policy)
 }
 
-fn renewer(lease: &Lease<TestNode>) -> Renewer<TestNode> {
+fn renewer(lease: &Lease<TestReplica>) -> Renewer<TestReplica> {
     Renewer {
-        node: lease.node.clone(),
+        replica: lease.replica.clone(),
         guard: Guard::new(),
         credentials: Credentials::default(),
         requires_leader: false,
@@ -30,46 +28,41 @@ fn renewer(lease: &Lease<TestNode>) -> Renewer<TestNode> {
     }
 }
 
-async fn grant(lease: &Lease<TestNode>, id: i64) -> RpcResult<LeaseGrantResponse> {
+async fn grant(lease: &Lease<TestReplica>, id: i64) -> RpcResult<LeaseGrantResponse> {
     let request = LeaseGrantRequest { id, ttl: 60 };
     lease.lease_grant(Request::new(request)).await
 }
 
-async fn revoke(lease: &Lease<TestNode>, id: i64) -> RpcResult<LeaseRevokeResponse> {
+async fn revoke(lease: &Lease<TestReplica>, id: i64) -> RpcResult<LeaseRevokeResponse> {
     lease.lease_revoke(Request::new(LeaseRevokeRequest { id })).await
 }
 
-async fn time(lease: &Lease<TestNode>, id: i64) -> LeaseTimeToLiveResponse {
+async fn time(lease: &Lease<TestReplica>, id: i64) -> LeaseTimeToLiveResponse {
     let request = LeaseTimeToLiveRequest { id, keys: true };
     let response = lease.lease_time_to_live(Request::new(request)).await;
-    response.expect("a time").into_inner()
+    response.unwrap().into_inner()
 }
 
-async fn put(kv: &Kv<TestNode>, key: &str, lease: i64) {
+async fn put(kv: &Kv<TestReplica>, key: &str, lease: i64) {
     let mut request = put_request(key, "v");
     request.lease = lease;
-    kv.put(Request::new(request)).await.expect("a put");
-}
-
-fn error_of<T>(response: RpcResult<T>) -> (Code, String) {
-    let status = response.map(|_| ()).expect_err("an error");
-    (status.code(), status.message().to_owned())
+    kv.put(Request::new(request)).await.unwrap();
 }
 
 #[tokio::test]
 async fn revoking_a_lease_deletes_its_keys() {
     let lease = service();
-    let kv = Kv::new(lease.node.clone(), Guard::new());
-    let granted = grant(&lease, 7).await.expect("a grant").into_inner();
+    let kv = Kv::new(lease.replica.clone(), Guard::new());
+    let granted = grant(&lease, 7).await.unwrap().into_inner();
     assert_eq!((granted.id, granted.ttl), (7, 60));
     put(&kv, "b", 7).await;
     put(&kv, "a", 7).await;
     let live = time(&lease, 7).await;
     assert_eq!((live.ttl, live.granted_ttl), (59, 60));
     assert_eq!(live.keys, ["a", "b"]);
-    let header = revoke(&lease, 7).await.expect("a revoke").into_inner().header;
+    let header = revoke(&lease, 7).await.unwrap().into_inner().header;
     assert_eq!(header.map(|header| header.revision), Some(4));
-    let read = kv.range(Request::new(get_request("a"))).await.expect("a read");
+    let read = kv.range(Request::new(get_request("a"))).await.unwrap();
     assert_eq!(read.into_inner().count, 0);
     let gone = time(&lease, 7).await;
     assert_eq!((gone.id, gone.ttl, gone.granted_ttl), (7, -1, 0));
@@ -88,7 +81,7 @@ async fn the_ttl_cap_is_applied_and_reported() {
             ttl: requested,
         };
         let granted = lease.lease_grant(Request::new(request)).await;
-        let granted = granted.expect("a grant").into_inner();
+        let granted = granted.unwrap().into_inner();
         assert_eq!(granted.ttl, want, "{requested}");
         let live = time(&lease, granted.id).await;
         assert_eq!(live.granted_ttl, want, "{requested}");
@@ -98,31 +91,30 @@ async fn the_ttl_cap_is_applied_and_reported() {
 #[tokio::test]
 async fn failed_lease_requests_get_etcds_errors() {
     let lease = service();
-    grant(&lease, 7).await.expect("a grant");
-    let expected_error = |code, text: &str| (code, text.to_owned());
+    grant(&lease, 7).await.unwrap();
     assert_eq!(
         error_of(grant(&lease, 7).await),
-        expected_error(Code::FailedPrecondition, "etcdserver: lease already exists")
+        failure(Code::FailedPrecondition, "etcdserver: lease already exists")
     );
     assert_eq!(
         error_of(revoke(&lease, 8).await),
-        expected_error(Code::NotFound, "etcdserver: requested lease not found")
+        failure(Code::NotFound, "etcdserver: requested lease not found")
     );
     let long = LeaseGrantRequest { id: 0, ttl: i64::MAX };
     assert_eq!(
         error_of(lease.lease_grant(Request::new(long)).await),
-        expected_error(Code::OutOfRange, "etcdserver: too large lease TTL")
+        failure(Code::OutOfRange, "etcdserver: too large lease TTL")
     );
 }
 
 #[tokio::test]
 async fn leases_with_chosen_and_generated_ids_are_listed() {
     let lease = service();
-    grant(&lease, 7).await.expect("a grant");
-    let generated = grant(&lease, 0).await.expect("a grant").into_inner().id;
+    grant(&lease, 7).await.unwrap();
+    let generated = grant(&lease, 0).await.unwrap().into_inner().id;
     assert!(generated > 0);
     let response = lease.lease_leases(Request::new(LeaseLeasesRequest {})).await;
-    let listed = response.expect("a list").into_inner().leases;
+    let listed = response.unwrap().into_inner().leases;
     let mut want = vec![7, generated];
     want.sort_unstable();
     assert_eq!(listed.iter().map(|status| status.id).collect::<Vec<_>>(), want);
@@ -135,20 +127,17 @@ fn keep_alive_requests(
     stream::iter(requests.collect::<Vec<_>>())
 }
 
+fn keep_alives(lease: &Lease<TestReplica>, ids: &[i64]) -> KeepAlives {
+    let shutdown = lease.shutdown.clone();
+    keep_alive::responses(renewer(lease), keep_alive_requests(ids), shutdown, None)
+}
+
 #[tokio::test]
 async fn keepalive_responses_are_in_order_and_an_unknown_lease_has_ttl_zero() {
     let lease = service();
-    grant(&lease, 7).await.expect("a grant");
-    let responses = keep_alive::responses(
-        renewer(&lease),
-        keep_alive_requests(&[7, 8, 7]),
-        lease.shutdown.clone(),
-        None,
-    );
-    let responses: Vec<_> = responses
-        .map(|response| response.expect("a response"))
-        .collect()
-        .await;
+    grant(&lease, 7).await.unwrap();
+    let responses = keep_alives(&lease, &[7, 8, 7]);
+    let responses: Vec<_> = responses.map(|response| response.unwrap()).collect().await;
     let ttls: Vec<_> = responses
         .iter()
         .map(|response| (response.id, response.ttl))
@@ -160,15 +149,9 @@ async fn keepalive_responses_are_in_order_and_an_unknown_lease_has_ttl_zero() {
 #[tokio::test]
 async fn a_stream_ends_with_its_first_error_and_when_the_server_stops() {
     let lease = service();
-    grant(&lease, 7).await.expect("a grant");
-    let (term, leader) = (Term(3), None);
-    lease.node.fail_with(Unavailable::NotLeader { term, leader });
-    let responses = keep_alive::responses(
-        renewer(&lease),
-        keep_alive_requests(&[7, 7]),
-        lease.shutdown.clone(),
-        None,
-    );
+    grant(&lease, 7).await.unwrap();
+    lease.replica.fail_without_leader();
+    let responses = keep_alives(&lease, &[7, 7]);
     let responses: Vec<_> = responses.collect().await;
     assert_eq!(responses.len(), 1);
     let status = responses[0].as_ref().expect_err("no leader");
@@ -189,7 +172,7 @@ async fn a_stream_ends_with_its_first_error_and_when_the_server_stops() {
 #[tokio::test]
 async fn streams_that_require_a_leader_end_when_it_is_lost() {
     let lease = service();
-    grant(&lease, 7).await.expect("a grant");
+    grant(&lease, 7).await.unwrap();
     let open = |requires_leader, ids: &[i64]| {
         let renewer = Renewer {
             requires_leader,
@@ -198,7 +181,7 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         let requests = keep_alive_requests(ids).chain(stream::pending());
         keep_alive::responses(renewer, requests, lease.shutdown.clone(), None)
     };
-    lease.node.set_has_leader(false);
+    lease.replica.set_has_leader(false);
     let (mut idle, mut waiting, mut other) = (open(true, &[]), open(true, &[7]), open(false, &[7]));
     for responses in [&mut idle, &mut waiting, &mut other] {
         assert!(
@@ -207,9 +190,9 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         );
     }
 
-    lease.node.lose_leader();
+    lease.replica.lose_leader();
     for mut responses in [idle, waiting, open(true, &[7])] {
-        let status = responses.next().await.expect("a status").expect_err("no leader");
+        let status = responses.next().await.unwrap().expect_err("no leader");
         assert_eq!(
             (status.code(), status.message()),
             (Code::Unavailable, "etcdserver: no leader")
@@ -217,41 +200,35 @@ async fn streams_that_require_a_leader_end_when_it_is_lost() {
         assert!(responses.next().await.is_none());
     }
     assert!(other.next().now_or_never().is_none());
-    lease.node.set_has_leader(true);
-    assert_eq!(other.next().await.expect("a response").expect("renewed").ttl, 60);
+    lease.replica.set_has_leader(true);
+    assert_eq!(other.next().await.unwrap().unwrap().ttl, 60);
 }
 
 #[tokio::test]
 async fn a_keepalive_response_has_the_revision_from_before_the_renewal() {
     let lease = service();
-    grant(&lease, 7).await.expect("a grant");
-    lease.node.set_has_leader(false);
-    let mut responses = keep_alive::responses(
-        renewer(&lease),
-        keep_alive_requests(&[7]),
-        lease.shutdown.clone(),
-        None,
-    );
+    grant(&lease, 7).await.unwrap();
+    lease.replica.set_has_leader(false);
+    let mut responses = keep_alives(&lease, &[7]);
     assert!(responses.next().now_or_never().is_none());
-    lease.node.put(&[("a", "1")]);
-    lease.node.set_has_leader(true);
-    let response = responses.next().await.expect("a response").expect("renewed");
+    lease.replica.put(&[("a", "1")]);
+    lease.replica.set_has_leader(true);
+    let response = responses.next().await.unwrap().unwrap();
     assert_eq!(response.header.map(|header| header.revision), Some(1));
 }
 
 #[tokio::test]
 async fn lease_requests_need_permission_for_the_attached_keys() {
     let lease = service();
-    let kv = Kv::new(lease.node.clone(), Guard::new());
-    enable(&lease.node);
-    let expected_error = |code, text: &str| (code, format!("etcdserver: {text}"));
-    let denied = || expected_error(Code::PermissionDenied, "permission denied");
+    let kv = Kv::new(lease.replica.clone(), Guard::new());
+    enable(&lease.replica);
+    let denied = || failure(Code::PermissionDenied, "etcdserver: permission denied");
     let grant = |user, id| lease.lease_grant(request_as(user, LeaseGrantRequest { id, ttl: 60 }));
     assert!(grant("one", 7).await.is_ok());
     assert!(grant("one", 8).await.is_ok());
     assert_eq!(
         error_of(grant("", 9).await),
-        expected_error(Code::InvalidArgument, "user name is empty")
+        failure(Code::InvalidArgument, "etcdserver: user name is empty")
     );
     let put_with_lease = |key: &str, lease| {
         let mut request = put_request(key, "1");
@@ -285,7 +262,7 @@ async fn lease_requests_need_permission_for_the_attached_keys() {
         };
         let requests = stream::iter([Ok(LeaseKeepAliveRequest { id })]);
         let mut responses = keep_alive::responses(renewer, requests, lease.shutdown.clone(), None);
-        let response = responses.next().await.expect("a response");
+        let response = responses.next().await.unwrap();
         assert_eq!(response.is_ok(), want, "{user} {id}");
     }
     let revoke = |user, id| lease.lease_revoke(request_as(user, LeaseRevokeRequest { id }));

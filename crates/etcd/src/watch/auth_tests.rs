@@ -5,31 +5,31 @@ use tonic::Code;
 
 use super::testing::{on, serve};
 use crate::auth::testing::{as_root, enable};
-use crate::testing::{TestNode, put_command};
+use crate::testing::{TestReplica, put_command};
 
 #[tokio::test(start_paused = true)]
 async fn a_lagging_replica_checks_a_new_watch_against_the_current_state() {
-    let fixture = serve(TestNode::new()).await;
-    fixture.node.start_lagging(false);
-    enable(&fixture.node);
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.start_lagging(false);
+    enable(&fixture.replica);
     let reason = fixture.client().create_rejected(on("a", "")).await;
     assert!(reason.ends_with("user name is empty"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_created_without_a_leader_ends_when_authentication_turns_out_to_be_on() {
-    let fixture = serve(TestNode::new()).await;
-    fixture.node.fail_with(Unavailable::TimedOut);
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.fail_with(Unavailable::TimedOut);
     let mut client = fixture.client();
     client.create(on("a", "")).await;
-    fixture.node.recover();
-    fixture.node.put(&[("a", "public")]);
+    fixture.replica.recover();
+    fixture.replica.put(&[("a", "public")]);
     assert_eq!(client.next().await.events.len(), 1);
 
-    enable(&fixture.node);
+    enable(&fixture.replica);
     fixture
-        .node
-        .apply_all([as_root(&fixture.node, put_command("a", "secret"))]);
+        .replica
+        .apply_all([as_root(&fixture.replica, put_command("a", "secret"))]);
     let (code, message) = client.expect_error().await;
     assert_eq!(code, Code::Unavailable);
     assert!(message.contains("authentication was enabled"), "{message}");

@@ -3,21 +3,8 @@
 use quorate_replica::machine::Command;
 
 use super::*;
-use crate::testing::{TestNode, delete_command, put_command};
-use crate::watch::events::EventFilter;
-use crate::watch::keys::Keys;
-
-fn watch(key: &str, range_end: &str, next: u64) -> Watch {
-    Watch {
-        keys: Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys"),
-        filter: EventFilter::new(&[], false),
-        fragment: false,
-        notify: false,
-        is_quiet: true,
-        start: Revision(next),
-        next: Revision(next),
-    }
-}
+use crate::testing::{TestReplica, delete_command, put_command};
+use crate::watch::testing::watch;
 
 fn unsynced(list: &[(WatchId, &str, &str, u64)]) -> Watches {
     let mut watches = Watches::default();
@@ -34,20 +21,20 @@ fn found(page: &Page) -> Vec<(WatchId, Vec<u64>)> {
 }
 
 /// Revisions 2 to 7: put a, put b, put a, delete a, put b, put a.
-fn node_with_history() -> TestNode {
-    let node = TestNode::new();
-    node.put(&[("a", "1"), ("b", "1"), ("a", "2")]);
-    node.apply_all([
+fn replica_with_history() -> TestReplica {
+    let replica = TestReplica::new();
+    replica.put(&[("a", "1"), ("b", "1"), ("a", "2")]);
+    replica.apply_all([
         delete_command("a", ""),
         put_command("b", "2"),
         put_command("a", "3"),
     ]);
-    node
+    replica
 }
 
 #[test]
 fn all_unsynced_watches_share_one_page() {
-    let node = node_with_history();
+    let replica = replica_with_history();
     let mut watches = unsynced(&[
         (1, "a", "", 2),
         (2, "a", "", 4),
@@ -56,7 +43,7 @@ fn all_unsynced_watches_share_one_page() {
         (5, "x", "", 2),
         (6, "a", "", 9),
     ]);
-    let page = read(&mut watches, &node.image());
+    let page = read(&mut watches, &replica.image());
     assert_eq!(
         found(&page),
         [
@@ -74,9 +61,9 @@ fn all_unsynced_watches_share_one_page() {
 
 #[test]
 fn a_page_is_bounded_and_the_next_one_continues() {
-    let node = TestNode::new();
+    let replica = TestReplica::new();
     let last = 1 + 2 * PAGE_SETS as u64 + 10;
-    node.apply_all((2..=last).map(|_| put_command("a", "v")));
+    replica.apply_all((2..=last).map(|_| put_command("a", "v")));
     // One watch reads everything and one starts half-way. The extra watches make pages reach the match limit.
     for (extra_watches, pages) in [(0, 3), (8, 5)] {
         let mut watches = unsynced(&[(1, "a", "", 2), (2, "a", "", PAGE_SETS as u64)]);
@@ -85,7 +72,7 @@ fn a_page_is_bounded_and_the_next_one_continues() {
         }
         let (mut first, mut second, mut count) = (Vec::new(), Vec::new(), 0);
         while watches.has_unsynced() {
-            let page = read(&mut watches, &node.image());
+            let page = read(&mut watches, &replica.image());
             let matches: usize = page.found.values().map(Vec::len).sum();
             assert!(matches < PAGE_MATCHES + watches.len());
             for (id, revisions) in found(&page) {
@@ -105,11 +92,11 @@ fn a_page_is_bounded_and_the_next_one_continues() {
 
 #[test]
 fn a_watch_below_the_retained_history_ends() {
-    let node = node_with_history();
-    node.compact(5);
-    let node = node.restored();
+    let replica = replica_with_history();
+    replica.compact(5);
+    let replica = replica.restored();
     let mut watches = unsynced(&[(1, "b", "", 4), (2, "b", "", 6), (3, "x", "", 2)]);
-    let page = read(&mut watches, &node.image());
+    let page = read(&mut watches, &replica.image());
     let mut ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
     ended.sort_unstable();
     assert_eq!((ended, page.compacted), (vec![1, 3], Revision(5)));
@@ -118,39 +105,40 @@ fn a_watch_below_the_retained_history_ends() {
 
 #[test]
 fn recently_compacted_revisions_can_still_be_read() {
-    let node = node_with_history();
-    node.apply_all([
+    let replica = replica_with_history();
+    replica.apply_all([
         put_command("a", "4"),
         delete_command("a", ""),
         Command::CompactKv { revision: 9 },
     ]);
     let mut watches = unsynced(&[(1, "a", "", 7), (2, "a", "", 9)]);
-    let page = read(&mut watches, &node.image());
+    let page = read(&mut watches, &replica.image());
     assert_eq!(found(&page), [(1, vec![7, 8, 9]), (2, vec![9])]);
 }
 
 #[test]
 fn a_watch_at_the_compacted_revision_gets_the_same_changes_after_a_snapshot() {
     for compacted in 2..=7 {
-        let node = node_with_history();
-        let pages = |node: &TestNode| read(&mut unsynced(&[(1, "", "\0", compacted)]), &node.image()).found;
-        let want = pages(&node);
+        let replica = replica_with_history();
+        let pages =
+            |replica: &TestReplica| read(&mut unsynced(&[(1, "", "\0", compacted)]), &replica.image()).found;
+        let want = pages(&replica);
         assert_eq!(want[&1][0].revision, Revision(compacted));
-        node.compact(compacted);
-        assert_eq!(pages(&node.restored().restored()), want, "{compacted}");
+        replica.compact(compacted);
+        assert_eq!(pages(&replica.restored().restored()), want, "{compacted}");
     }
 }
 
 #[test]
 fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
-    let node = TestNode::new();
+    let replica = TestReplica::new();
     // The deletion, revision 7, is too large for a snapshot to keep.
     let value = "v".repeat(1 << 20);
-    node.apply_all(["a", "b", "c", "d", "e"].map(|key| put_command(key, &value)));
-    node.apply_all([delete_command("a", "z"), put_command("a", "again")]);
-    node.compact(7);
+    replica.apply_all(["a", "b", "c", "d", "e"].map(|key| put_command(key, &value)));
+    replica.apply_all([delete_command("a", "z"), put_command("a", "again")]);
+    replica.compact(7);
     let mut watches = unsynced(&[(1, "a", "z", 7), (2, "a", "z", 8)]);
-    let page = read(&mut watches, &node.restored().image());
+    let page = read(&mut watches, &replica.restored().image());
     let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();
     assert_eq!((ended, page.compacted), (vec![1], Revision(8)));
     assert_eq!(found(&page), [(2, vec![8])]);
@@ -158,12 +146,9 @@ fn a_watch_at_a_compacted_revision_whose_changes_are_unknown_is_cancelled() {
 
 #[test]
 fn a_watch_at_a_bumped_revision_waits_for_the_next_write() {
-    let image = node_with_history()
-        .image()
-        .with_bumped_revisions(100)
-        .expect("a small bump");
+    let image = replica_with_history().image().with_bumped_revisions(100).unwrap();
     let records = image.snapshot_records().map(Ok::<_, std::convert::Infallible>);
-    let restored = quorate_replica::machine::Machine::restore(records).expect("its own snapshot");
+    let restored = quorate_replica::machine::Machine::restore(records).unwrap();
     let mut watches = unsynced(&[(1, "a", "", 106), (2, "a", "", 107)]);
     let page = read(&mut watches, &restored.image());
     let ended: Vec<_> = page.ended.iter().map(|(id, _)| *id).collect();

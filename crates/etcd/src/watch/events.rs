@@ -11,7 +11,7 @@ use quorate_api::mvccpb::{Event, KeyValue};
 use quorate_replica::machine::{Change, ChangeSet, KeyRow, Row};
 
 use super::keys::Keys;
-use crate::convert::answer::key_value;
+use crate::convert::response::key_value;
 use crate::convert::signed;
 
 /// Which events a watch receives, and whether they include the previous key-value.
@@ -63,9 +63,10 @@ fn event(set: &ChangeSet, change: &Change, with_prev_kv: bool) -> Event {
         .after
         .as_ref()
         .is_some_and(|row| row.create_revision == row.mod_revision);
-    let prev_kv = match with_prev_kv && !is_created {
-        true => previous_row(set, change).map(row),
-        false => None,
+    let prev_kv = if with_prev_kv && !is_created {
+        previous_row(set, change).map(row)
+    } else {
+        None
     };
     let (kind, kv) = match &change.after {
         Some(after) => (EventType::Put, row(after)),
@@ -225,7 +226,7 @@ mod tests {
         ];
         let set = set();
         for (case, (key, range_end), filters, with_prev_kv, want) in cases {
-            let keys = Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys");
+            let keys = Keys::of(key.as_bytes(), range_end.as_bytes()).unwrap();
             let got: Vec<_> = events(&set, &keys, EventFilter::new(&filters, with_prev_kv)).collect();
             assert_eq!(got.iter().map(format_event).collect::<Vec<_>>(), want, "{case}");
         }

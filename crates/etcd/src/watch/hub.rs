@@ -13,12 +13,13 @@ use quorate_replica::machine::{ChangeSet, Image};
 use quorate_types::Revision;
 use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
+use tonic::Status;
 
 use super::inbox::Inbox;
 use super::index::Index;
 use super::keys::Keys;
-use crate::limits;
-use crate::node::Node;
+use crate::replica_api::ReplicaApi;
+use crate::{error, limits};
 
 /// The number of changes that are looked up while holding the lock, which blocks new subscriptions.
 const CHANGES_PER_LOOKUP: usize = 256;
@@ -47,7 +48,13 @@ impl Default for Limits {
 
 /// A limit on streams, watches or watched key bytes is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Full;
+pub(crate) struct LimitReached;
+
+impl From<LimitReached> for Status {
+    fn from(_: LimitReached) -> Self {
+        error::too_many_requests()
+    }
+}
 
 /// The subscriptions of all watch streams of a replica.
 pub(super) struct Hub {
@@ -105,10 +112,10 @@ impl Hub {
     }
 
     /// Registers a new stream.
-    pub(super) fn open(self: &Arc<Self>) -> Result<Feed, Full> {
+    pub(super) fn open(self: &Arc<Self>) -> Result<Feed, LimitReached> {
         let mut subscriptions = self.subscriptions();
         if subscriptions.inboxes.len() >= self.limits.streams {
-            return Err(Full);
+            return Err(LimitReached);
         }
         let stream = subscriptions.next_stream;
         subscriptions.next_stream += 1;
@@ -131,8 +138,8 @@ impl Hub {
     }
 
     /// Distributes changes until the replica stops.
-    pub(super) async fn distribute<N: Node>(&self, node: N) {
-        let mut revisions = node.kv_revisions().await;
+    pub(super) async fn distribute<R: ReplicaApi>(&self, replica: R) {
+        let mut revisions = replica.kv_revisions().await;
         let mut next = None;
         loop {
             if self.subscriptions().inboxes.is_empty() {
@@ -145,7 +152,7 @@ impl Hub {
                     () = ended => return,
                 }
             }
-            let is_running = match node.read_stale() {
+            let is_running = match replica.read_stale() {
                 Ok(image) => {
                     let awaited = self.distribute_from(next, &image).await;
                     next = Some(awaited);
@@ -226,13 +233,13 @@ pub(super) struct Feed {
 
 impl Feed {
     /// Adds a watch on these keys.
-    pub(super) fn subscribe(&mut self, keys: &Keys) -> Result<(), Full> {
+    pub(super) fn subscribe(&mut self, keys: &Keys) -> Result<(), LimitReached> {
         let limits = self.hub.limits;
         {
             let mut subscriptions = self.hub.subscriptions();
             let key_bytes = subscriptions.key_bytes + keys.bytes();
             if subscriptions.watches >= limits.watches || key_bytes > limits.key_bytes {
-                return Err(Full);
+                return Err(LimitReached);
             }
             subscriptions.watches += 1;
             subscriptions.key_bytes = key_bytes;

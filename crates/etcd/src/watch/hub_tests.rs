@@ -5,11 +5,11 @@ use futures_util::FutureExt;
 use quorate_replica::machine::{Change, Command, KvOp, KvPut, KvTxn};
 
 use super::*;
-use crate::testing::TestNode;
+use crate::testing::TestReplica;
 use crate::watch::inbox::Update;
 
 fn keys(key: &str, range_end: &str) -> Keys {
-    Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys")
+    Keys::of(key.as_bytes(), range_end.as_bytes()).unwrap()
 }
 
 /// A stream with watches on these keys.
@@ -36,13 +36,13 @@ fn read(feed: &Feed) -> (Vec<u64>, Option<u64>) {
 
 #[tokio::test]
 async fn each_stream_receives_only_matching_changes() {
-    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
-    let next = hub.distribute_from(None, &node.image()).await;
+    let (replica, hub) = (TestReplica::new(), Hub::new(Limits::default()));
+    let next = hub.distribute_from(None, &replica.image()).await;
     let one = feed(&hub, &[("a", ""), ("a", "c"), ("", "\0")]);
     let two = feed(&hub, &[("a", ""), ("a", "")]);
     let three = feed(&hub, &[("x", "")]);
-    node.put(&[("a", "1"), ("b", "1"), ("c", "1"), ("x", "1")]);
-    let next = hub.distribute_from(Some(next), &node.image()).await;
+    replica.put(&[("a", "1"), ("b", "1"), ("c", "1"), ("x", "1")]);
+    let next = hub.distribute_from(Some(next), &replica.image()).await;
     assert_eq!((next, one.distributed()), (Revision(6), Revision(5)));
     assert_eq!(read(&one), (vec![2, 3, 4, 5], None));
     assert_eq!(read(&two), (vec![2], None));
@@ -51,8 +51,8 @@ async fn each_stream_receives_only_matching_changes() {
 
 #[tokio::test]
 async fn a_large_change_set_is_delivered_once() {
-    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
-    let next = hub.distribute_from(None, &node.image()).await;
+    let (replica, hub) = (TestReplica::new(), Hub::new(Limits::default()));
+    let next = hub.distribute_from(None, &replica.image()).await;
     let everything = feed(&hub, &[("", "\0"), ("k1", ""), ("k999", "")]);
     let last = feed(&hub, &[("k999", "")]);
     let put = |number| {
@@ -61,24 +61,24 @@ async fn a_large_change_set_is_delivered_once() {
             ..KvPut::default()
         })
     };
-    node.apply_all([Command::Kv(KvTxn {
+    replica.apply_all([Command::Kv(KvTxn {
         success: (0..4 * CHANGES_PER_LOOKUP).map(put).collect(),
         ..KvTxn::default()
     })]);
-    hub.distribute_from(Some(next), &node.image()).await;
+    hub.distribute_from(Some(next), &replica.image()).await;
     assert_eq!(read(&everything), (vec![2], None));
     assert_eq!(read(&last), (vec![2], None));
 }
 
 #[tokio::test]
 async fn a_stream_opened_before_the_hub_starts_gets_a_gap() {
-    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
+    let (replica, hub) = (TestReplica::new(), Hub::new(Limits::default()));
     let early = feed(&hub, &[("a", "")]);
-    node.put(&[("a", "1")]);
-    let next = hub.distribute_from(None, &node.image()).await;
+    replica.put(&[("a", "1")]);
+    let next = hub.distribute_from(None, &replica.image()).await;
     let late = feed(&hub, &[("a", "")]);
-    node.put(&[("a", "2")]);
-    hub.distribute_from(Some(next), &node.image()).await;
+    replica.put(&[("a", "2")]);
+    hub.distribute_from(Some(next), &replica.image()).await;
     // The early stream gets only a gap, so each of its watches reads the history from its own next revision.
     assert_eq!(read(&early), (vec![], Some(0)));
     assert_eq!(read(&late), (vec![3], None));
@@ -86,17 +86,17 @@ async fn a_stream_opened_before_the_hub_starts_gets_a_gap() {
 
 #[tokio::test]
 async fn a_compaction_causes_a_gap_only_after_a_snapshot_restore() {
-    let (node, hub) = (TestNode::new(), Hub::new(Limits::default()));
-    let next = hub.distribute_from(None, &node.image()).await;
+    let (replica, hub) = (TestReplica::new(), Hub::new(Limits::default()));
+    let next = hub.distribute_from(None, &replica.image()).await;
     let feed = feed(&hub, &[("a", "")]);
-    node.put(&[("a", "1"), ("a", "2")]);
-    node.compact(3);
-    let next = hub.distribute_from(Some(next), &node.image()).await;
+    replica.put(&[("a", "1"), ("a", "2")]);
+    replica.compact(3);
+    let next = hub.distribute_from(Some(next), &replica.image()).await;
     assert_eq!(read(&feed), (vec![2, 3], None));
     // A state that is restored from a snapshot lacks the compacted changes.
-    node.put(&[("a", "3"), ("a", "4")]);
-    node.compact(5);
-    let next = hub.distribute_from(Some(next), &node.restored().image()).await;
+    replica.put(&[("a", "3"), ("a", "4")]);
+    replica.compact(5);
+    let next = hub.distribute_from(Some(next), &replica.restored().image()).await;
     assert_eq!((next, read(&feed)), (Revision(6), (vec![], Some(4))));
 }
 
@@ -110,12 +110,16 @@ async fn limits_are_enforced_and_capacity_is_released() {
     let hub = Hub::new(limits);
     let mut one = feed(&hub, &[("a", ""), ("a", "")]);
     let mut two = feed(&hub, &[("a", "")]);
-    assert_eq!(hub.open().map(|_| ()), Err(Full), "too many streams");
-    assert_eq!(two.subscribe(&keys("a", "")), Err(Full), "too many watches");
+    assert_eq!(hub.open().map(|_| ()), Err(LimitReached), "too many streams");
+    assert_eq!(
+        two.subscribe(&keys("a", "")),
+        Err(LimitReached),
+        "too many watches"
+    );
     one.unsubscribe(&keys("a", ""));
     assert_eq!(
         two.subscribe(&keys("12345", "12346")),
-        Err(Full),
+        Err(LimitReached),
         "too many bytes"
     );
     assert_eq!(two.subscribe(&keys("1234", "1235")), Ok(()));

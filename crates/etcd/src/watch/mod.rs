@@ -12,7 +12,7 @@
 //! - `stream` serves one client's stream, and `watches` holds its watches.
 //! - `catch_up` reads the history, and `progress` decides when to send progress notifications.
 //! - `outgoing` builds the responses (`events`, `fragments`).
-//! - `notices` notifies lock and election waiters of changes.
+//! - `notifier` notifies lock and election waiters of changes.
 
 mod catch_up;
 mod events;
@@ -21,7 +21,7 @@ mod hub;
 mod inbox;
 mod index;
 mod keys;
-mod notices;
+mod notifier;
 mod outgoing;
 mod progress;
 mod ranges;
@@ -36,36 +36,33 @@ use futures_util::{Stream, stream as streams};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::watch_server;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use quorate_replica::machine::Image;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-pub(crate) use hub::Full;
-pub(crate) use notices::KeyNotifier;
-
 use crate::auth::{Credentials, Guard};
 use crate::gate::Gate;
 use crate::limits::WATCH_PROGRESS_EVERY;
-use crate::node::Node;
-use crate::{error, leader};
-use hub::{Hub, Limits};
+use crate::replica_api::ReplicaApi;
+use crate::require_leader;
+use hub::{Hub, LimitReached, Limits};
+use notifier::KeyNotifier;
 use stream::{StreamContext, WatchStream};
 
 /// The `Watch` service of one replica.
-pub(crate) struct Watch<N> {
-    node: N,
+pub(crate) struct Watch<R> {
+    replica: R,
     guard: Guard,
     hub: Arc<Hub>,
     shutdown: CancellationToken,
     progress_every: Duration,
 }
 
-impl<N: Node> Watch<N> {
+impl<R: ReplicaApi> Watch<R> {
     /// All streams end when `shutdown` is cancelled.
-    pub(crate) fn new(node: N, guard: Guard, shutdown: CancellationToken) -> Self {
+    pub(crate) fn new(replica: R, guard: Guard, shutdown: CancellationToken) -> Self {
         Self {
-            node,
+            replica,
             guard,
             hub: Hub::new(Limits::default()),
             shutdown,
@@ -81,11 +78,11 @@ impl<N: Node> Watch<N> {
     }
 
     /// The task that distributes changes to the streams until shutdown.
-    pub(crate) fn background_task(&self) -> impl Future<Output = ()> + Send + use<N> {
-        let (node, hub, shutdown) = (self.node.clone(), Arc::clone(&self.hub), self.shutdown.clone());
+    pub(crate) fn background_task(&self) -> impl Future<Output = ()> + Send + use<R> {
+        let (replica, hub, shutdown) = (self.replica.clone(), Arc::clone(&self.hub), self.shutdown.clone());
         async move {
             tokio::select! {
-                () = hub.distribute(node) => {}
+                () = hub.distribute(replica) => {}
                 () = shutdown.cancelled() => {}
             }
         }
@@ -98,14 +95,8 @@ impl<N: Node> Watch<N> {
     }
 
     /// Opens a subscription to key changes for another service.
-    pub(crate) fn key_notifier(&self) -> Result<KeyNotifier, Full> {
+    pub(crate) fn key_notifier(&self) -> Result<KeyNotifier, LimitReached> {
         KeyNotifier::open(&self.hub)
-    }
-
-    /// The local state. It includes every change that has been distributed.
-    pub(crate) fn image(&self) -> Result<Image, Status> {
-        let image = self.node.read_stale();
-        image.map_err(|unavailable| error::unavailable(&unavailable))
     }
 
     /// Opens a stream with one watch for another service, on behalf of the caller in `metadata`.
@@ -113,36 +104,36 @@ impl<N: Node> Watch<N> {
         &self,
         request: WatchCreateRequest,
         metadata: &MetadataMap,
-    ) -> Result<impl Stream<Item = Result<WatchResponse, Status>> + Send + use<N>, Status> {
+    ) -> Result<impl Stream<Item = Result<WatchResponse, Status>> + Send + use<R>, Status> {
         let request = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(request)),
         };
         let requests = streams::iter([Ok(request)]);
         let credentials = Credentials::of(metadata);
-        let stream = self.open(requests, credentials, leader::is_required(metadata))?;
+        let stream = self.open(requests, credentials, require_leader::is_required(metadata))?;
         Ok(responses(stream))
     }
 
     /// Opens a stream that serves `requests`.
-    fn open<R>(
+    fn open<S>(
         &self,
-        requests: R,
+        requests: S,
         credentials: Credentials,
         requires_leader: bool,
-    ) -> Result<WatchStream<N, R>, Status>
+    ) -> Result<WatchStream<R, S>, Status>
     where
-        R: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
+        S: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
     {
         // Fail unless the replica is part of a cluster and has not stopped.
-        self.image()?;
+        self.replica.local_image()?;
         let context = StreamContext {
-            node: self.node.clone(),
+            replica: self.replica.clone(),
             guard: self.guard.clone(),
             credentials,
-            feed: self.hub.open().map_err(error::full)?,
+            feed: self.hub.open()?,
             // A child token, so that thousands of streams do not contend for one lock.
             shutdown: self.shutdown.child_token(),
-            leader_lost: requires_leader.then(|| self.node.leader_lost()),
+            leader_lost: requires_leader.then(|| self.replica.leader_lost()),
             progress_every: self.progress_every,
         };
         Ok(WatchStream::new(context, requests))
@@ -150,14 +141,14 @@ impl<N: Node> Watch<N> {
 }
 
 #[tonic::async_trait]
-impl<N: Node> watch_server::Watch for Watch<N> {
+impl<R: ReplicaApi> watch_server::Watch for Watch<R> {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
     async fn watch(
         &self,
         request: Request<Streaming<WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let requires_leader = leader::is_required(request.metadata());
+        let requires_leader = require_leader::is_required(request.metadata());
         let credentials = Credentials::of(request.metadata());
         let gate = Gate::of(&request);
         let stream = self
@@ -167,10 +158,10 @@ impl<N: Node> watch_server::Watch for Watch<N> {
     }
 }
 
-fn responses<N, R>(stream: WatchStream<N, R>) -> impl Stream<Item = Result<WatchResponse, Status>> + Send
+fn responses<R, S>(stream: WatchStream<R, S>) -> impl Stream<Item = Result<WatchResponse, Status>> + Send
 where
-    N: Node,
-    R: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
+    R: ReplicaApi,
+    S: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
 {
     streams::unfold(stream, |mut stream| async move {
         let response = stream.next().await?;

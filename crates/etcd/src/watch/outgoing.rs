@@ -17,14 +17,14 @@ use quorate_types::Revision;
 use super::events::events;
 use super::fragments::fragments;
 use super::watches::{WatchId, Watches};
+use crate::convert::header::HeaderFields;
 use crate::limits::{MESSAGE_BYTES_MAX, WATCH_RESPONSE_BYTES, WATCH_RESPONSE_REVISIONS};
-use crate::node::Stamp;
 
 /// A stream's queue of responses and event batches.
 #[derive(Default)]
 pub(super) struct Outgoing {
     responses: VecDeque<WatchResponse>,
-    batches: VecDeque<(Stamp, Batch)>,
+    batches: VecDeque<(HeaderFields, Batch)>,
 }
 
 /// Events whose responses have not been built yet.
@@ -46,8 +46,8 @@ impl Outgoing {
     }
 
     /// Queues a batch of events after all other responses.
-    pub(super) fn push_events(&mut self, stamp: Stamp, batch: Batch) {
-        self.batches.push_back((stamp, batch));
+    pub(super) fn push_events(&mut self, fields: HeaderFields, batch: Batch) {
+        self.batches.push_back((fields, batch));
     }
 
     /// The next response.
@@ -56,12 +56,12 @@ impl Outgoing {
             if let Some(response) = self.responses.pop_front() {
                 return Some(response);
             }
-            let (stamp, batch) = self.batches.front_mut()?;
+            let (fields, batch) = self.batches.front_mut()?;
             let Some((id, events, revision)) = batch.next(watches) else {
                 self.batches.pop_front();
                 continue;
             };
-            let header = stamp.header(revision);
+            let header = fields.header(revision);
             self.respond(watches, id, events, header);
         }
     }
@@ -77,9 +77,10 @@ impl Outgoing {
             events,
             ..WatchResponse::default()
         };
-        match watch.fragment {
-            true => self.responses.extend(fragments(response, MESSAGE_BYTES_MAX)),
-            false => self.responses.push_back(response),
+        if watch.fragment {
+            self.responses.extend(fragments(response, MESSAGE_BYTES_MAX))
+        } else {
+            self.responses.push_back(response)
         }
     }
 }

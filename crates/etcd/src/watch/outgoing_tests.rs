@@ -7,10 +7,10 @@ use quorate_types::{ClusterId, NodeId, Term};
 
 use super::*;
 use crate::watch::events::EventFilter;
-use crate::watch::keys::Keys;
+use crate::watch::testing::watch;
 use crate::watch::watches::Watch;
 
-const STAMP: Stamp = Stamp {
+const FIELDS: HeaderFields = HeaderFields {
     cluster: ClusterId(9),
     node: NodeId(2),
     term: Term(4),
@@ -20,13 +20,10 @@ fn watches(list: &[(WatchId, &str, bool, &[i32])]) -> Watches {
     let mut watches = Watches::default();
     for (id, key, fragment, filters) in list {
         let watch = Watch {
-            keys: Keys::of(key.as_bytes(), b"").expect("keys"),
             filter: EventFilter::new(filters, false),
             fragment: *fragment,
             notify: true,
-            is_quiet: true,
-            start: Revision(1),
-            next: Revision(1),
+            ..watch(key, "", 1)
         };
         watches.add(*id, watch, false);
     }
@@ -57,7 +54,7 @@ fn set(revision: u64, keys: &[&'static str], bytes: usize) -> Arc<ChangeSet> {
 fn drain(outgoing: &mut Outgoing, watches: &mut Watches) -> Vec<(WatchId, i64, usize)> {
     let mut responses = Vec::new();
     while let Some(response) = outgoing.next(watches) {
-        let header = response.header.expect("the response has a header");
+        let header = response.header.unwrap();
         responses.push((response.watch_id, header.revision, response.events.len()));
     }
     assert!(outgoing.is_empty());
@@ -70,7 +67,7 @@ fn a_live_change_reaches_each_matching_watch() {
     let mut watches = watches(&[(1, "a", false, &[]), (2, "a", false, noput), (3, "b", false, &[])]);
     let mut outgoing = Outgoing::default();
     let ids = vec![1, 2, 3, 99].into_iter();
-    outgoing.push_events(STAMP, Batch::Live(set(7, &["a", "a", "b"], 1), ids));
+    outgoing.push_events(FIELDS, Batch::Live(set(7, &["a", "a", "b"], 1), ids));
     assert_eq!(drain(&mut outgoing, &mut watches), [(1, 7, 2), (3, 7, 1)]);
     let quiet = [1, 2, 3].map(|id| watches.get(id).map(|watch| watch.is_quiet));
     assert_eq!(quiet, [Some(false), Some(true), Some(false)]);
@@ -110,7 +107,7 @@ fn history_is_sent_in_whole_revisions_and_bounded_responses() {
     for (case, sets, want) in cases {
         let mut watches = watches(&[(1, "a", false, &[])]);
         let mut outgoing = Outgoing::default();
-        outgoing.push_events(STAMP, Batch::History(1, sets.into_iter(), Revision(9_999)));
+        outgoing.push_events(FIELDS, Batch::History(1, sets.into_iter(), Revision(9_999)));
         assert_eq!(drain(&mut outgoing, &mut watches), want, "{case}");
     }
 }
@@ -120,8 +117,8 @@ fn fragments_are_not_mixed_with_anything_else() {
     let mut watches = watches(&[(1, "a", true, &[]), (2, "a", false, &[])]);
     let mut outgoing = Outgoing::default();
     let large = set(4, &["a", "a", "a"], 1 << 20);
-    outgoing.push_events(STAMP, Batch::Live(large, vec![1, 2].into_iter()));
-    let first = outgoing.next(&mut watches).expect("a fragment");
+    outgoing.push_events(FIELDS, Batch::Live(large, vec![1, 2].into_iter()));
+    let first = outgoing.next(&mut watches).unwrap();
     assert_eq!((first.watch_id, first.events.len(), first.fragment), (1, 1, true));
     assert_eq!(
         drain(&mut outgoing, &mut watches),

@@ -81,23 +81,14 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::watch::events::EventFilter;
-    use crate::watch::keys::Keys;
-    use crate::watch::watches::Watch;
+    use crate::watch::testing::watch;
 
     /// Each tuple is the id, the start revision, whether the watch is unsynced, and `progress_notify`.
     fn watches(list: &[(WatchId, u64, bool, bool)]) -> Watches {
         let mut watches = Watches::default();
         for (id, start, is_behind, notify) in list {
-            let watch = Watch {
-                keys: Keys::of(b"a", b"").expect("keys"),
-                filter: EventFilter::new(&[], false),
-                fragment: false,
-                notify: *notify,
-                is_quiet: true,
-                start: Revision(*start),
-                next: Revision(*start),
-            };
+            let mut watch = watch("a", "", *start);
+            watch.notify = *notify;
             watches.add(*id, watch, *is_behind);
         }
         watches
@@ -161,7 +152,7 @@ mod tests {
             (5, 0, false, true),
         ]);
         let mut progress = Progress::default();
-        watches.get_mut(5).expect("there").is_quiet = false;
+        watches.get_mut(5).unwrap().is_quiet = false;
         progress.tick(&mut watches, Revision(9));
         assert_eq!(progress.target(), Some(Revision(9)));
         assert_eq!(progress.report(&watches, Revision(8)), [0; 0]);

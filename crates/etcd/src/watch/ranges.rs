@@ -112,9 +112,10 @@ fn insert<V>(tree: Tree<V>, mut new: Box<Node<V>>) -> Box<Node<V>> {
         new.update_max_end();
         return new;
     }
-    let side = match new.range < node.range {
-        true => &mut node.left,
-        false => &mut node.right,
+    let side = if new.range < node.range {
+        &mut node.left
+    } else {
+        &mut node.right
     };
     *side = Some(insert(side.take(), new));
     node.update_max_end();

@@ -14,7 +14,6 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use quorate_replica::Unavailable;
 use quorate_replica::machine::{Image, KvNeed};
 use quorate_types::Revision;
 use tokio::sync::watch;
@@ -34,11 +33,12 @@ use super::watches::{Watch, WatchId, Watches};
 use crate::auth::{Credentials, Guard};
 use crate::convert::signed;
 use crate::deadline::REQUEST_TIMEOUT_MAX;
-use crate::error::{self, WatchRejection};
+use crate::error;
 use crate::gate::Gate;
-use crate::leader;
 use crate::limits::WATCHES_PER_STREAM_MAX;
-use crate::node::Node;
+use crate::rejection::WatchRejection;
+use crate::replica_api::ReplicaApi;
+use crate::require_leader;
 
 /// The watch id in the response to a rejected create request.
 const INVALID_WATCH_ID: WatchId = -1;
@@ -46,8 +46,8 @@ const INVALID_WATCH_ID: WatchId = -1;
 const FIRST_WRITE: Revision = Revision(2);
 
 /// The dependencies and settings of a stream.
-pub(super) struct StreamContext<N> {
-    pub(super) node: N,
+pub(super) struct StreamContext<R> {
+    pub(super) replica: R,
     pub(super) guard: Guard,
     /// The credentials with which the client opened the stream.
     pub(super) credentials: Credentials,
@@ -61,10 +61,10 @@ pub(super) struct StreamContext<N> {
 }
 
 /// The state of one watch stream.
-pub(super) struct WatchStream<N, R> {
-    context: StreamContext<N>,
+pub(super) struct WatchStream<R, S> {
+    context: StreamContext<R>,
     /// `None` once the client has half-closed the stream.
-    requests: Option<R>,
+    requests: Option<S>,
     watches: Watches,
     outgoing: Outgoing,
     progress: Progress,
@@ -92,12 +92,12 @@ enum Wakeup {
     Shutdown,
 }
 
-impl<N, R> WatchStream<N, R>
+impl<R, S> WatchStream<R, S>
 where
-    N: Node,
-    R: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
+    R: ReplicaApi,
+    S: Stream<Item = Result<WatchRequest, Status>> + Send + Unpin,
 {
-    pub(super) fn new(context: StreamContext<N>, requests: R) -> Self {
+    pub(super) fn new(context: StreamContext<R>, requests: S) -> Self {
         let every = context.progress_every;
         // Add up to a tenth as jitter, so that the streams of a restarted client do not all send progress at
         // once.
@@ -174,7 +174,8 @@ where
             Wakeup::Update(Update::Set(set)) => {
                 let ids = self.watches.advance_synced(&set);
                 let batch = Batch::Live(set, ids.into_iter());
-                self.outgoing.push_events(self.context.node.stamp(), batch);
+                self.outgoing
+                    .push_events(self.context.replica.header_fields(), batch);
             }
             Wakeup::Update(Update::Gap(from)) => self.watches.mark_unsynced(from),
             Wakeup::CatchUp => {
@@ -191,7 +192,7 @@ where
             Wakeup::Distributed => {}
             Wakeup::LeaderLost => return Err(error::no_leader()),
             Wakeup::Rejected(status) => self.send_away(status)?,
-            Wakeup::Shutdown => return Err(error::unavailable(&Unavailable::Stopped)),
+            Wakeup::Shutdown => return Err(error::stopped()),
         }
         Ok(())
     }
@@ -214,7 +215,7 @@ where
             () = ready(()), if self.watches.has_unsynced() => Wakeup::CatchUp,
             _ = self.ticks.tick() => Wakeup::Tick,
             () = wait_distributed(feed, awaited) => Wakeup::Distributed,
-            () = leader::lost(leader_lost) => Wakeup::LeaderLost,
+            () = require_leader::lost(leader_lost) => Wakeup::LeaderLost,
             status = &mut self.gate_rejection => Wakeup::Rejected(status),
             () = shutdown.cancelled() => Wakeup::Shutdown,
         }
@@ -239,15 +240,15 @@ where
         Ok(())
     }
 
-    fn caller(&self) -> Caller<N> {
+    fn caller(&self) -> Caller<R> {
         Caller {
-            node: self.context.node.clone(),
+            replica: self.context.replica.clone(),
             guard: self.context.guard.clone(),
             credentials: self.context.credentials.clone(),
         }
     }
 
-    /// Reads the state itself, because [`Node::auth_is_on`] can trail the events of a batch that is being
+    /// Reads the state itself, because [`ReplicaApi::auth_is_on`] can trail the events of a batch that is being
     /// applied.
     fn may_need_login(&self) -> bool {
         match self.image() {
@@ -352,10 +353,10 @@ where
             self.context.feed.unsubscribe(&watch.keys);
             self.push_compacted(id, page.compacted);
         }
-        let stamp = self.context.node.stamp();
+        let fields = self.context.replica.header_fields();
         for (id, sets) in page.found {
             let batch = Batch::History(id, sets.into_iter(), page.position);
-            self.outgoing.push_events(stamp, batch);
+            self.outgoing.push_events(fields, batch);
         }
         Ok(())
     }
@@ -389,20 +390,19 @@ where
 
     fn response(&self, revision: Revision) -> WatchResponse {
         WatchResponse {
-            header: Some(self.context.node.stamp().header(revision)),
+            header: Some(self.context.replica.header(revision)),
             ..WatchResponse::default()
         }
     }
 
     fn image(&self) -> Result<Image, Status> {
-        let image = self.context.node.read_stale();
-        image.map_err(|unavailable| error::unavailable(&unavailable))
+        self.context.replica.local_image()
     }
 }
 
 /// The client that opened a stream.
-struct Caller<N> {
-    node: N,
+struct Caller<R> {
+    replica: R,
     guard: Guard,
     credentials: Credentials,
 }
@@ -414,28 +414,29 @@ struct Checked {
     is_confirmed: bool,
 }
 
-impl<N: Node> Caller<N> {
+impl<R: ReplicaApi> Caller<R> {
     /// Checks that the caller may read the keys of a watch. An error ends the stream, so that the client
     /// retries.
     async fn check(self, request: &WatchCreateRequest) -> Result<Checked, Status> {
         let Self {
-            node,
+            replica,
             guard,
             credentials,
         } = self;
-        let first = Bytes::from_static(&[0]);
+        let smallest_key = Bytes::from_static(&[0]);
         let need = KvNeed::Read {
-            key: match request.key.is_empty() {
-                true => &first,
-                false => &request.key,
+            key: if request.key.is_empty() {
+                &smallest_key
+            } else {
+                &request.key
             },
             range_end: &request.range_end,
         };
         let deadline = Instant::now() + REQUEST_TIMEOUT_MAX;
-        let recent = guard.recent(&node, deadline).await;
-        let recent = recent.map_err(|unavailable| error::unavailable(&unavailable))?;
+        let recent = guard.recent(&replica, deadline).await;
+        let recent = recent.map_err(error::unavailable)?;
         let admitted = guard
-            .admit(&node, recent.image, &credentials, &need, deadline)
+            .admit(&replica, recent.image, &credentials, &need, deadline)
             .await;
         Ok(Checked {
             permitted: admitted.map(drop).map_err(WatchRejection::Denied),
@@ -445,9 +446,9 @@ impl<N: Node> Caller<N> {
 }
 
 /// Waits for the client's next request. Never returns after the client has half-closed the stream.
-async fn next_request<R>(requests: &mut Option<R>) -> Option<Result<WatchRequest, Status>>
+async fn next_request<S>(requests: &mut Option<S>) -> Option<Result<WatchRequest, Status>>
 where
-    R: Stream<Item = Result<WatchRequest, Status>> + Unpin,
+    S: Stream<Item = Result<WatchRequest, Status>> + Unpin,
 {
     match requests {
         Some(requests) => requests.next().await,

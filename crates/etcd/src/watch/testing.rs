@@ -1,4 +1,4 @@
-//! A `Watch` service on an in-memory node, and a client for its streams.
+//! A `Watch` service on an in-memory replica, and a client for its streams.
 
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest};
@@ -9,58 +9,60 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Code;
 
+use super::events::EventFilter;
+use super::keys::Keys;
 use super::*;
 use crate::auth::testing::request_as;
-use crate::testing::{TestNode, bytes};
+use crate::testing::{TestReplica, bytes, error_of};
 
 pub(super) type Requests = Pin<Box<dyn Stream<Item = Result<WatchRequest, Status>> + Send>>;
 
 /// A `Watch` service and its background task.
 pub(super) struct Fixture {
-    pub(super) node: TestNode,
-    pub(super) watch: Arc<Watch<TestNode>>,
-    pub(super) work: JoinHandle<()>,
+    pub(super) replica: TestReplica,
+    pub(super) watch: Arc<Watch<TestReplica>>,
+    pub(super) hub_task: JoinHandle<()>,
 }
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        self.work.abort();
+        self.hub_task.abort();
     }
 }
 
 /// A client's end of a stream.
 pub(super) struct Client {
     pub(super) requests: Option<mpsc::UnboundedSender<Result<WatchRequest, Status>>>,
-    pub(super) stream: WatchStream<TestNode, Requests>,
+    pub(super) stream: WatchStream<TestReplica, Requests>,
 }
 
-pub(super) async fn serve(node: TestNode) -> Fixture {
-    start(Watch::new(node, Guard::new(), CancellationToken::new())).await
+pub(super) async fn serve(replica: TestReplica) -> Fixture {
+    start(Watch::new(replica, Guard::new(), CancellationToken::new())).await
 }
 
 /// Starts the background task, and waits until it distributes changes.
-pub(super) async fn start(watch: Watch<TestNode>) -> Fixture {
-    let work = tokio::spawn(watch.background_task());
+pub(super) async fn start(watch: Watch<TestReplica>) -> Fixture {
+    let hub_task = tokio::spawn(watch.background_task());
     let feed = watch.hub.open().expect("the stream limit is not reached");
     while feed.distributed() == Revision(0) {
         tokio::task::yield_now().await;
     }
     Fixture {
-        node: watch.node.clone(),
-        work,
+        replica: watch.replica.clone(),
+        hub_task,
         watch: Arc::new(watch),
     }
 }
 
 impl Fixture {
     pub(super) fn client(&self) -> Client {
-        self.try_client(false).expect("a stream")
+        self.try_client(false).unwrap()
     }
 
     /// A client with the user's token, or without a token if `user` is empty.
     pub(super) fn client_as(&self, user: &str) -> Client {
         let credentials = Credentials::of(request_as(user, ()).metadata());
-        self.open_client(credentials, false).expect("a stream")
+        self.open_client(credentials, false).unwrap()
     }
 
     pub(super) fn try_client(&self, requires_leader: bool) -> Result<Client, Status> {
@@ -81,6 +83,19 @@ impl Fixture {
             requests: Some(requests),
             stream: self.watch.open(requests_stream, credentials, requires_leader)?,
         })
+    }
+}
+
+/// A watch without options, from revision `next` on.
+pub(super) fn watch(key: &str, range_end: &str, next: u64) -> watches::Watch {
+    watches::Watch {
+        keys: Keys::of(key.as_bytes(), range_end.as_bytes()).unwrap(),
+        filter: EventFilter::new(&[], false),
+        fragment: false,
+        notify: false,
+        is_quiet: true,
+        start: Revision(next),
+        next: Revision(next),
     }
 }
 
@@ -116,11 +131,7 @@ impl Client {
     }
 
     pub(super) async fn next(&mut self) -> WatchResponse {
-        self.stream
-            .next()
-            .await
-            .expect("not the end")
-            .expect("a response")
+        self.stream.next().await.unwrap().unwrap()
     }
 
     /// Creates a watch, and returns its id.
@@ -161,24 +172,19 @@ impl Client {
 
     /// Waits for the error that ends the stream.
     pub(super) async fn expect_error(&mut self) -> (Code, String) {
-        let status = self
-            .stream
-            .next()
-            .await
-            .expect("the stream has a final item")
-            .expect_err("the end");
+        let last = self.stream.next().await.expect("the stream has a final item");
         assert!(self.stream.next().await.is_none());
-        (status.code(), status.message().to_owned())
+        error_of(last)
     }
 }
 
 pub(super) fn revision(response: &WatchResponse) -> i64 {
-    response.header.expect("the response has a header").revision
+    response.header.unwrap().revision
 }
 
 pub(super) fn format_event(event: &Event) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let kv = event.kv.as_ref().expect("a key");
+    let kv = event.kv.as_ref().unwrap();
     let kind = match event.r#type() {
         EventType::Put => "+",
         EventType::Delete => "-",

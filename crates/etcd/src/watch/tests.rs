@@ -1,4 +1,4 @@
-//! Tests of watch streams on an in-memory node.
+//! Tests of watch streams on an in-memory replica.
 
 use std::collections::BTreeMap;
 
@@ -14,29 +14,29 @@ use super::testing::*;
 use super::*;
 use crate::auth::testing::enable;
 use crate::limits::{MESSAGE_BYTES_MAX, WATCH_QUEUE_SETS};
-use crate::testing::{TestNode, bytes, delete, delete_command, put, put_command, txn_command};
+use crate::testing::{TestReplica, bytes, delete, delete_command, put, put_command, txn_command};
 
 #[tokio::test]
 async fn a_watch_receives_events_from_creation_until_cancellation() {
-    let fixture = serve(TestNode::new()).await;
-    fixture.node.put(&[("a", "1")]);
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.put(&[("a", "1")]);
     let mut client = fixture.client();
     client.send_request(RequestUnion::CreateRequest(on("a", "")));
     let created = client.next().await;
     let want = WatchResponse {
-        header: Some(fixture.node.stamp().header(Revision(2))),
+        header: Some(fixture.replica.header(Revision(2))),
         created: true,
         ..WatchResponse::default()
     };
     assert_eq!(created, want);
     assert_eq!(client.create(on("a", "c")).await, 1);
-    fixture.node.put(&[("a", "2"), ("b", "1"), ("c", "1")]);
+    fixture.replica.put(&[("a", "2"), ("b", "1"), ("c", "1")]);
     let mut got = [client.next().await, client.next().await].map(|response| summarize(&response));
     got.sort();
     assert_eq!(got, [events(0, 3, &["+a=2@3"]), events(1, 3, &["+a=2@3"])]);
     assert_eq!(summarize(&client.next().await), events(1, 4, &["+b=1@4"]));
     client.cancel(1).await;
-    fixture.node.apply_all([
+    fixture.replica.apply_all([
         put_command("b", "2"),
         txn_command(vec![put("x"), delete("a", "c"), put("y")]),
     ]);
@@ -46,12 +46,12 @@ async fn a_watch_receives_events_from_creation_until_cancellation() {
 
 #[tokio::test]
 async fn all_events_of_a_revision_come_together_and_in_order() {
-    let fixture = serve(TestNode::new()).await;
-    fixture.node.put(&[("b", "1")]);
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.put(&[("b", "1")]);
     let mut client = fixture.client();
     client.create(on("", "\0")).await;
     fixture
-        .node
+        .replica
         .apply_all([txn_command(vec![put("z"), delete("a", "c"), put("y"), put("c")])]);
     assert_eq!(
         summarize(&client.next().await),
@@ -61,9 +61,9 @@ async fn all_events_of_a_revision_come_together_and_in_order() {
 
 #[tokio::test]
 async fn history_is_replayed_and_live_events_follow() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     fixture
-        .node
+        .replica
         .put(&[("a", "1"), ("b", "1"), ("a", "2"), ("c", "1")]);
     let mut client = fixture.client();
     client.create(since("a", "", 2)).await;
@@ -76,25 +76,25 @@ async fn history_is_replayed_and_live_events_follow() {
         summarize(&client.next().await),
         events(1, 5, &["+b=1@3", "+a=2@4"])
     );
-    fixture.node.put(&[("b", "2")]);
+    fixture.replica.put(&[("b", "2")]);
     assert_eq!(summarize(&client.next().await), events(1, 6, &["+b=2@6"]));
     // Start at the current revision, and then at the next one.
     client.create(since("b", "", 6)).await;
     assert_eq!(summarize(&client.next().await), events(2, 6, &["+b=2@6"]));
     client.create(since("c", "", 7)).await;
-    fixture.node.put(&[("c", "2")]);
+    fixture.replica.put(&[("c", "2")]);
     assert_eq!(summarize(&client.next().await), events(3, 7, &["+c=2@7"]));
     assert_eq!(client.expect_progress().await, 7);
 }
 
 #[tokio::test]
 async fn a_watch_on_a_future_revision_waits_for_it() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     client.create(since("a", "", 4)).await;
     client.create(on("b", "")).await;
     fixture
-        .node
+        .replica
         .put(&[("a", "2"), ("a", "3"), ("a", "4"), ("b", "5")]);
     assert_eq!(summarize(&client.next().await), events(0, 4, &["+a=4@4"]));
     assert_eq!(summarize(&client.next().await), events(1, 5, &["+b=5@5"]));
@@ -102,7 +102,7 @@ async fn a_watch_on_a_future_revision_waits_for_it() {
 
 #[tokio::test]
 async fn filters_and_prev_kv_apply_per_watch() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     let filtered = |filter: FilterType| WatchCreateRequest {
         filters: vec![filter as i32],
@@ -113,7 +113,7 @@ async fn filters_and_prev_kv_apply_per_watch() {
     let mut request = on("a", "");
     request.prev_kv = true;
     client.create(request).await;
-    fixture.node.apply_all([
+    fixture.replica.apply_all([
         put_command("a", "1"),
         put_command("a", "2"),
         delete_command("a", ""),
@@ -132,7 +132,7 @@ async fn filters_and_prev_kv_apply_per_watch() {
 
 #[tokio::test]
 async fn a_rejected_watch_gets_a_reason_and_the_stream_stays_open() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     let compacted = "etcdserver: mvcc: required revision has been compacted";
     let empty = "mvcc: watcher range is empty";
@@ -159,20 +159,20 @@ async fn a_rejected_watch_gets_a_reason_and_the_stream_stays_open() {
     assert_eq!(client.create(on("a", "")).await, 0);
     client.cancel(5).await;
     assert_eq!(client.create(with_id(5, since("b", "", 0))).await, 5);
-    fixture.node.put(&[("b", "1")]);
+    fixture.replica.put(&[("b", "1")]);
     assert_eq!(summarize(&client.next().await), events(5, 2, &["+b=1@2"]));
 }
 
 #[tokio::test]
 async fn a_watch_on_a_compacted_revision_is_cancelled() {
-    let fixture = serve(TestNode::new()).await;
-    fixture.node.put(&[("a", "1"), ("b", "1"), ("a", "2")]);
-    fixture.node.compact(3);
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.put(&[("a", "1"), ("b", "1"), ("a", "2")]);
+    fixture.replica.compact(3);
     let mut client = fixture.client();
     assert_eq!(client.create(since("a", "", 2)).await, 0);
     let canceled = client.next().await;
     let want = WatchResponse {
-        header: Some(fixture.node.stamp().header(Revision(0))),
+        header: Some(fixture.replica.header(Revision(0))),
         canceled: true,
         compact_revision: 3,
         ..WatchResponse::default()
@@ -191,9 +191,9 @@ async fn a_watch_on_a_compacted_revision_is_cancelled() {
 
 #[tokio::test]
 async fn a_compaction_at_revision_1_cancels_no_watch() {
-    let fixture = serve(TestNode::new()).await;
-    fixture.node.put(&[("a", "1")]);
-    fixture.node.compact(1);
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.put(&[("a", "1")]);
+    fixture.replica.compact(1);
     let mut client = fixture.client();
     assert_eq!(client.create(since("a", "", 1)).await, 0);
     assert_eq!(summarize(&client.next().await), events(0, 2, &["+a=1@2"]));
@@ -201,11 +201,11 @@ async fn a_compaction_at_revision_1_cancels_no_watch() {
 
 #[tokio::test]
 async fn a_synced_watch_misses_nothing_when_everything_is_compacted() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     client.create(on("a", "")).await;
     // The hub sees the writes and the compaction in one image.
-    fixture.node.apply_all([
+    fixture.replica.apply_all([
         put_command("a", "1"),
         delete_command("a", ""),
         Command::CompactKv { revision: 3 },
@@ -216,7 +216,7 @@ async fn a_synced_watch_misses_nothing_when_everything_is_compacted() {
 
 #[tokio::test]
 async fn a_stalled_client_delays_no_other_and_misses_nothing() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut stalled = fixture.client();
     let mut active = fixture.client();
     for client in [&mut stalled, &mut active] {
@@ -225,7 +225,7 @@ async fn a_stalled_client_delays_no_other_and_misses_nothing() {
     }
     let count = 20 * WATCH_QUEUE_SETS;
     for number in 0..count {
-        fixture.node.put(&[("a", &number.to_string())]);
+        fixture.replica.put(&[("a", &number.to_string())]);
         let (id, revision, _) = summarize(&active.next().await);
         assert_eq!((id, usize::try_from(revision)), (0, Ok(number + 2)));
     }
@@ -238,7 +238,7 @@ async fn a_stalled_client_delays_no_other_and_misses_nothing() {
         .map(|number| format!("+a={number}@{}", number + 2))
         .collect();
     assert_eq!(got, want);
-    fixture.node.put(&[("x", "1"), ("a", "last")]);
+    fixture.replica.put(&[("x", "1"), ("a", "last")]);
     let revision = i64::try_from(count).unwrap() + 2;
     assert_eq!(
         summarize(&stalled.next().await),
@@ -250,17 +250,17 @@ async fn a_stalled_client_delays_no_other_and_misses_nothing() {
 
 #[tokio::test]
 async fn a_client_stalled_past_a_compaction_is_cancelled() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let (mut client, mut active) = (fixture.client(), fixture.client());
     client.create(on("a", "")).await;
     active.create(on("a", "")).await;
     // More revisions than the queue and the retained tail of compacted changes can hold.
     let count = 6_000;
     for number in 0..count {
-        fixture.node.put(&[("a", "1")]);
+        fixture.replica.put(&[("a", "1")]);
         assert_eq!(summarize(&active.next().await).1, number + 2);
     }
-    fixture.node.compact(count as u64);
+    fixture.replica.compact(count as u64);
     let queued = i64::try_from(WATCH_QUEUE_SETS).unwrap();
     for number in 0..queued {
         assert_eq!(summarize(&client.next().await).1, number + 2);
@@ -278,11 +278,11 @@ async fn a_client_stalled_past_a_compaction_is_cancelled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
     const LAST: i64 = 4_000;
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut readers = Vec::new();
     for number in 0..40_i64 {
         let mut client = fixture.client();
-        let mut revisions = fixture.node.kv_revisions().await;
+        let mut revisions = fixture.replica.kv_revisions().await;
         readers.push(tokio::spawn(async move {
             // Wait for the writer to reach the threshold, then start before, near or after that revision.
             let threshold = u64::try_from(number * 90).unwrap();
@@ -309,7 +309,7 @@ async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
                 let response = client.next().await;
                 assert!(revision(&response) >= next, "{response:?}");
                 for event in response.events {
-                    let kv = event.kv.expect("a key");
+                    let kv = event.kv.unwrap();
                     assert_eq!(kv.mod_revision, next, "watch {number}");
                     next += 1;
                 }
@@ -320,18 +320,18 @@ async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
             }
         }));
     }
-    let node = fixture.node.clone();
+    let replica = fixture.replica.clone();
     let writer = tokio::spawn(async move {
         for revision in 2..=LAST {
-            node.put(&[("a", "v")]);
+            replica.put(&[("a", "v")]);
             if revision % 64 == 0 {
                 tokio::task::yield_now().await;
             }
         }
     });
-    writer.await.expect("written");
+    writer.await.unwrap();
     for reader in readers {
-        reader.await.expect("everything read");
+        reader.await.unwrap();
     }
 }
 
@@ -339,7 +339,7 @@ async fn watches_created_during_writes_receive_every_event_once_and_in_order() {
 async fn ten_thousand_watches_on_a_key_all_receive_its_events() {
     const STREAMS: usize = 100;
     const WATCHES: usize = 100;
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut clients = Vec::new();
     for stream in 0..STREAMS {
         let mut client = fixture.client();
@@ -351,7 +351,7 @@ async fn ten_thousand_watches_on_a_key_all_receive_its_events() {
         clients.push(client);
     }
     for round in 0..3_i64 {
-        fixture.node.put(&[("hot", "v"), ("other", "v")]);
+        fixture.replica.put(&[("hot", "v"), ("other", "v")]);
         for client in &mut clients {
             let mut ids = Vec::new();
             while ids.len() < WATCHES {
@@ -370,12 +370,12 @@ async fn ten_thousand_watches_on_a_key_all_receive_its_events() {
 
 #[tokio::test]
 async fn ten_thousand_watches_may_share_a_stream() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     for id in 0..10_000 {
         assert_eq!(client.create(on("hot", "")).await, id);
     }
-    fixture.node.put(&[("hot", "v")]);
+    fixture.replica.put(&[("hot", "v")]);
     for id in 0..10_000 {
         assert_eq!(summarize(&client.next().await), events(id, 2, &["+hot=v@2"]));
     }
@@ -384,8 +384,8 @@ async fn ten_thousand_watches_may_share_a_stream() {
 
 #[tokio::test]
 async fn a_requested_progress_notification_follows_all_earlier_events() {
-    let fixture = serve(TestNode::new()).await;
-    fixture.node.put(&[("a", "1"), ("b", "1")]);
+    let fixture = serve(TestReplica::new()).await;
+    fixture.replica.put(&[("a", "1"), ("b", "1")]);
     let mut client = fixture.client();
     // A progress request gets no response if there are no watches, or if a watch starts in the future.
     client.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
@@ -393,11 +393,11 @@ async fn a_requested_progress_notification_follows_all_earlier_events() {
     client.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     assert_eq!(summarize(&client.next().await), events(0, 3, &["+a=1@2"]));
     assert_eq!(summarize(&client.next().await), events(-1, 3, &[]));
-    fixture.node.put(&[("b", "2")]);
+    fixture.replica.put(&[("b", "2")]);
     assert_eq!(client.expect_progress().await, 4);
     client.create(since("a", "", 6)).await;
     client.send_request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-    fixture.node.put(&[("a", "5"), ("a", "6")]);
+    fixture.replica.put(&[("a", "5"), ("a", "6")]);
     let mut got = [client.next().await, client.next().await, client.next().await];
     got.sort_by_key(|response| (revision(response), response.watch_id));
     let got = got.map(|response| summarize(&response));
@@ -414,20 +414,20 @@ async fn a_requested_progress_notification_follows_all_earlier_events() {
 
 #[tokio::test(start_paused = true)]
 async fn periodic_progress_goes_to_idle_watches_that_asked_for_it() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     let mut request = on("a", "");
     request.progress_notify = true;
     client.create(request).await;
     client.create(on("a", "")).await;
     let begin = tokio::time::Instant::now();
-    fixture.node.put(&[("x", "1")]);
+    fixture.replica.put(&[("x", "1")]);
     assert_eq!(summarize(&client.next().await), events(0, 2, &[]));
     let waited = begin.elapsed();
     let longest = WATCH_PROGRESS_EVERY + WATCH_PROGRESS_EVERY / 10;
     assert!(waited >= WATCH_PROGRESS_EVERY && waited < longest + Duration::from_secs(1));
     // After an event, a watch gets no notification until it has been idle for a whole interval.
-    fixture.node.put(&[("a", "1")]);
+    fixture.replica.put(&[("a", "1")]);
     assert_eq!(summarize(&client.next().await).1, 3);
     assert_eq!(summarize(&client.next().await).1, 3);
     let begin = tokio::time::Instant::now();
@@ -437,7 +437,7 @@ async fn periodic_progress_goes_to_idle_watches_that_asked_for_it() {
 
 #[tokio::test]
 async fn a_large_revision_is_fragmented_only_on_request() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     let mut request = on("", "\0");
     request.fragment = true;
@@ -453,7 +453,7 @@ async fn a_large_revision_is_fragmented_only_on_request() {
             ..KvPut::default()
         })
     };
-    fixture.node.apply_all([Command::Kv(KvTxn {
+    fixture.replica.apply_all([Command::Kv(KvTxn {
         success: ["a", "b", "c", "d", "e"].map(put).into(),
         ..KvTxn::default()
     })]);
@@ -474,25 +474,25 @@ async fn a_large_revision_is_fragmented_only_on_request() {
 #[tokio::test]
 async fn a_stream_ends_with_the_server() {
     let shutdown = CancellationToken::new();
-    let fixture = start(Watch::new(TestNode::new(), Guard::new(), shutdown.clone())).await;
+    let fixture = start(Watch::new(TestReplica::new(), Guard::new(), shutdown.clone())).await;
     let mut client = fixture.client();
     client.create(on("a", "")).await;
     assert!(client.stream.next().now_or_never().is_none());
     shutdown.cancel();
     let stopped = (Code::Unavailable, "etcdserver: server stopped".to_owned());
     assert_eq!(client.expect_error().await, stopped);
-    while !fixture.work.is_finished() {
+    while !fixture.hub_task.is_finished() {
         tokio::task::yield_now().await;
     }
 }
 
 #[tokio::test]
 async fn a_half_closed_stream_continues_and_an_unreadable_one_ends() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut client = fixture.client();
     client.create(on("a", "")).await;
     client.requests = None;
-    fixture.node.put(&[("a", "1")]);
+    fixture.replica.put(&[("a", "1")]);
     assert_eq!(summarize(&client.next().await), events(0, 2, &["+a=1@2"]));
     let mut client = fixture.client();
     client.send(Err(Status::out_of_range("found 3000000 bytes")));
@@ -505,24 +505,24 @@ async fn a_half_closed_stream_continues_and_an_unreadable_one_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_requires_a_leader_ends_when_the_leader_is_lost() {
-    let fixture = serve(TestNode::new()).await;
-    let mut with_hasleader = fixture.try_client(true).expect("a stream");
+    let fixture = serve(TestReplica::new()).await;
+    let mut with_hasleader = fixture.try_client(true).unwrap();
     let mut other = fixture.client();
     with_hasleader.create(on("a", "")).await;
     other.create(on("a", "")).await;
-    fixture.node.lose_leader();
+    fixture.replica.lose_leader();
     let no_leader = (Code::Unavailable, "etcdserver: no leader".to_owned());
     assert_eq!(with_hasleader.expect_error().await, no_leader);
     // A new stream with `hasleader` ends at once. Other streams still receive local changes.
-    let mut late = fixture.try_client(true).expect("a stream");
+    let mut late = fixture.try_client(true).unwrap();
     assert_eq!(late.expect_error().await, no_leader);
-    fixture.node.put(&[("a", "1")]);
+    fixture.replica.put(&[("a", "1")]);
     assert_eq!(summarize(&other.next().await), events(0, 2, &["+a=1@2"]));
 }
 
 #[tokio::test]
 async fn exceeding_a_limit_gets_a_specific_error() {
-    let mut watch = Watch::new(TestNode::new(), Guard::new(), CancellationToken::new());
+    let mut watch = Watch::new(TestReplica::new(), Guard::new(), CancellationToken::new());
     watch.hub = Hub::new(Limits {
         streams: 1,
         watches: 2,
@@ -546,10 +546,10 @@ async fn exceeding_a_limit_gets_a_specific_error() {
 
 #[tokio::test]
 async fn a_watch_needs_read_permission_for_all_its_keys() {
-    let fixture = serve(TestNode::new()).await;
+    let fixture = serve(TestReplica::new()).await;
     let mut before = fixture.client();
     before.create(on("a", "\0")).await;
-    enable(&fixture.node);
+    enable(&fixture.replica);
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     let invalid = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     let no_user = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";

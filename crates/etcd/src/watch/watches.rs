@@ -125,17 +125,14 @@ impl Watches {
 
     /// The unsynced watch that is furthest behind, and its next revision.
     pub(super) fn oldest_unsynced(&self) -> Option<(WatchId, Revision)> {
-        let next = |id: &WatchId| Some((*id, self.all.get(id)?.as_ref()?.next));
+        let next = |id: &WatchId| Some((*id, self.get(*id)?.next));
         let nexts = self.unsynced.iter().filter_map(next);
         nexts.min_by_key(|(_, next)| *next)
     }
 
     /// Ends and returns the unsynced watches whose next revision is below `floor`.
     pub(super) fn end_compacted(&mut self, floor: Revision) -> Vec<(WatchId, Watch)> {
-        let is_below = |id: &WatchId| {
-            let watch = self.all.get(id).and_then(Option::as_ref);
-            watch.is_some_and(|watch| watch.next < floor)
-        };
+        let is_below = |id: &WatchId| self.get(*id).is_some_and(|watch| watch.next < floor);
         let below: Vec<WatchId> = self.unsynced.iter().copied().filter(is_below).collect();
         let ended = below.into_iter().map(|id| Some((id, self.end(id)?)));
         ended.flatten().collect()
@@ -165,10 +162,7 @@ impl Watches {
         let revision = set.revision;
         groups
             .flat_map(|group| group.intersection(&self.unsynced).copied())
-            .filter(move |id| {
-                let watch = self.all.get(id).and_then(Option::as_ref);
-                watch.is_some_and(|watch| watch.next <= revision)
-            })
+            .filter(move |id| self.get(*id).is_some_and(|watch| watch.next <= revision))
     }
 
     /// Marks all synced watches as unsynced, because the stream missed the changes from `from` on.

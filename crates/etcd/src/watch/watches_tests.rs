@@ -4,18 +4,7 @@ use bytes::Bytes;
 use quorate_replica::machine::Change;
 
 use super::*;
-
-fn watch(key: &str, range_end: &str, next: u64) -> Watch {
-    Watch {
-        keys: Keys::of(key.as_bytes(), range_end.as_bytes()).expect("keys"),
-        filter: EventFilter::new(&[], false),
-        fragment: false,
-        notify: false,
-        is_quiet: true,
-        start: Revision(next),
-        next: Revision(next),
-    }
-}
+use crate::watch::testing::watch;
 
 fn set(revision: u64, keys: &[&'static str]) -> ChangeSet {
     let change = |key: &&'static str| Change {

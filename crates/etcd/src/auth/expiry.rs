@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::token::Token;
-use crate::limits::TOKENS_SEEN_MAX;
+use crate::limits::TOKENS_TRACKED_MAX;
 
 /// The minimum interval between scans for expired tokens.
 const EVICT_EVERY: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ impl TokenUsage {
 
 impl Uses {
     fn has_capacity(&mut self, now: Instant, ttl: Duration) -> bool {
-        if self.last.len() < TOKENS_SEEN_MAX {
+        if self.last.len() < TOKENS_TRACKED_MAX {
             return true;
         }
         // Limit the scans, or a table full of live tokens would be scanned on every request.
@@ -69,7 +69,7 @@ impl Uses {
             self.last
                 .retain(|_, used| now.saturating_duration_since(*used) < ttl);
         }
-        self.last.len() < TOKENS_SEEN_MAX
+        self.last.len() < TOKENS_TRACKED_MAX
     }
 }
 
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn a_token_that_does_not_fit_in_the_table_expires_five_minutes_after_issue() {
         let (usage, began) = (TokenUsage::new(TOKEN_TTL), Instant::now());
-        let full = u128::try_from(TOKENS_SEEN_MAX).expect("a small number");
+        let full = u128::try_from(TOKENS_TRACKED_MAX).unwrap();
         for id in 0..full {
             assert!(usage.check_and_refresh(&token(id, 0), 0, began));
         }

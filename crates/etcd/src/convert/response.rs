@@ -6,15 +6,14 @@
 
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::{
-    CompactionResponse, DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp,
-    TxnResponse,
+    DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
 };
 use quorate_api::mvccpb::KeyValue;
 use quorate_replica::machine::{KeyRow, KvRanged, KvReply, KvResult, KvResultKind, KvTxnResult};
 use quorate_types::Revision;
 
+use super::header::HeaderFields;
 use super::signed;
-use crate::node::Stamp;
 
 pub(crate) fn range(header: ResponseHeader, ranged: KvRanged) -> RangeResponse {
     RangeResponse {
@@ -25,28 +24,24 @@ pub(crate) fn range(header: ResponseHeader, ranged: KvRanged) -> RangeResponse {
     }
 }
 
-pub(crate) fn put(stamp: &Stamp, reply: KvReply) -> Option<PutResponse> {
-    let header = stamp.header(reply.revision);
+pub(crate) fn put(fields: &HeaderFields, reply: KvReply) -> Option<PutResponse> {
+    let header = fields.header(reply.revision);
     match single_result(reply)? {
         KvResultKind::Put { before } => Some(put_response(header, before)),
         _ => None,
     }
 }
 
-pub(crate) fn delete(stamp: &Stamp, reply: KvReply) -> Option<DeleteRangeResponse> {
-    let header = stamp.header(reply.revision);
+pub(crate) fn delete(fields: &HeaderFields, reply: KvReply) -> Option<DeleteRangeResponse> {
+    let header = fields.header(reply.revision);
     match single_result(reply)? {
         KvResultKind::Delete { deleted, before } => Some(delete_response(header, deleted, before)),
         _ => None,
     }
 }
 
-pub(crate) fn txn(stamp: &Stamp, reply: KvReply) -> TxnResponse {
-    txn_response(stamp.header(reply.revision), reply.result)
-}
-
-pub(crate) fn compaction(header: ResponseHeader) -> CompactionResponse {
-    CompactionResponse { header: Some(header) }
+pub(crate) fn txn(fields: &HeaderFields, reply: KvReply) -> TxnResponse {
+    txn_response(fields.header(reply.revision), reply.result)
 }
 
 /// The result of a transaction of one operation.
@@ -123,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    const STAMP: Stamp = Stamp {
+    const FIELDS: HeaderFields = HeaderFields {
         cluster: ClusterId(9),
         node: NodeId(2),
         term: Term(4),
@@ -168,7 +163,7 @@ mod tests {
             more: true,
             count: 7,
         };
-        let response = range(STAMP.header(Revision(8)), ranged);
+        let response = range(FIELDS.header(Revision(8)), ranged);
         let kv = KeyValue {
             key: Bytes::from_static(b"a"),
             create_revision: 3,
@@ -188,12 +183,12 @@ mod tests {
             deleted: 0,
             before: Vec::new(),
         };
-        assert!(put(&STAMP, reply(2, vec![(2, put_kind())])).is_some());
-        assert!(put(&STAMP, reply(2, vec![(2, delete_kind())])).is_none());
-        assert!(put(&STAMP, reply(2, vec![])).is_none());
-        assert!(put(&STAMP, reply(2, vec![(2, put_kind()), (2, put_kind())])).is_none());
-        assert!(delete(&STAMP, reply(2, vec![(2, delete_kind())])).is_some());
-        assert!(delete(&STAMP, reply(2, vec![(2, put_kind())])).is_none());
+        assert!(put(&FIELDS, reply(2, vec![(2, put_kind())])).is_some());
+        assert!(put(&FIELDS, reply(2, vec![(2, delete_kind())])).is_none());
+        assert!(put(&FIELDS, reply(2, vec![])).is_none());
+        assert!(put(&FIELDS, reply(2, vec![(2, put_kind()), (2, put_kind())])).is_none());
+        assert!(delete(&FIELDS, reply(2, vec![(2, delete_kind())])).is_some());
+        assert!(delete(&FIELDS, reply(2, vec![(2, put_kind())])).is_none());
     }
 
     #[test]
@@ -213,8 +208,8 @@ mod tests {
             (6, KvResultKind::Put { before: None }),
             (6, KvResultKind::Txn(nested)),
         ];
-        let response = txn(&STAMP, reply(6, results));
-        assert_eq!(response.header, Some(STAMP.header(Revision(6))));
+        let response = txn(&FIELDS, reply(6, results));
+        assert_eq!(response.header, Some(FIELDS.header(Revision(6))));
         assert!(response.succeeded);
         let at = |revision| {
             Some(ResponseHeader {

@@ -1,17 +1,15 @@
-//! Tests of locks on an in-memory node.
+//! Tests of locks on an in-memory replica.
 
 use quorate_api::v3lockpb::lock_server::Lock as _;
 use quorate_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use quorate_replica::Unavailable;
 use quorate_replica::machine::Command;
-use quorate_types::Term;
 use tokio::task::{JoinHandle, yield_now};
 use tonic::Code;
 
 use super::*;
 use crate::auth::testing::{enable, request_as};
 use crate::lock::Lock;
-use crate::testing::{Fixture, bytes, delete_command};
+use crate::testing::{Fixture, bytes, delete_command, error_of, failure};
 
 fn request(lease: i64) -> Request<LockRequest> {
     Request::new(LockRequest {
@@ -27,32 +25,13 @@ fn spawn_lock(fixture: &Fixture, request: Request<LockRequest>) -> JoinHandle<Re
 }
 
 async fn lock(fixture: &Fixture, lease: i64) -> Result<LockResponse, Status> {
-    spawn_lock(fixture, request(lease))
-        .await
-        .expect("the task does not panic")
+    spawn_lock(fixture, request(lease)).await.unwrap()
 }
 
 /// The header revision and the key of a successful lock response.
 fn acquired(response: Result<LockResponse, Status>) -> (i64, Bytes) {
-    let response = response.expect("the lock");
-    (
-        response.header.expect("the response has a header").revision,
-        response.key,
-    )
-}
-
-fn error_of<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
-    let status = response.expect_err("an error");
-    (status.code(), status.message().to_owned())
-}
-
-fn expected_error(code: Code, text: &str) -> (Code, String) {
-    (code, text.to_owned())
-}
-
-fn leader_unavailable() -> Unavailable {
-    let (term, leader) = (Term(3), None);
-    Unavailable::NotLeader { term, leader }
+    let response = response.unwrap();
+    (response.header.unwrap().revision, response.key)
 }
 
 #[tokio::test]
@@ -69,7 +48,7 @@ async fn waiters_acquire_the_lock_in_request_order() {
     let third = spawn_lock(&fixture, request(3));
     fixture.wait_for_key("l/3", true).await;
     // Neither an unrelated key nor an update of the holder's key ends the wait.
-    fixture.node.put(&[("l/1", "still"), ("l0", "")]);
+    fixture.replica.put(&[("l/1", "still"), ("l0", "")]);
     yield_now().await;
     assert!(!second.is_finished() && !third.is_finished());
 
@@ -77,23 +56,13 @@ async fn waiters_acquire_the_lock_in_request_order() {
     let unlocked = Lock(Arc::clone(&fixture.queues))
         .unlock(Request::new(unlock))
         .await;
-    let header = unlocked
-        .expect("unlocked")
-        .into_inner()
-        .header
-        .expect("the response has a header");
+    let header = unlocked.unwrap().into_inner().header.unwrap();
     assert_eq!(header.revision, 7);
-    assert_eq!(
-        acquired(second.await.expect("the task does not panic")),
-        (7, bytes("l/2"))
-    );
+    assert_eq!(acquired(second.await.unwrap()), (7, bytes("l/2")));
     assert!(!third.is_finished());
     // An expiry has the same effect as this revocation.
-    fixture.node.apply_all([Command::RevokeKvLease { lease: 2 }]);
-    assert_eq!(
-        acquired(third.await.expect("the task does not panic")),
-        (8, bytes("l/3"))
-    );
+    fixture.replica.apply_all([Command::RevokeKvLease { lease: 2 }]);
+    assert_eq!(acquired(third.await.unwrap()), (8, bytes("l/3")));
 }
 
 #[tokio::test]
@@ -108,11 +77,8 @@ async fn cancelling_a_waiter_does_not_give_its_successor_the_lock() {
     fixture.wait_for_key("l/2", false).await;
     yield_now().await;
     assert!(!third.is_finished(), "the first waiter still holds the lock");
-    fixture.node.apply_all([delete_command("l/1", "")]);
-    assert_eq!(
-        acquired(third.await.expect("the task does not panic")),
-        (6, bytes("l/3"))
-    );
+    fixture.replica.apply_all([delete_command("l/1", "")]);
+    assert_eq!(acquired(third.await.unwrap()), (6, bytes("l/3")));
     fixture.tasks.close();
     fixture.tasks.wait().await;
 }
@@ -135,7 +101,7 @@ async fn a_request_cancelled_while_its_key_is_written_leaves_no_key() {
         assert_eq!(error_of(result).0, Code::Cancelled);
         assert!(!fixture.has("l/1"));
         assert_eq!(
-            fixture.node.image().kv_leases().iter().count(),
+            fixture.replica.image().kv_leases().iter().count(),
             leases,
             "its own lease stays"
         );
@@ -149,12 +115,10 @@ async fn a_waiter_that_times_out_leaves_no_key() {
     let mut with_timeout = request(2);
     with_timeout.set_timeout(Duration::from_secs(60));
     let began = tokio::time::Instant::now();
-    let waited = spawn_lock(&fixture, with_timeout)
-        .await
-        .expect("the task does not panic");
+    let waited = spawn_lock(&fixture, with_timeout).await.unwrap();
     assert_eq!(
         error_of(waited),
-        expected_error(Code::DeadlineExceeded, "context deadline exceeded")
+        failure(Code::DeadlineExceeded, "context deadline exceeded")
     );
     assert_eq!(began.elapsed().as_secs(), 60);
     assert!(fixture.has("l/1") && !fixture.has("l/2"));
@@ -164,21 +128,15 @@ async fn a_waiter_that_times_out_leaves_no_key() {
 async fn a_waiter_whose_key_is_deleted_fails_at_once() {
     let fixture = Fixture::with_leases(&[1, 2, 3]);
     acquired(lock(&fixture, 1).await);
-    let expired = || expected_error(Code::Unknown, "mutex: session is expired");
+    let expired = || failure(Code::Unknown, "mutex: session is expired");
     let deleted = spawn_lock(&fixture, request(2));
     fixture.wait_for_key("l/2", true).await;
-    fixture.node.apply_all([delete_command("l/2", "")]);
-    assert_eq!(
-        error_of(deleted.await.expect("the task does not panic")),
-        expired()
-    );
+    fixture.replica.apply_all([delete_command("l/2", "")]);
+    assert_eq!(error_of(deleted.await.unwrap()), expired());
     let revoked = spawn_lock(&fixture, request(3));
     fixture.wait_for_key("l/3", true).await;
-    fixture.node.apply_all([Command::RevokeKvLease { lease: 3 }]);
-    assert_eq!(
-        error_of(revoked.await.expect("the task does not panic")),
-        expired()
-    );
+    fixture.replica.apply_all([Command::RevokeKvLease { lease: 3 }]);
+    assert_eq!(error_of(revoked.await.unwrap()), expired());
     assert!(fixture.has("l/1"));
 }
 
@@ -186,13 +144,13 @@ async fn a_waiter_whose_key_is_deleted_fails_at_once() {
 async fn a_waiter_without_a_lease_is_granted_one() {
     let fixture = Fixture::with_leases(&[]);
     let (_, key) = acquired(lock(&fixture, 0).await);
-    let leases = fixture.node.image().kv_leases();
-    let granted = leases.iter().next().expect("a lease");
+    let leases = fixture.replica.image().kv_leases();
+    let granted = leases.iter().next().unwrap();
     assert_eq!(granted.ttl_s, 60);
     assert_eq!(key, format!("l/{:x}", granted.grant.lease));
     // Cancelling the second waiter revokes the lease that it was granted.
     let second = spawn_lock(&fixture, request(0));
-    let mut revisions = fixture.node.kv_revisions().await;
+    let mut revisions = fixture.replica.kv_revisions().await;
     revisions
         .wait_for(|revision| revision.0 == 3)
         .await
@@ -202,7 +160,7 @@ async fn a_waiter_without_a_lease_is_granted_one() {
         .wait_for(|revision| revision.0 == 4)
         .await
         .expect("the waiter's key is deleted");
-    assert_eq!(fixture.node.image().kv_leases().iter().count(), 1);
+    assert_eq!(fixture.replica.image().kv_leases().iter().count(), 1);
 }
 
 #[tokio::test]
@@ -211,17 +169,14 @@ async fn a_leader_change_interrupts_no_wait() {
     acquired(lock(&fixture, 1).await);
     let second = spawn_lock(&fixture, request(2));
     fixture.wait_for_key("l/2", true).await;
-    fixture.node.fail_with(leader_unavailable());
-    fixture.node.set_has_leader(false);
+    fixture.replica.fail_without_leader();
+    fixture.replica.set_has_leader(false);
     yield_now().await;
     assert!(!second.is_finished());
-    fixture.node.recover();
-    fixture.node.set_has_leader(true);
-    fixture.node.apply_all([delete_command("l/1", "")]);
-    assert_eq!(
-        acquired(second.await.expect("the task does not panic")),
-        (4, bytes("l/2"))
-    );
+    fixture.replica.recover();
+    fixture.replica.set_has_leader(true);
+    fixture.replica.apply_all([delete_command("l/1", "")]);
+    assert_eq!(acquired(second.await.unwrap()), (4, bytes("l/2")));
 }
 
 #[tokio::test]
@@ -231,21 +186,21 @@ async fn shutdown_fails_waiters_and_deletes_their_keys() {
     let second = spawn_lock(&fixture, request(2));
     fixture.wait_for_key("l/2", true).await;
     fixture.shutdown.cancel();
-    let stopped = expected_error(Code::Unavailable, "etcdserver: server stopped");
-    assert_eq!(error_of(second.await.expect("the task does not panic")), stopped);
+    let stopped = failure(Code::Unavailable, "etcdserver: server stopped");
+    assert_eq!(error_of(second.await.unwrap()), stopped);
     assert!(fixture.has("l/1") && !fixture.has("l/2"));
 }
 
 #[tokio::test]
 async fn a_lock_needs_permission_for_its_keys() {
     let fixture = Fixture::with_leases(&[1, 2]);
-    enable(&fixture.node);
+    enable(&fixture.replica);
     let lock_as = |user: &str, name: &str, lease| {
         let name = bytes(name);
         spawn_lock(&fixture, request_as(user, LockRequest { name, lease }))
     };
-    let denied = || expected_error(Code::Unknown, "etcdserver: permission denied");
-    let no_user = || expected_error(Code::Unknown, "etcdserver: user name is empty");
+    let denied = || failure(Code::Unknown, "etcdserver: permission denied");
+    let no_user = || failure(Code::Unknown, "etcdserver: user name is empty");
     let cases = [
         ("", "b", 1, no_user()),
         ("", "b", 0, no_user()),
@@ -253,14 +208,14 @@ async fn a_lock_needs_permission_for_its_keys() {
         ("one", "z", 0, denied()),
     ];
     for (user, name, lease, want) in cases {
-        let response = lock_as(user, name, lease).await.expect("the task does not panic");
+        let response = lock_as(user, name, lease).await.unwrap();
         assert_eq!(error_of(response), want, "{user} {name} {lease}");
     }
-    let image = fixture.node.image();
+    let image = fixture.replica.image();
     assert_eq!(image.kv_revision().0, 1, "nothing was written");
     assert_eq!(image.kv_leases().iter().count(), 2, "and no lease is left");
 
-    acquired(lock_as("root", "b", 1).await.expect("the task does not panic"));
+    acquired(lock_as("root", "b", 1).await.unwrap());
     let second = lock_as("one", "b", 2);
     fixture.wait_for_key("b/2", true).await;
     let service = Lock(Arc::clone(&fixture.queues));
@@ -269,28 +224,25 @@ async fn a_lock_needs_permission_for_its_keys() {
     assert_eq!(error_of(unlock_as("", "b/1").await), no_user());
     assert_eq!(error_of(unlock_as("one", "d/1").await), denied());
     assert!(unlock_as("root", "b/1").await.is_ok());
-    assert_eq!(
-        acquired(second.await.expect("the task does not panic")).1,
-        bytes("b/2")
-    );
+    assert_eq!(acquired(second.await.unwrap()).1, bytes("b/2"));
 }
 
 #[tokio::test]
 async fn failed_lock_requests_get_etcds_errors() {
     let fixture = Fixture::with_leases(&[1]);
-    let no_lease = expected_error(Code::Unknown, "etcdserver: requested lease not found");
+    let no_lease = failure(Code::Unknown, "etcdserver: requested lease not found");
     assert_eq!(error_of(lock(&fixture, 404).await), no_lease);
     let service = Lock(Arc::clone(&fixture.queues));
     let unlocked = service.unlock(Request::new(UnlockRequest::default())).await;
-    let no_key = expected_error(Code::Unknown, "etcdserver: key is not provided");
+    let no_key = failure(Code::Unknown, "etcdserver: key is not provided");
     assert_eq!(error_of(unlocked), no_key);
-    fixture.node.fail_with(leader_unavailable());
-    let no_leader = expected_error(Code::Unavailable, "etcdserver: no leader");
+    fixture.replica.fail_without_leader();
+    let no_leader = failure(Code::Unavailable, "etcdserver: no leader");
     assert_eq!(error_of(lock(&fixture, 1).await), no_leader);
-    fixture.node.recover();
-    let permits = u32::try_from(CONTESTANTS_MAX).expect("not so many");
+    fixture.replica.recover();
+    let permits = u32::try_from(WAITERS_MAX).unwrap();
     let taken = Arc::clone(&fixture.queues.permits).try_acquire_many_owned(permits);
-    let too_many = expected_error(Code::ResourceExhausted, "etcdserver: too many requests");
+    let too_many = failure(Code::ResourceExhausted, "etcdserver: too many requests");
     assert_eq!(error_of(lock(&fixture, 1).await), too_many);
     drop(taken);
     acquired(lock(&fixture, 1).await);

@@ -14,8 +14,8 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_replica::machine::{KeyRow, KvRanged, KvReply, KvResultKind, KvTxnResult};
 
-use crate::convert::{answer, signed};
-use crate::node::Stamp;
+use crate::convert::header::HeaderFields;
+use crate::convert::{response, signed};
 
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -47,9 +47,9 @@ impl Encoded {
     }
 
     /// The response to a put or a delete.
-    pub(crate) fn single(stamp: &Stamp, reply: KvReply) -> Option<Self> {
-        let header = stamp.header(reply.revision);
-        Some(Self::operation(header, answer::single_result(reply)?).1)
+    pub(crate) fn single(fields: &HeaderFields, reply: KvReply) -> Option<Self> {
+        let header = fields.header(reply.revision);
+        Some(Self::operation(header, response::single_result(reply)?).1)
     }
 
     pub(crate) fn txn(header: ResponseHeader, result: KvTxnResult) -> Self {
@@ -59,7 +59,7 @@ impl Encoded {
             responses: Vec::new(),
         });
         for result in result.results {
-            let (field, operation) = Self::operation(answer::op_header(result.revision), result.kind);
+            let (field, operation) = Self::operation(response::op_header(result.revision), result.kind);
             let response = operation.into_field(field).into_field(TXN_RESPONSES);
             message.bytes += response.bytes;
             message.parts.extend(response.parts);
@@ -226,7 +226,7 @@ pub(super) fn range_stream(
             && let Some(row) = rows.next()
         {
             bytes += row_len(&row);
-            response.kvs.push(answer::key_value(row));
+            response.kvs.push(response::key_value(row));
         }
         is_over = rows.as_slice().is_empty();
         if is_over {

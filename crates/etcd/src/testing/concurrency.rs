@@ -2,72 +2,68 @@
 
 use std::sync::Arc;
 
-use quorate_replica::machine::Command;
+use quorate_replica::machine::KvRange;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::TestNode;
+use super::TestReplica;
 use crate::auth::Guard;
-use crate::contest::WaitQueues;
+use crate::concurrency::WaitQueues;
 use crate::kv::Kv;
 use crate::lease::Lease;
 use crate::lease::policy::LeasePolicy;
+use crate::replica_api::ReplicaApi;
 use crate::watch::Watch;
 
-/// The wait queues on an in-memory node, with the task that distributes changes.
+/// The wait queues on an in-memory replica, with the task that distributes changes.
 pub(crate) struct Fixture {
-    pub(crate) node: TestNode,
-    pub(crate) queues: Arc<WaitQueues<TestNode>>,
+    pub(crate) replica: TestReplica,
+    pub(crate) queues: Arc<WaitQueues<TestReplica>>,
     pub(crate) shutdown: CancellationToken,
     pub(crate) tasks: TaskTracker,
-    work: JoinHandle<()>,
+    hub_task: JoinHandle<()>,
 }
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        self.work.abort();
+        self.hub_task.abort();
     }
 }
 
 impl Fixture {
     /// A fixture in which these leases are granted.
     pub(crate) fn with_leases(leases: &[i64]) -> Self {
-        let (node, shutdown, tasks) = (TestNode::new(), CancellationToken::new(), TaskTracker::new());
-        node.apply_all(leases.iter().map(|lease| lease_grant(*lease)));
+        let (replica, shutdown, tasks) = (TestReplica::new(), CancellationToken::new(), TaskTracker::new());
+        replica.grant_leases(leases);
         let guard = Guard::new();
-        let watch = Arc::new(Watch::new(node.clone(), guard.clone(), shutdown.clone()));
-        let work = tokio::spawn(watch.background_task());
+        let watch = Arc::new(Watch::new(replica.clone(), guard.clone(), shutdown.clone()));
+        let hub_task = tokio::spawn(watch.background_task());
         let policy = LeasePolicy::default();
-        let lease = Lease::new(node.clone(), guard.clone(), shutdown.clone(), &policy);
-        let kv = Kv::new(node.clone(), guard);
+        let lease = Lease::new(replica.clone(), guard.clone(), shutdown.clone(), &policy);
+        let kv = Kv::new(replica.clone(), guard);
         let queues = WaitQueues::new(kv, Arc::new(lease), watch, shutdown.clone(), tasks.clone());
         Self {
             queues: Arc::new(queues),
-            node,
+            replica,
             shutdown,
             tasks,
-            work,
+            hub_task,
         }
     }
 
-    /// Whether a key exists.
     pub(crate) fn has(&self, key: &str) -> bool {
-        let range = quorate_replica::machine::KvRange {
+        let range = KvRange {
             key: super::bytes(key),
             ..Default::default()
         };
-        self.node.image().kv_range(&range).expect("a read").count == 1
+        self.replica.image().kv_range(&range).unwrap().count == 1
     }
 
     /// Waits until a key exists, or until it does not.
     pub(crate) async fn wait_for_key(&self, key: &str, exists: bool) {
-        let mut revisions = crate::node::Node::kv_revisions(&self.node).await;
+        let mut revisions = self.replica.kv_revisions().await;
         let seen = revisions.wait_for(|_| self.has(key) == exists).await;
-        seen.expect("the node is alive");
+        seen.expect("the replica is alive");
     }
-}
-
-fn lease_grant(lease: i64) -> Command {
-    Command::GrantKvLease { lease, ttl_s: 60 }
 }

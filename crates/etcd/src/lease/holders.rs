@@ -6,7 +6,7 @@
 //! a killed program, so `kill -9`, `SIGTERM` and `Close()` in etcd's Go client all look the same. A lease
 //! outlives its program only if no long-lived stream renewed it, or if that stream was closed more than
 //! [`super::bindings::CLOSE_WINDOW`] before the connection. A client that does not respond to pings is
-//! *silent*. It counts as broken after [`super::LeasePolicy::silent_after`], unless it has appeared on
+//! *silent*. It counts as broken after [`LeasePolicy::silent_after`], unless it has appeared on
 //! another connection by then.
 //!
 //! These are not breaks, and leave the lease to its TTL:
@@ -19,7 +19,7 @@
 //!
 //! # What follows a break
 //!
-//! Breaks are collected briefly to detect a burst ([`super::breaks`]), and then reported to the leader
+//! Breaks are collected briefly to detect a burst ([`super::bursts`]), and then reported to the leader
 //! ([`super::outbox`]). The leader (`quorate-replica`) revokes the leases after the grace period, unless
 //! their holder returns. A new leader knows no holders, so the bindings and recent breaks are reported to it
 //! again.
@@ -43,11 +43,11 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::bindings::Bindings;
-use super::breaks::{Breaks, BrokenConnection};
+use super::bursts::{BrokenConnection, BurstDetector};
 use super::outbox::{Outbox, Report};
 use super::policy::LeasePolicy;
-use crate::limits::KEEPER_NEWS_IN_FLIGHT_MAX;
-use crate::node::Node;
+use crate::limits::HOLDER_EVENTS_IN_FLIGHT_MAX;
+use crate::replica_api::ReplicaApi;
 
 /// A keepalive stream binds its leases once it has been open for this long.
 const BINDS_AFTER: Duration = Duration::from_secs(1);
@@ -66,12 +66,13 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Tracks the lease holders that are connected to this replica. Cheap to clone.
-pub(super) struct HolderTracker<N> {
-    inner: Arc<Inner<N>>,
+#[derive(Clone)]
+pub(super) struct HolderTracker<R> {
+    inner: Arc<Inner<R>>,
 }
 
-struct Inner<N> {
-    node: N,
+struct Inner<R> {
+    replica: R,
     silent_after: Duration,
     started: Instant,
     state: Mutex<State>,
@@ -83,8 +84,8 @@ struct State {
     bindings: Bindings,
     /// The open connections for which an end callback is registered.
     observed: BTreeSet<u64>,
-    broken: Breaks,
-    silent: Breaks,
+    broken: BurstDetector,
+    silent: BurstDetector,
     outbox: Outbox,
     last_sweep: Duration,
     last_poll: Duration,
@@ -92,30 +93,23 @@ struct State {
     unreliable_until: Duration,
 }
 
-impl<N> Clone for HolderTracker<N> {
-    fn clone(&self) -> Self {
-        let inner = Arc::clone(&self.inner);
-        Self { inner }
-    }
-}
-
-impl<N: Node> HolderTracker<N> {
+impl<R: ReplicaApi> HolderTracker<R> {
     /// `None` if the policy has no grace period, so that leases expire only by TTL.
-    pub(super) fn new(node: N, policy: &LeasePolicy) -> Option<Self> {
+    pub(super) fn new(replica: R, policy: &LeasePolicy) -> Option<Self> {
         let grace = policy.orphan_grace?;
         let retention = policy.silent_after + grace + REPORT_DELAY_MAX;
         let state = State {
             bindings: Bindings::new(retention),
             observed: BTreeSet::new(),
-            broken: Breaks::default(),
-            silent: Breaks::default(),
+            broken: BurstDetector::default(),
+            silent: BurstDetector::default(),
             outbox: Outbox::new(grace, retention),
             last_sweep: Duration::ZERO,
             last_poll: Duration::ZERO,
             unreliable_until: Duration::ZERO,
         };
         let inner = Inner {
-            node,
+            replica,
             silent_after: policy.silent_after,
             started: Instant::now(),
             state: Mutex::new(state),
@@ -127,7 +121,7 @@ impl<N: Node> HolderTracker<N> {
     }
 
     /// Starts tracking a keepalive stream that was opened on `connection`.
-    pub(super) fn opened(&self, connection: Connection) -> TrackedStream<N> {
+    pub(super) fn opened(&self, connection: Connection) -> TrackedStream<R> {
         TrackedStream {
             tracker: self.clone(),
             connection,
@@ -160,18 +154,11 @@ impl<N: Node> HolderTracker<N> {
     fn ended(&self, connection: u64, host: u64, ended: Ended) {
         let at = self.now();
         let mut state = self.state();
-        let State {
-            bindings,
-            observed,
-            broken,
-            silent,
-            ..
-        } = &mut *state;
-        observed.remove(&connection);
-        let Some(leases) = bindings.end(connection, at) else {
+        state.observed.remove(&connection);
+        let Some(leases) = state.bindings.end(connection, at) else {
             return;
         };
-        let remaining = bindings.bound_connections();
+        let remaining = state.bindings.bound_connections();
         let lost = BrokenConnection {
             connection,
             host,
@@ -179,8 +166,8 @@ impl<N: Node> HolderTracker<N> {
             leases,
         };
         match ended {
-            Ended::Broken => broken.add(lost, remaining),
-            Ended::Silent => silent.add(lost, remaining),
+            Ended::Broken => state.broken.add(lost, remaining),
+            Ended::Silent => state.silent.add(lost, remaining),
             Ended::Closed => return,
         }
         drop(state);
@@ -190,7 +177,7 @@ impl<N: Node> HolderTracker<N> {
     /// Withdraws the reports of breaks if this replica was frozen or has lost the leader.
     fn check_own_health(&self, state: &mut State, now: Duration) {
         let was_frozen = now > std::mem::replace(&mut state.last_poll, now) + FROZEN_AFTER;
-        if was_frozen || *self.inner.node.leader_lost().borrow() {
+        if was_frozen || *self.inner.replica.leader_lost().borrow() {
             let until = if was_frozen { now + CATCH_UP } else { now };
             state.unreliable_until = state.unreliable_until.max(until);
             state.outbox.withdraw_breaks();
@@ -202,8 +189,8 @@ impl<N: Node> HolderTracker<N> {
     fn evaluate_breaks(&self, state: &mut State, now: Duration) -> usize {
         let mut spared = 0;
         let waits = [Duration::ZERO, self.inner.silent_after];
-        for (breaks, wait) in [&mut state.broken, &mut state.silent].into_iter().zip(waits) {
-            let Some((lost, is_burst)) = breaks.take(now) else {
+        for (detector, wait) in [&mut state.broken, &mut state.silent].into_iter().zip(waits) {
+            let Some((lost, is_burst)) = detector.take(now) else {
                 continue;
             };
             if is_burst {
@@ -248,12 +235,12 @@ impl<N: Node> HolderTracker<N> {
             state.bindings.sweep(now);
             state.outbox.sweep(now);
         }
-        let max = KEEPER_NEWS_IN_FLIGHT_MAX.saturating_sub(in_flight);
+        let max = HOLDER_EVENTS_IN_FLIGHT_MAX.saturating_sub(in_flight);
         let due = state.outbox.take(now, max);
         let due_times = [state.broken.due(), state.silent.due(), state.outbox.next_due()];
         drop(state);
         if spared > 0 {
-            self.inner.node.count_spared_leases(spared);
+            self.inner.replica.count_spared_leases(spared);
         }
         let soonest = due_times.into_iter().flatten().min();
         let sweep = now + SWEEP_EVERY;
@@ -271,11 +258,8 @@ impl<N: Node> HolderTracker<N> {
             at: self.inner.started + report.at,
             what: report.what,
         };
-        let result = self
-            .inner
-            .node
-            .keeper_news(report, Instant::now() + REPORT_TIMEOUT)
-            .await;
+        let deadline = Instant::now() + REPORT_TIMEOUT;
+        let result = self.inner.replica.report_holder_event(report, deadline).await;
         (id, result.is_ok())
     }
 
@@ -300,7 +284,7 @@ impl<N: Node> HolderTracker<N> {
 
     /// Sends reports to the leader until shutdown.
     pub(super) async fn run(self, shutdown: CancellationToken) {
-        let mut leadership = self.inner.node.leadership();
+        let mut leadership = self.inner.replica.leadership();
         let mut known = leader_term(&leadership.borrow());
         let mut in_flight = FuturesUnordered::new();
         loop {
@@ -346,8 +330,8 @@ fn leader_term(leadership: &Leadership) -> Option<(Term, NodeId)> {
 }
 
 /// Tracks the leases of one keepalive stream. Dropping it records that the stream has closed.
-pub(super) struct TrackedStream<N: Node> {
-    tracker: HolderTracker<N>,
+pub(super) struct TrackedStream<R: ReplicaApi> {
+    tracker: HolderTracker<R>,
     connection: Connection,
     opened: Instant,
     /// Whether the stream has received a request.
@@ -359,7 +343,7 @@ pub(super) struct TrackedStream<N: Node> {
     is_closed_by_server: bool,
 }
 
-impl<N: Node> TrackedStream<N> {
+impl<R: ReplicaApi> TrackedStream<R> {
     pub(super) fn connection(&self) -> u64 {
         self.connection.id()
     }
@@ -433,14 +417,15 @@ impl<N: Node> TrackedStream<N> {
     }
 }
 
-impl<N: Node> Drop for TrackedStream<N> {
+impl<R: ReplicaApi> Drop for TrackedStream<R> {
     fn drop(&mut self) {
         let (now, id) = (self.tracker.now(), self.connection.id());
         let mut state = self.tracker.state();
         for lease in &self.leases {
-            match self.is_closed_by_server {
-                true => state.bindings.close_by_server(id, *lease),
-                false => state.bindings.close_by_client(id, *lease, now),
+            if self.is_closed_by_server {
+                state.bindings.close_by_server(id, *lease)
+            } else {
+                state.bindings.close_by_client(id, *lease, now)
             }
         }
     }

@@ -25,15 +25,15 @@ pub(super) struct BrokenConnection {
     pub(super) leases: Vec<i64>,
 }
 
-/// The broken connections of the current window. The number of connections bounds its size.
+/// Collects the broken connections of the current window. The number of connections bounds its size.
 #[derive(Debug, Default)]
-pub(super) struct Breaks {
+pub(super) struct BurstDetector {
     /// The number of connections with bound leases before the first one broke.
     connections_before: usize,
     broken: Vec<BrokenConnection>,
 }
 
-impl Breaks {
+impl BurstDetector {
     /// Adds a broken connection. `remaining` is the number of connections that still have bound leases.
     pub(super) fn add(&mut self, broken: BrokenConnection, remaining: usize) {
         if self.broken.is_empty() {
@@ -83,17 +83,17 @@ mod tests {
             ),
         ];
         for (name, before, times, want) in cases {
-            let (mut breaks, mut windows) = (Breaks::default(), Vec::new());
-            let mut take = |breaks: &mut Breaks, now| {
-                if let Some((broken, is_burst)) = breaks.take(now) {
+            let (mut detector, mut windows) = (BurstDetector::default(), Vec::new());
+            let mut take = |detector: &mut BurstDetector, now| {
+                if let Some((broken, is_burst)) = detector.take(now) {
                     windows.push((broken.len(), is_burst));
                 }
             };
             for (number, at_ms) in (1..).zip(*times) {
                 // A break exactly at the end of a window belongs to that window.
-                if breaks.due().is_some_and(|due| due < ms(*at_ms)) {
-                    let due = breaks.due().expect("a window is open");
-                    take(&mut breaks, due);
+                if detector.due().is_some_and(|due| due < ms(*at_ms)) {
+                    let due = detector.due().unwrap();
+                    take(&mut detector, due);
                 }
                 let broken = BrokenConnection {
                     connection: number,
@@ -101,12 +101,12 @@ mod tests {
                     at: ms(*at_ms),
                     leases: vec![1],
                 };
-                let remaining = before - usize::try_from(number).expect("few");
-                breaks.add(broken, remaining);
+                let remaining = before - usize::try_from(number).unwrap();
+                detector.add(broken, remaining);
             }
-            take(&mut breaks, ms(1_000));
+            take(&mut detector, ms(1_000));
             assert_eq!(windows, *want, "{name}");
-            assert_eq!(breaks.due(), None, "{name}");
+            assert_eq!(detector.due(), None, "{name}");
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::blocking;
+use super::blocking::blocking;
 use super::budget::Reservation;
 use crate::limits::{RESPONSE_BYTES_PER_SECOND_MIN, RESPONSE_IDLE_MAX, RESPONSE_LAG_MAX};
 

@@ -75,9 +75,10 @@ impl Budget {
         if bytes <= SMALL_RESPONSE_BYTES {
             return Ok(None);
         }
-        let pool = match bytes <= MEDIUM_RESPONSE_BYTES {
-            true => &self.medium,
-            false => &self.large,
+        let pool = if bytes <= MEDIUM_RESPONSE_BYTES {
+            &self.medium
+        } else {
+            &self.large
         };
         let permits = u32::try_from(pool.share(bytes)).expect("a pool is smaller than 4 GiB");
         pool.waiters.fetch_add(1, Ordering::Relaxed);

@@ -5,18 +5,18 @@
 
 use std::sync::Arc;
 
-use super::hub::{Feed, Full, Hub};
+use super::hub::{Feed, Hub, LimitReached};
 use super::keys::Keys;
 
 /// A subscription to changes of individual keys. It ends when dropped.
 pub(crate) struct KeyNotifier(Feed);
 
 impl KeyNotifier {
-    pub(super) fn open(hub: &Arc<Hub>) -> Result<Self, Full> {
+    pub(super) fn open(hub: &Arc<Hub>) -> Result<Self, LimitReached> {
         hub.open().map(Self)
     }
 
-    pub(crate) fn subscribe(&mut self, key: &[u8]) -> Result<(), Full> {
+    pub(crate) fn subscribe(&mut self, key: &[u8]) -> Result<(), LimitReached> {
         Keys::of(key, &[]).map_or(Ok(()), |keys| self.0.subscribe(&keys))
     }
 

@@ -1,9 +1,9 @@
 //! The `hasleader` header, with which a client asks for a member that has a leader.
 //!
 //! A watch or keepalive stream with this header ends once the replica has lost the leader
-//! ([`Node::leader_lost`]), so that the client tries another member. A failover ends no stream.
+//! ([`ReplicaApi::leader_lost`]), so that the client tries another member. A failover ends no stream.
 //!
-//! [`Node::leader_lost`]: crate::Node::leader_lost
+//! [`ReplicaApi::leader_lost`]: crate::replica_api::ReplicaApi::leader_lost
 
 use std::future::pending;
 

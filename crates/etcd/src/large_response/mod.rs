@@ -4,6 +4,7 @@
 //! reserves that in the [budget]. The result only refers to the rows of the state, and is [encoded](encode) a
 //! chunk at a time while the client [reads](delivery) it. Small reads take part in none of this.
 
+mod blocking;
 mod budget;
 mod delivery;
 mod encode;
@@ -17,14 +18,13 @@ use quorate_api::ChunkedBody;
 use quorate_api::etcdserverpb::{RangeStreamResponse, ResponseHeader};
 use quorate_replica::machine::{Image, KeyRow, KvCost, KvRanged, KvReply, KvResultKind, KvTxnResult};
 use quorate_types::Revision;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
-use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Response, Status};
 
 use crate::error;
 use crate::limits::{RESPONSE_BUDGET_BYTES_MIN, RESPONSE_BYTES_MAX, SMALL_RESPONSE_BYTES};
+use blocking::blocking;
 use budget::{Budget, Reservation};
 pub(crate) use delivery::Delivery;
 pub(crate) use encode::Encoded;
@@ -163,14 +163,6 @@ pub(crate) fn applied_without_response(revision: Revision, cause: &Status) -> St
     Status::unknown(format!(
         "etcdserver: the request was applied at revision {revision}, but its response cannot be sent: {cause}"
     ))
-}
-
-/// Runs long work after moving the other tasks of this thread to another one, if the runtime has one.
-fn blocking<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::MultiThread => block_in_place(work),
-        _ => work(),
-    }
 }
 
 /// The real body of a response. tonic encodes a unary response in one piece, so this goes past it as an

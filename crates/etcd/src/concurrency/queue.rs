@@ -28,24 +28,24 @@ pub struct Queue {
 
 /// A waiter's entry in a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
-    /// The queue.
+pub struct QueueEntry {
+    /// The lock or election that the waiter queues for.
     pub queue: Queue,
     /// The waiter's key.
     pub key: Bytes,
     /// The key's create revision. The waiter with the lowest is first.
-    pub created: i64,
+    pub create_revision: i64,
 }
 
 /// The result of joining a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Taken {
+pub struct Enqueued {
     /// The header of the transaction.
     pub header: ResponseHeader,
-    /// See [`Place::created`].
-    pub created: i64,
+    /// The create revision of the waiter's key.
+    pub create_revision: i64,
     /// The key's value, if the key existed already.
-    pub found: Option<Bytes>,
+    pub existing_value: Option<Bytes>,
     /// Whether the waiter has no predecessor.
     pub is_first: bool,
 }
@@ -89,7 +89,7 @@ impl Queue {
     }
 
     /// A transaction that creates the waiter's key unless it exists, and reads the first waiter's key.
-    pub fn take_place(&self, key: &Bytes, value: &Bytes, lease: i64) -> TxnRequest {
+    pub fn enqueue(&self, key: &Bytes, value: &Bytes, lease: i64) -> TxnRequest {
         let first = || op(Request::RequestRange(self.first()));
         let put = Request::RequestPut(put(key, value, lease));
         TxnRequest {
@@ -100,15 +100,15 @@ impl Queue {
     }
 }
 
-impl Taken {
-    /// Parses the response to [`Queue::take_place`]. `None` if it has another shape.
+impl Enqueued {
+    /// Parses the response to [`Queue::enqueue`]. `None` if it has another shape.
     pub fn of(response: TxnResponse) -> Option<Self> {
         let header = response.header?;
         let mut ranges = response.responses.into_iter().filter_map(|op| match op.response {
             Some(Response::ResponseRange(range)) => Some(range),
             _ => None,
         });
-        let (created, found) = if response.succeeded {
+        let (create_revision, existing_value) = if response.succeeded {
             (header.revision, None)
         } else {
             let own = ranges.next()?.kvs.into_iter().next()?;
@@ -117,24 +117,24 @@ impl Taken {
         let first = ranges.next()?.kvs.into_iter().next()?;
         Some(Self {
             header,
-            created,
-            found,
-            is_first: first.create_revision == created,
+            create_revision,
+            existing_value,
+            is_first: first.create_revision == create_revision,
         })
     }
 }
 
-impl Place {
+impl QueueEntry {
     /// The waiter's position in `image`.
     pub(super) fn position_in(&self, image: &Image) -> Result<QueuePosition, Refusal> {
-        let created = unsigned(self.created);
+        let create_revision = unsigned(self.create_revision);
         let own = KvRange {
             key: self.key.clone(),
             keys_only: true,
             ..KvRange::default()
         };
         let own = image.kv_range(&own)?;
-        if own.rows.first().map(|row| row.row.create_revision.0) != Some(created) {
+        if own.rows.first().map(|row| row.row.create_revision.0) != Some(create_revision) {
             return Ok(QueuePosition::Lost);
         }
         let predecessor = KvRange {
@@ -145,7 +145,7 @@ impl Place {
             target: KvTarget::Create,
             keys_only: true,
             // 0 would mean no upper bound.
-            max_create_revision: created.saturating_sub(1).max(1),
+            max_create_revision: create_revision.saturating_sub(1).max(1),
             ..KvRange::default()
         };
         let predecessor = image.kv_range(&predecessor)?.rows.into_iter().next();
@@ -153,12 +153,12 @@ impl Place {
     }
 
     /// A transaction that replaces the key's value, if the key still has the same create revision.
-    pub fn say(&self, value: &Bytes, lease: i64) -> TxnRequest {
+    pub fn proclaim(&self, value: &Bytes, lease: i64) -> TxnRequest {
         self.if_still_queued(Request::RequestPut(put(&self.key, value, lease)))
     }
 
     /// A transaction that deletes the key, if it still has the same create revision.
-    pub fn give_up(&self) -> TxnRequest {
+    pub fn dequeue(&self) -> TxnRequest {
         self.if_still_queued(Request::RequestDeleteRange(DeleteRangeRequest {
             key: self.key.clone(),
             ..DeleteRangeRequest::default()
@@ -169,7 +169,7 @@ impl Place {
     pub fn read_with_predecessor(&self) -> TxnRequest {
         let predecessor = RangeRequest {
             sort_order: SortOrder::Descend.into(),
-            max_create_revision: (self.created - 1).max(1),
+            max_create_revision: (self.create_revision - 1).max(1),
             keys_only: true,
             ..self.queue.first()
         };
@@ -190,12 +190,14 @@ impl Place {
     /// The header of the response to [`Self::read`], if the key still has the same create revision.
     pub(super) fn header_if_queued(&self, response: &RangeResponse) -> Option<ResponseHeader> {
         let own = response.kvs.first()?;
-        response.header.filter(|_| own.create_revision == self.created)
+        response
+            .header
+            .filter(|_| own.create_revision == self.create_revision)
     }
 
     fn if_still_queued(&self, request: Request) -> TxnRequest {
         TxnRequest {
-            compare: vec![create_revision_is(&self.key, self.created)],
+            compare: vec![create_revision_is(&self.key, self.create_revision)],
             success: vec![op(request)],
             failure: Vec::new(),
         }
@@ -238,7 +240,7 @@ fn create_revision_is(key: &Bytes, revision: i64) -> Compare {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::TestNode;
+    use crate::testing::TestReplica;
 
     #[test]
     fn keys_are_named_as_etcds_client_names_them() {
@@ -259,10 +261,10 @@ mod tests {
 
     #[test]
     fn waiters_are_ordered_by_create_revision() {
-        let node = TestNode::new();
+        let replica = TestReplica::new();
         // The queue's keys are created at revisions 2, 3 and 5. The first is updated later. The last two keys
         // are outside the queue.
-        node.put(&[
+        replica.put(&[
             ("q/1", ""),
             ("q/2", ""),
             ("q/1", "again"),
@@ -270,24 +272,24 @@ mod tests {
             ("q0", ""),
             ("q", ""),
         ]);
-        let place = |key: &str, created| Place {
+        let entry = |key: &str, create_revision| QueueEntry {
             queue: Queue::of(b"q"),
             key: Bytes::copy_from_slice(key.as_bytes()),
-            created,
+            create_revision,
         };
         let behind = |key: &str| QueuePosition::Behind(Bytes::copy_from_slice(key.as_bytes()));
         let cases = [
-            ("the first one", place("q/1", 2), QueuePosition::First),
-            ("the second one", place("q/2", 3), behind("q/1")),
-            ("the third one", place("q/3", 5), behind("q/2")),
-            ("a deleted key", place("q/4", 9), QueuePosition::Lost),
-            ("a recreated key", place("q/3", 4), QueuePosition::Lost),
+            ("the first one", entry("q/1", 2), QueuePosition::First),
+            ("the second one", entry("q/2", 3), behind("q/1")),
+            ("the third one", entry("q/3", 5), behind("q/2")),
+            ("a deleted key", entry("q/4", 9), QueuePosition::Lost),
+            ("a recreated key", entry("q/3", 4), QueuePosition::Lost),
         ];
-        for (case, place, want) in cases {
-            assert_eq!(place.position_in(&node.image()).expect("a read"), want, "{case}");
+        for (case, entry, want) in cases {
+            assert_eq!(entry.position_in(&replica.image()).unwrap(), want, "{case}");
         }
-        node.apply_all([crate::testing::delete_command("q/2", "")]);
-        let third = place("q/3", 5).position_in(&node.image()).expect("a read");
+        replica.apply_all([crate::testing::delete_command("q/2", "")]);
+        let third = entry("q/3", 5).position_in(&replica.image()).unwrap();
         assert_eq!(third, behind("q/1"));
     }
 }

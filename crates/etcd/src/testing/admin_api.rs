@@ -1,31 +1,32 @@
-//! The membership and leadership of an in-memory node.
+//! The membership and leadership of an in-memory replica.
 
 use bytes::Bytes;
 use quorate_replica::{MemberChange, MemberError, TransferError, Unavailable};
 use quorate_types::{Incarnation, Index, Member, MemberName, NodeId};
 use tokio::time::Instant;
 
-use super::TestNode;
-use crate::group::{Group, Progress, Roster, StateFile};
+use super::TestReplica;
+use crate::admin_api::{AdminApi, Membership, SnapshotFile};
+use crate::convert::maintenance::RaftStatus;
 
 /// Members `r1`, ... with these node ids.
-pub(crate) fn roster(voters: &[u64], learners: &[u64]) -> Roster {
+pub(crate) fn membership(voters: &[u64], learners: &[u64]) -> Membership {
     let member = |node: u64| Member {
         node: NodeId(node),
-        name: MemberName::new(format!("r{node}")).expect("a good name"),
+        name: MemberName::new(format!("r{node}")).unwrap(),
         incarnation: Incarnation(node.into()),
         peer_address: format!("r{node}:2380"),
         liveness_address: format!("r{node}:2382"),
         client_address: format!("r{node}:2379"),
     };
-    let with = |nodes: &[u64], votes| nodes.iter().map(move |node| (member(*node), votes)).collect();
-    let mut roster: Roster = with(voters, true);
-    roster.extend(with(learners, false));
-    roster
+    let with = |nodes: &[u64], is_voter| nodes.iter().map(move |node| (member(*node), is_voter)).collect();
+    let mut membership: Membership = with(voters, true);
+    membership.extend(with(learners, false));
+    membership
 }
 
 pub(super) struct State {
-    roster: Roster,
+    membership: Membership,
     leader: Option<NodeId>,
     /// The error that membership changes fail with, if one is injected.
     change_error: Option<MemberError>,
@@ -39,7 +40,7 @@ impl Default for State {
     /// Three voters and a learner. Node 2 serves the requests, and is the leader.
     fn default() -> Self {
         Self {
-            roster: roster(&[1, 2, 3], &[4]),
+            membership: membership(&[1, 2, 3], &[4]),
             leader: Some(NodeId(2)),
             change_error: None,
             transfer_winner: None,
@@ -52,37 +53,37 @@ impl Default for State {
     }
 }
 
-impl TestNode {
+impl TestReplica {
     pub(crate) fn set_leader(&self, leader: Option<u64>) {
-        self.with(|inner| inner.group.leader = leader.map(NodeId));
+        self.with(|inner| inner.cluster.leader = leader.map(NodeId));
     }
 
     pub(crate) fn reject_changes_with(&self, error: MemberError) {
-        self.with(|inner| inner.group.change_error = Some(error));
+        self.with(|inner| inner.cluster.change_error = Some(error));
     }
 
     pub(crate) fn divert_transfers_to(&self, node: u64) {
-        self.with(|inner| inner.group.transfer_winner = Some(NodeId(node)));
+        self.with(|inner| inner.cluster.transfer_winner = Some(NodeId(node)));
     }
 }
 
-impl Group for TestNode {
-    async fn roster(&self) -> Result<Roster, Unavailable> {
-        Ok(self.with(|inner| inner.group.roster.clone()))
+impl AdminApi for TestReplica {
+    async fn membership(&self) -> Result<Membership, Unavailable> {
+        Ok(self.with(|inner| inner.cluster.membership.clone()))
     }
 
-    async fn change_members(&self, change: MemberChange, _: Instant) -> Result<Roster, MemberError> {
+    async fn change_members(&self, change: MemberChange, _: Instant) -> Result<Membership, MemberError> {
         assert!(change.force, "etcd's clients change one at a time");
         self.with(|inner| {
-            let group = &mut inner.group;
-            if let Some(error) = &group.change_error {
+            let cluster = &mut inner.cluster;
+            if let Some(error) = &cluster.change_error {
                 return Err(error.clone());
             }
-            group
-                .roster
+            cluster
+                .membership
                 .retain(|(member, _)| !change.remove.contains(&member.node));
-            for (member, votes) in &mut group.roster {
-                *votes |= change.promote.contains(&member.node);
+            for (member, is_voter) in &mut cluster.membership {
+                *is_voter |= change.promote.contains(&member.node);
                 if let Some(relocation) = change
                     .relocate
                     .as_ref()
@@ -91,26 +92,26 @@ impl Group for TestNode {
                     member.peer_address.clone_from(&relocation.peer_address);
                 }
             }
-            Ok(group.roster.clone())
+            Ok(cluster.membership.clone())
         })
     }
 
-    async fn hand_over(&self, to: NodeId, _: Instant) -> Result<Option<NodeId>, TransferError> {
+    async fn transfer_leadership(&self, to: NodeId, _: Instant) -> Result<Option<NodeId>, TransferError> {
         self.with(|inner| {
-            let group = &mut inner.group;
-            let votes = |(member, votes): &(Member, bool)| *votes && member.node == to;
-            if !group.roster.iter().any(votes) {
+            let cluster = &mut inner.cluster;
+            let is_voter = |(member, is_voter): &(Member, bool)| *is_voter && member.node == to;
+            if !cluster.membership.iter().any(is_voter) {
                 return Err(TransferError::NotVoter(to));
             }
-            group.leader = group.transfer_winner.or(Some(to));
-            Ok(group.leader)
+            cluster.leader = cluster.transfer_winner.or(Some(to));
+            Ok(cluster.leader)
         })
     }
 
-    fn progress(&self) -> Progress {
-        self.with(|inner| Progress {
-            leader: inner.group.leader,
-            leads: inner.group.leader == Some(NodeId(2)),
+    fn raft_status(&self) -> RaftStatus {
+        self.with(|inner| RaftStatus {
+            leader: inner.cluster.leader,
+            is_leader: inner.cluster.leader == Some(NodeId(2)),
             is_learner: false,
             committed: Some(inner.next),
             applied: inner.next.0.checked_sub(1).map(Index),
@@ -118,12 +119,12 @@ impl Group for TestNode {
         })
     }
 
-    async fn state_file(&self, _: Instant) -> Result<StateFile, Unavailable> {
+    async fn snapshot(&self, _: Instant) -> Result<SnapshotFile, Unavailable> {
         self.with(|inner| match &inner.failure {
             Some(unavailable) => Err(unavailable.clone()),
-            None => Ok(StateFile {
-                bytes: inner.group.file.iter().map(|chunk| chunk.len() as u64).sum(),
-                chunks: Box::new(inner.group.file.clone().into_iter()),
+            None => Ok(SnapshotFile {
+                bytes: inner.cluster.file.iter().map(|chunk| chunk.len() as u64).sum(),
+                chunks: Box::new(inner.cluster.file.clone().into_iter()),
             }),
         })
     }

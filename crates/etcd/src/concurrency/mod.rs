@@ -33,13 +33,14 @@ use tokio_util::task::TaskTracker;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::error::{self, ConcurrencyError};
+use crate::error;
 use crate::kv::Kv;
 use crate::lease::Lease;
-use crate::limits::CONTESTANTS_MAX;
-use crate::node::Node;
+use crate::limits::WAITERS_MAX;
+use crate::rejection::ConcurrencyError;
+use crate::replica_api::ReplicaApi;
 use crate::watch::Watch;
-use queue::{Place, Queue, QueuePosition, Taken};
+use queue::{Enqueued, Queue, QueueEntry, QueuePosition};
 
 /// The TTL of the lease that is granted to a waiter without one, in seconds.
 const LEASE_TTL_S: i64 = 60;
@@ -48,10 +49,10 @@ const LEASE_TTL_S: i64 = 60;
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the waiters of all locks and elections at this replica.
-pub(crate) struct WaitQueues<N> {
-    kv: Kv<N>,
-    lease: Arc<Lease<N>>,
-    pub(crate) watch: Arc<Watch<N>>,
+pub(crate) struct WaitQueues<R> {
+    kv: Kv<R>,
+    lease: Arc<Lease<R>>,
+    pub(crate) watch: Arc<Watch<R>>,
     permits: Arc<Semaphore>,
     shutdown: CancellationToken,
     tasks: TaskTracker,
@@ -71,7 +72,7 @@ pub(crate) struct Waiter {
 /// The result for a waiter that has reached the front of its queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Acquired {
-    pub(crate) place: Place,
+    pub(crate) entry: QueueEntry,
     pub(crate) lease: i64,
     /// The header of the transaction that enqueued the waiter.
     pub(crate) enqueue_header: ResponseHeader,
@@ -79,16 +80,16 @@ pub(crate) struct Acquired {
     pub(crate) header: ResponseHeader,
 }
 
-impl<N: Node> WaitQueues<N> {
+impl<R: ReplicaApi> WaitQueues<R> {
     /// Waiters run in `tasks`, and fail when `shutdown` is cancelled.
     pub(crate) fn new(
-        kv: Kv<N>,
-        lease: Arc<Lease<N>>,
-        watch: Arc<Watch<N>>,
+        kv: Kv<R>,
+        lease: Arc<Lease<R>>,
+        watch: Arc<Watch<R>>,
         shutdown: CancellationToken,
         tasks: TaskTracker,
     ) -> Self {
-        let permits = Arc::new(Semaphore::new(CONTESTANTS_MAX));
+        let permits = Arc::new(Semaphore::new(WAITERS_MAX));
         Self {
             kv,
             lease,
@@ -130,23 +131,28 @@ impl<N: Node> WaitQueues<N> {
         let attempt = async {
             let queue = Queue::of(&waiter.name);
             let key = queue.key(lease);
-            let taken = self.enqueue(metadata, &queue, &key, &waiter, lease).await;
-            let taken = match taken {
-                Ok(taken) => taken,
-                Err(status) => return Err((None, status)),
+            let enqueued = self.enqueue(metadata, &queue, &key, &waiter, lease).await;
+            let enqueued = enqueued.map_err(|status| (None, status))?;
+            let (header, create_revision, is_first) =
+                (enqueued.header, enqueued.create_revision, enqueued.is_first);
+            let entry = QueueEntry {
+                queue,
+                key,
+                create_revision,
             };
-            let (header, created, is_first) = (taken.header, taken.created, taken.is_first);
-            let place = Place { queue, key, created };
-            let new_value = waiter
-                .value
-                .filter(|value| taken.found.is_some_and(|found| found != *value));
+            let new_value = waiter.value.filter(|value| {
+                enqueued
+                    .existing_value
+                    .is_some_and(|existing_value| existing_value != *value)
+            });
             let wait = async {
                 if let Some(new_value) = new_value {
-                    self.proclaim(metadata, &place, &new_value, lease).await?;
+                    self.proclaim(metadata, &entry, &new_value, lease).await?;
                 }
-                match is_first {
-                    true => Ok(header),
-                    false => self.wait_until_first(metadata, &place).await,
+                if is_first {
+                    Ok(header)
+                } else {
+                    self.wait_until_first(metadata, &entry).await
                 }
             };
             let waited = tokio::select! {
@@ -158,18 +164,18 @@ impl<N: Node> WaitQueues<N> {
             };
             match waited {
                 Ok(confirmed) => Ok(Acquired {
-                    place,
+                    entry,
                     lease,
                     enqueue_header: header,
                     header: confirmed,
                 }),
-                Err(status) => Err((Some(place), status)),
+                Err(status) => Err((Some(entry), status)),
             }
         };
         match attempt.await {
             Ok(acquired) => Ok(acquired),
-            Err((place, status)) => {
-                self.clean_up(metadata, place, is_new_lease.then_some(lease))
+            Err((entry, status)) => {
+                self.clean_up(metadata, entry, is_new_lease.then_some(lease))
                     .await;
                 Err(status)
             }
@@ -204,10 +210,10 @@ impl<N: Node> WaitQueues<N> {
         key: &Bytes,
         waiter: &Waiter,
         lease: i64,
-    ) -> Result<Taken, Status> {
+    ) -> Result<Enqueued, Status> {
         let value = waiter.value.clone().unwrap_or_default();
-        let response = self.txn(metadata, queue.take_place(key, &value, lease)).await?;
-        Taken::of(response).ok_or_else(error::unexpected)
+        let response = self.txn(metadata, queue.enqueue(key, &value, lease)).await?;
+        Enqueued::of(response).ok_or_else(error::unexpected)
     }
 
     /// Waits until the waiter has no predecessor. Returns the header of a linearizable read that finds its
@@ -215,18 +221,16 @@ impl<N: Node> WaitQueues<N> {
     async fn wait_until_first(
         &self,
         metadata: &MetadataMap,
-        place: &Place,
+        entry: &QueueEntry,
     ) -> Result<ResponseHeader, Status> {
-        let mut notifier = self.watch.key_notifier().map_err(error::full)?;
-        notifier.subscribe(&place.key).map_err(error::full)?;
+        let mut notifier = self.watch.key_notifier()?;
+        notifier.subscribe(&entry.key)?;
         let mut watched: Option<Bytes> = None;
         loop {
             // Read the state after subscribing, so that no later change is missed.
-            let image = self.watch.image()?;
-            let position = place.position_in(&image);
-            // Do not hold an image while waiting.
-            drop(image);
-            match position.map_err(|rejection| error::rejected(&rejection))? {
+            // The image is dropped at once, and not held while waiting.
+            let position = entry.position_in(&self.kv.replica.local_image()?);
+            match position.map_err(error::rejected)? {
                 QueuePosition::Lost => return Err(error::concurrency(ConcurrencyError::SessionExpired)),
                 QueuePosition::First => break,
                 QueuePosition::Behind(predecessor) if watched.as_ref() == Some(&predecessor) => {
@@ -236,27 +240,27 @@ impl<N: Node> WaitQueues<N> {
                     if let Some(previous) = watched.take() {
                         notifier.unsubscribe(&previous);
                     }
-                    notifier.subscribe(&predecessor).map_err(error::full)?;
+                    notifier.subscribe(&predecessor)?;
                     watched = Some(predecessor);
                 }
             }
         }
-        let response = self.range(metadata, place.read()).await?;
-        place
+        let response = self.range(metadata, entry.read()).await?;
+        entry
             .header_if_queued(&response)
             .ok_or_else(|| error::concurrency(ConcurrencyError::SessionExpired))
     }
 
     /// Tries to revoke the lease that was granted for the waiter, or else to delete its key.
-    async fn clean_up(&self, metadata: &MetadataMap, place: Option<Place>, lease: Option<i64>) {
+    async fn clean_up(&self, metadata: &MetadataMap, entry: Option<QueueEntry>, lease: Option<i64>) {
         let cleanup = async {
-            match (lease, place) {
+            match (lease, entry) {
                 // Revoking the lease deletes its keys.
                 (Some(id), _) => {
                     let request = request_with(metadata, LeaseRevokeRequest { id });
                     self.lease.lease_revoke(request).await.map(drop)
                 }
-                (None, Some(place)) => self.txn(metadata, place.give_up()).await.map(drop),
+                (None, Some(entry)) => self.txn(metadata, entry.dequeue()).await.map(drop),
                 (None, None) => Ok(()),
             }
         };
@@ -273,14 +277,15 @@ impl<N: Node> WaitQueues<N> {
     pub(crate) async fn proclaim(
         &self,
         metadata: &MetadataMap,
-        place: &Place,
+        entry: &QueueEntry,
         value: &Bytes,
         lease: i64,
     ) -> Result<Option<ResponseHeader>, Status> {
-        let response = self.txn(metadata, place.say(value, lease)).await?;
-        match response.succeeded {
-            true => Ok(response.header),
-            false => Err(error::concurrency(ConcurrencyError::NotLeader)),
+        let response = self.txn(metadata, entry.proclaim(value, lease)).await?;
+        if response.succeeded {
+            Ok(response.header)
+        } else {
+            Err(error::concurrency(ConcurrencyError::NotLeader))
         }
     }
 

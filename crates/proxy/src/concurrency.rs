@@ -18,7 +18,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_api::v3electionpb::{CampaignRequest, CampaignResponse, LeaderKey};
 use quorate_api::v3lockpb::{LockRequest, LockResponse};
-use quorate_etcd::proxy::{Place, Queue, Taken, contest_error};
+use quorate_etcd::{Enqueued, Queue, QueueEntry, from_internal_call};
 use quorate_host::entropy;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -47,10 +47,10 @@ pub(crate) async fn lock(
     caller: Caller,
     request: LockRequest,
 ) -> Result<LockResponse, Status> {
-    let won = Contest::run(shared, caller, &request.name, request.lease, None).await?;
+    let acquired = Waiter::run(shared, caller, &request.name, request.lease, None).await?;
     Ok(LockResponse {
-        header: Some(won.header),
-        key: won.place.key,
+        header: Some(acquired.header),
+        key: acquired.entry.key,
     })
 }
 
@@ -59,40 +59,40 @@ pub(crate) async fn campaign(
     caller: Caller,
     CampaignRequest { name, lease, value }: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    let won = Contest::run(shared, caller, &name, lease, Some(value)).await?;
+    let acquired = Waiter::run(shared, caller, &name, lease, Some(value)).await?;
     Ok(CampaignResponse {
-        header: Some(won.entered),
+        header: Some(acquired.enqueue_header),
         leader: Some(LeaderKey {
             name,
-            key: won.place.key,
-            rev: won.place.created,
-            lease: won.lease,
+            key: acquired.entry.key,
+            rev: acquired.entry.create_revision,
+            lease: acquired.lease,
         }),
     })
 }
 
-struct Won {
-    place: Place,
+struct Acquired {
+    entry: QueueEntry,
     lease: i64,
     /// Of the write that created the key.
-    entered: ResponseHeader,
+    enqueue_header: ResponseHeader,
     /// Of the read that showed it to be the first.
     header: ResponseHeader,
 }
 
-type Outcome = oneshot::Sender<Result<Won, Status>>;
+type Outcome = oneshot::Sender<Result<Acquired, Status>>;
 
-struct Contest {
+struct Waiter {
     shared: Arc<Shared>,
     /// Without a deadline: a write is seen to its end, so that it can be undone.
     caller: Caller,
     deadline: Option<Instant>,
     lease: i64,
     owns_lease: bool,
-    place: Option<Place>,
+    entry: Option<QueueEntry>,
 }
 
-impl Contest {
+impl Waiter {
     /// Waits in a task, because a caller that leaves still has a key to delete.
     async fn run(
         shared: &Arc<Shared>,
@@ -100,26 +100,26 @@ impl Contest {
         name: &[u8],
         lease: i64,
         value: Option<Bytes>,
-    ) -> Result<Won, Status> {
+    ) -> Result<Acquired, Status> {
         let queue = Queue::of(name);
-        let mut contest = Self {
+        let mut waiter = Self {
             shared: Arc::clone(shared),
             deadline: caller.deadline.take(),
             caller,
             lease,
             owns_lease: false,
-            place: None,
+            entry: None,
         };
         let (mut outcome, result) = oneshot::channel();
         shared.tasks.spawn(Box::pin(async move {
-            match contest.enter(queue, value, &mut outcome).await {
-                Ok(won) => {
-                    if outcome.send(Ok(won)).is_err() {
-                        contest.leave().await;
+            match waiter.enqueue_and_wait(queue, value, &mut outcome).await {
+                Ok(acquired) => {
+                    if outcome.send(Ok(acquired)).is_err() {
+                        waiter.clean_up().await;
                     }
                 }
                 Err(status) => {
-                    contest.leave().await;
+                    waiter.clean_up().await;
                     let _ = outcome.send(Err(status));
                 }
             }
@@ -136,16 +136,16 @@ impl Contest {
         let response = self.shared.upstream.unary(&self.caller, kind, TXN, request).await;
         response.map_err(|status| match status.message().starts_with(grpc::TOO_LARGE) {
             true => too_large(),
-            false => contest_error(status),
+            false => from_internal_call(status),
         })
     }
 
-    async fn enter(
+    async fn enqueue_and_wait(
         &mut self,
         queue: Queue,
         value: Option<Bytes>,
         outcome: &mut Outcome,
-    ) -> Result<Won, Status> {
+    ) -> Result<Acquired, Status> {
         if self.lease == 0 {
             let (id, ttl) = (new_lease_id(), LEASE_TTL_S);
             let request = LeaseGrantRequest { id, ttl };
@@ -153,46 +153,59 @@ impl Contest {
                 self.shared
                     .upstream
                     .unary::<LeaseGrantResponse>(&self.caller, Kind::Write, GRANT, &request);
-            granted.await.map_err(contest_error)?;
+            granted.await.map_err(from_internal_call)?;
             (self.lease, self.owns_lease) = (id, true);
         }
         let (key, lease) = (queue.key(self.lease), self.lease);
-        let request = queue.take_place(&key, &value.clone().unwrap_or_default(), lease);
-        let taken = Taken::of(self.txn(Kind::Write, &request).await?).ok_or_else(unexpected)?;
-        let created = taken.created;
-        let place = self.place.insert(Place { queue, key, created }).clone();
-        if let Some(value) = value.filter(|value| taken.found.is_some_and(|found| found != *value))
-            && !self.txn(Kind::Write, &place.say(&value, lease)).await?.succeeded
+        let request = queue.enqueue(&key, &value.clone().unwrap_or_default(), lease);
+        let enqueued = Enqueued::of(self.txn(Kind::Write, &request).await?).ok_or_else(unexpected)?;
+        let create_revision = enqueued.create_revision;
+        let entry = self
+            .entry
+            .insert(QueueEntry {
+                queue,
+                key,
+                create_revision,
+            })
+            .clone();
+        if let Some(value) = value.filter(|value| {
+            enqueued
+                .existing_value
+                .is_some_and(|existing_value| existing_value != *value)
+        }) && !self
+            .txn(Kind::Write, &entry.proclaim(&value, lease))
+            .await?
+            .succeeded
         {
             return Err(Status::unknown("election: not leader"));
         }
-        let too_late = async {
+        let timed_out = async {
             match self.deadline {
                 Some(deadline) => sleep_until(deadline).await,
                 None => pending().await,
             }
         };
-        let header = match taken.is_first {
-            true => taken.header,
+        let header = match enqueued.is_first {
+            true => enqueued.header,
             false => tokio::select! {
-                header = self.wait(&place) => header?,
+                header = self.wait(&entry) => header?,
                 () = outcome.closed() => return Err(grpc::client_gone()),
                 () = self.shared.stopping.cancelled() => return Err(grpc::stopped()),
-                () = too_late => return Err(Status::deadline_exceeded("context deadline exceeded")),
+                () = timed_out => return Err(Status::deadline_exceeded("context deadline exceeded")),
             },
         };
-        Ok(Won {
-            place,
+        Ok(Acquired {
+            entry,
             lease,
-            entered: taken.header,
+            enqueue_header: enqueued.header,
             header,
         })
     }
 
-    /// Waits until the place is the first in its queue.
-    async fn wait(&self, place: &Place) -> Result<ResponseHeader, Status> {
+    /// Waits until the waiter is the first in its queue.
+    async fn wait(&self, entry: &QueueEntry) -> Result<ResponseHeader, Status> {
         loop {
-            let response = match self.txn(Kind::Read, &place.read_with_predecessor()).await {
+            let response = match self.txn(Kind::Read, &entry.read_with_predecessor()).await {
                 Err(status) if status.code() == Code::Unavailable || grpc::was_not_executed(&status) => {
                     sleep(RETRY_AFTER).await;
                     continue;
@@ -202,7 +215,7 @@ impl Contest {
             let mut ranges = response.responses.into_iter().map(|op| op.response);
             let (
                 Some(Some(Response::ResponseRange(own))),
-                Some(Some(Response::ResponseRange(before))),
+                Some(Some(Response::ResponseRange(predecessor))),
                 Some(header),
             ) = (ranges.next(), ranges.next(), response.header)
             else {
@@ -211,19 +224,22 @@ impl Contest {
             if own
                 .kvs
                 .first()
-                .is_none_or(|own| own.create_revision != place.created)
+                .is_none_or(|own| own.create_revision != entry.create_revision)
             {
                 return Err(Status::unknown("mutex: session is expired"));
             }
-            match before.kvs.first() {
-                Some(before) => self.deleted([&place.key, &before.key], header.revision).await,
+            match predecessor.kvs.first() {
+                Some(predecessor) => {
+                    self.wait_for_deletion([&entry.key, &predecessor.key], header.revision)
+                        .await
+                }
                 None => return Ok(header),
             }
         }
     }
 
     /// Returns when one of the keys is deleted after `revision`, or the watch fails.
-    async fn deleted(&self, keys: [&Bytes; 2], revision: i64) {
+    async fn wait_for_deletion(&self, keys: [&Bytes; 2], revision: i64) {
         let link = self.shared.upstream.link().await;
         let mut stream = Duplex::open(link.clone(), WATCH, self.caller.headers());
         for key in keys {
@@ -249,8 +265,8 @@ impl Contest {
     }
 
     /// Deletes the key. If that fails, it goes when its lease ends.
-    async fn leave(&self) {
-        let left = match &self.place {
+    async fn clean_up(&self) {
+        let result = match &self.entry {
             _ if self.owns_lease => {
                 let request = LeaseRevokeRequest { id: self.lease };
                 let revoked = self.shared.upstream.unary::<LeaseRevokeResponse>(
@@ -261,10 +277,10 @@ impl Contest {
                 );
                 revoked.await.map(drop)
             }
-            Some(place) => self.txn(Kind::Write, &place.give_up()).await.map(drop),
+            Some(entry) => self.txn(Kind::Write, &entry.dequeue()).await.map(drop),
             None => Ok(()),
         };
-        if let Err(status) = left {
+        if let Err(status) = result {
             tracing::debug!(%status, "could not delete a waiter's key; it stays until its lease ends");
         }
     }

@@ -5,18 +5,16 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use quorate_api::etcdserverpb::LeaseKeepAliveRequest;
 use quorate_host::{Ended, ServedConnection};
-use quorate_replica::{KeeperNewsKind, Unavailable};
-use quorate_types::Term;
+use quorate_replica::KeeperNewsKind;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::holders::HolderTracker;
 use super::keep_alive::{self, Renewer};
-use super::keepers::HolderTracker;
 use super::policy::LeasePolicy;
 use crate::auth::{Credentials, Guard};
-use crate::node::Node;
-use crate::testing::TestNode;
+use crate::testing::TestReplica;
 
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -24,31 +22,26 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// A node with a running holder tracker.
+/// A replica with a running holder tracker.
 struct Fixture {
-    node: TestNode,
-    tracker: HolderTracker<TestNode>,
+    replica: TestReplica,
+    tracker: HolderTracker<TestReplica>,
     shutdown: CancellationToken,
 }
 
 impl Fixture {
-    async fn with_leases(leases: &[i64]) -> Self {
-        let node = TestNode::new();
-        for lease in leases {
-            let lease = *lease;
-            let command = quorate_replica::machine::Command::GrantKvLease { lease, ttl_s: 60 };
-            let granted = node.propose(command, Instant::now()).await;
-            granted.expect("the node is available").expect("granted");
-        }
+    fn with_leases(leases: &[i64]) -> Self {
+        let replica = TestReplica::new();
+        replica.grant_leases(leases);
         let policy = LeasePolicy {
             orphan_grace: Some(GRACE),
             ..LeasePolicy::default()
         };
-        let tracker = HolderTracker::new(node.clone(), &policy).expect("a policy");
+        let tracker = HolderTracker::new(replica.clone(), &policy).unwrap();
         let shutdown = CancellationToken::new();
         tokio::spawn(tracker.clone().run(shutdown.clone()));
         Self {
-            node,
+            replica,
             tracker,
             shutdown,
         }
@@ -71,7 +64,7 @@ impl Fixture {
     ) -> JoinHandle<()> {
         let tracked = Some(self.tracker.opened(on.connection()));
         let renewer = Renewer {
-            node: self.node.clone(),
+            replica: self.replica.clone(),
             guard: Guard::new(),
             credentials: Credentials::default(),
             requires_leader: true,
@@ -83,7 +76,7 @@ impl Fixture {
 
     /// The kinds of the reports that the leader has received.
     fn reported(&self) -> Vec<KeeperNewsKind> {
-        let (reports, _) = self.node.keeper_news();
+        let (reports, _) = self.replica.holder_events();
         reports.into_iter().map(|report| report.what).collect()
     }
 }
@@ -102,7 +95,7 @@ async fn the_leases_of_a_broken_connection_are_reported() {
         ("closed by the server", Ended::Closed, 1_001, None),
     ];
     for (name, ended, open, want) in cases {
-        let fixture = Fixture::with_leases(&[7, 8, 9]).await;
+        let fixture = Fixture::with_leases(&[7, 8, 9]);
         let served = ServedConnection::new(None);
         let stream = fixture.keep_alive_on(&served, &[7, 8]);
         sleep(ms(open)).await;
@@ -120,7 +113,7 @@ async fn the_leases_of_a_broken_connection_are_reported() {
         assert_eq!(fixture.reported(), [], "{name}");
         sleep(ms(4)).await;
         assert_eq!(fixture.reported(), broke(&[7, 8]), "{name}");
-        let (reports, _) = fixture.node.keeper_news();
+        let (reports, _) = fixture.replica.holder_events();
         assert!(reports.iter().all(|report| report.connection == id), "{name}");
         assert!(
             reports.iter().all(|report| report.at == at),
@@ -131,13 +124,10 @@ async fn the_leases_of_a_broken_connection_are_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn a_one_off_renewal_binds_nothing() {
-    let fixture = Fixture::with_leases(&[7]).await;
+    let fixture = Fixture::with_leases(&[7]);
     let served = ServedConnection::new(None);
     let once = stream::iter([Ok(LeaseKeepAliveRequest { id: 7 })]);
-    fixture
-        .stream(&served, once)
-        .await
-        .expect("the task does not panic");
+    fixture.stream(&served, once).await.unwrap();
     sleep(ms(1_500)).await;
     served.ended(Ended::Broken);
     sleep(ms(60_000)).await;
@@ -147,7 +137,7 @@ async fn a_one_off_renewal_binds_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_closed_stream_stays_bound_only_if_its_connection_ends_soon_after() {
     for (pause, want) in [(500, broke(&[7])), (3_000, Vec::new())] {
-        let fixture = Fixture::with_leases(&[7]).await;
+        let fixture = Fixture::with_leases(&[7]);
         let served = ServedConnection::new(None);
         let stream = fixture.keep_alive_on(&served, &[7]);
         sleep(ms(2_000)).await;
@@ -161,7 +151,7 @@ async fn a_closed_stream_stays_bound_only_if_its_connection_ends_soon_after() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_the_server_ends_unbinds_its_leases() {
-    let fixture = Fixture::with_leases(&[7]).await;
+    let fixture = Fixture::with_leases(&[7]);
     let served = ServedConnection::new(None);
     let (requests, receiver) = tokio::sync::mpsc::channel(1);
     let receiver = stream::unfold(receiver, |mut receiver| async move {
@@ -170,13 +160,12 @@ async fn a_stream_that_the_server_ends_unbinds_its_leases() {
     });
     let stream = fixture.stream(&served, receiver);
     let send_request = || requests.send(LeaseKeepAliveRequest { id: 7 });
-    send_request().await.expect("open");
+    send_request().await.unwrap();
     sleep(ms(2_000)).await;
-    let (term, leader) = (Term(3), None);
-    fixture.node.fail_with(Unavailable::NotLeader { term, leader });
-    send_request().await.expect("open");
+    fixture.replica.fail_without_leader();
+    send_request().await.unwrap();
     stream.await.expect("it ends with an error");
-    fixture.node.recover();
+    fixture.replica.recover();
     served.ended(Ended::Broken);
     sleep(ms(500)).await;
     assert_eq!(fixture.reported(), []);
@@ -184,40 +173,35 @@ async fn a_stream_that_the_server_ends_unbinds_its_leases() {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_broken_connections_is_not_reported() {
-    let leases: Vec<i64> = (0..5).collect();
+    let leases: Vec<i64> = (1..=5).collect();
     for (broken_count, want) in [(3, 3), (4, 0)] {
-        let fixture = Fixture::with_leases(&[]).await;
-        for lease in &leases {
-            let lease = lease + 1;
-            let command = quorate_replica::machine::Command::GrantKvLease { lease, ttl_s: 60 };
-            let granted = fixture.node.propose(command, Instant::now()).await;
-            granted.expect("the node is available").expect("granted");
-        }
+        let fixture = Fixture::with_leases(&leases);
         let served: Vec<_> = leases.iter().map(|_| ServedConnection::new(None)).collect();
         let streams: Vec<_> = served
             .iter()
             .zip(&leases)
-            .map(|(served, lease)| fixture.keep_alive_on(served, &[lease + 1]))
+            .map(|(served, lease)| fixture.keep_alive_on(served, &[*lease]))
             .collect();
         sleep(ms(2_000)).await;
         let mut left = Vec::new();
         for (number, served) in served.into_iter().enumerate() {
-            match number < broken_count {
-                true => served.ended(Ended::Broken),
-                false => left.push(served),
+            if number < broken_count {
+                served.ended(Ended::Broken)
+            } else {
+                left.push(served)
             }
         }
         sleep(ms(500)).await;
         assert_eq!(fixture.reported().len(), want);
-        assert_eq!(fixture.node.keeper_news().1, broken_count - want, "spared");
+        assert_eq!(fixture.replica.holder_events().1, broken_count - want, "spared");
         drop((streams, left));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_stream_without_requests_is_reported_as_a_reconnect() {
-    let fixture = Fixture::with_leases(&[7]).await;
-    let address = "10.0.0.1:1".parse().expect("an address");
+    let fixture = Fixture::with_leases(&[7]);
+    let address = "10.0.0.1:1".parse().unwrap();
     let served = ServedConnection::new(Some(address));
     let opened = Instant::now();
     let (_quiet, _active) = (
@@ -227,7 +211,7 @@ async fn a_new_stream_without_requests_is_reported_as_a_reconnect() {
     sleep(ms(45)).await;
     assert_eq!(fixture.reported(), []);
     sleep(ms(10)).await;
-    let (reports, _) = fixture.node.keeper_news();
+    let (reports, _) = fixture.replica.holder_events();
     assert_eq!(fixture.reported(), [KeeperNewsKind::Back]);
     assert_eq!(
         (reports[0].host, reports[0].at),
@@ -237,7 +221,7 @@ async fn a_new_stream_without_requests_is_reported_as_a_reconnect() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
-    let fixture = Fixture::with_leases(&[7, 8, 9]).await;
+    let fixture = Fixture::with_leases(&[7, 8, 9]);
     let (first, second) = (ServedConnection::new(None), ServedConnection::new(None));
     let (stream, _kept) = (
         fixture.keep_alive_on(&first, &[7]),
@@ -248,9 +232,9 @@ async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
     stream.abort();
     sleep(ms(500)).await;
     assert_eq!(fixture.reported(), broke(&[7]));
-    fixture.node.set_has_leader(false);
+    fixture.replica.set_has_leader(false);
     sleep(ms(10)).await;
-    fixture.node.start_next_term();
+    fixture.replica.start_next_term();
     sleep(ms(10)).await;
     let mut kinds = fixture.reported();
     kinds.drain(..1);
@@ -258,7 +242,7 @@ async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
     assert_eq!(kinds, [KeeperNewsKind::Broke(7), KeeperNewsKind::Kept(8)]);
     // After its grace period, a break is no longer resent.
     sleep(ms(3_000)).await;
-    fixture.node.start_next_term();
+    fixture.replica.start_next_term();
     sleep(ms(10)).await;
     let kinds = fixture.reported();
     assert_eq!(kinds[3..], [KeeperNewsKind::Kept(8)]);
@@ -266,11 +250,11 @@ async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_ends_for_a_lost_leader_is_not_a_broken_connection() {
-    let fixture = Fixture::with_leases(&[7]).await;
+    let fixture = Fixture::with_leases(&[7]);
     let served = ServedConnection::new(None);
     let stream = fixture.keep_alive_on(&served, &[7]);
     sleep(ms(2_000)).await;
-    fixture.node.lose_leader();
+    fixture.replica.lose_leader();
     stream.await.expect("the stream ends");
     // The client closes the connection as it moves to another replica.
     served.ended(Ended::Broken);
@@ -280,7 +264,7 @@ async fn a_stream_that_ends_for_a_lost_leader_is_not_a_broken_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn breaks_that_a_replica_finds_after_a_freeze_are_not_reported() {
-    let fixture = Fixture::with_leases(&[7, 8]).await;
+    let fixture = Fixture::with_leases(&[7, 8]);
     let (left, crashed) = (ServedConnection::new(None), ServedConnection::new(None));
     let _streams = (
         fixture.keep_alive_on(&left, &[7]),
@@ -297,7 +281,7 @@ async fn breaks_that_a_replica_finds_after_a_freeze_are_not_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replica_that_has_lost_the_leader_does_not_blame_silent_clients() {
-    let fixture = Fixture::with_leases(&[7]).await;
+    let fixture = Fixture::with_leases(&[7]);
     let served = ServedConnection::new(None);
     let stream = fixture.keep_alive_on(&served, &[7]);
     sleep(ms(2_000)).await;
@@ -305,12 +289,12 @@ async fn a_replica_that_has_lost_the_leader_does_not_blame_silent_clients() {
     served.ended(Ended::Silent);
     stream.abort();
     sleep(ms(1_000)).await;
-    fixture.node.lose_leader();
+    fixture.replica.lose_leader();
     sleep(ms(60_000)).await;
     assert_eq!(fixture.reported(), []);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_default_policy_needs_no_tracker() {
-    assert!(HolderTracker::new(TestNode::new(), &LeasePolicy::default()).is_none());
+    assert!(HolderTracker::new(TestReplica::new(), &LeasePolicy::default()).is_none());
 }

@@ -2,21 +2,19 @@
 //!
 //! It is a small trait, so that tests can run the services on an in-memory state machine.
 
-use std::future::Future;
-
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_replica::machine::{Command, Image, Outcome, Reply, RequestId};
 use quorate_replica::{KeeperNews, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
-use quorate_types::{ClusterId, NodeId, Revision, Term};
+use quorate_types::Revision;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::convert::signed;
+use crate::convert::header::HeaderFields;
 use crate::error;
 
 /// The replica operations that the etcd services use. Cheap to clone.
-pub trait Node: Clone + Send + Sync + 'static {
+pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// Proposes a command through the leader, and waits until this replica has applied it. A large result
     /// comes without its rows; see [`Image::complete`].
     fn propose(
@@ -60,9 +58,9 @@ pub trait Node: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<KvLeaseTime>, Unavailable>> + Send;
 
     /// Reports an event on a lease holder's connection to the leader.
-    fn keeper_news(
+    fn report_holder_event(
         &self,
-        news: KeeperNews,
+        event: KeeperNews,
         deadline: Instant,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
@@ -87,47 +85,33 @@ pub trait Node: Clone + Send + Sync + 'static {
     fn leader_lost(&self) -> watch::Receiver<bool>;
 
     /// The ids and the term for this replica's response headers.
-    fn stamp(&self) -> Stamp;
+    fn header_fields(&self) -> HeaderFields;
+
+    /// The header of a response at `revision`.
+    fn header(&self, revision: Revision) -> ResponseHeader {
+        self.header_fields().header(revision)
+    }
+
+    /// [`Self::read_stale`], with etcd's error.
+    fn local_image(&self) -> Result<Image, Status> {
+        self.read_stale().map_err(error::unavailable)
+    }
 }
 
 /// Proposes a command and waits for its result. Rejects a command that adds data while the quota is used up.
-pub(crate) async fn propose<N: Node>(node: &N, command: Command, deadline: Instant) -> Result<Reply, Status> {
-    if command.grows_kv() && node.space().is_full() {
+pub(crate) async fn propose<R: ReplicaApi>(
+    replica: &R,
+    command: Command,
+    deadline: Instant,
+) -> Result<Reply, Status> {
+    if command.grows_kv() && replica.space().is_full() {
         return Err(error::no_space());
     }
-    let result = node.propose(command, deadline).await;
-    result
-        .map_err(|unavailable| error::unavailable(&unavailable))?
-        .map_err(|rejection| error::rejected(&rejection))
+    let result = replica.propose(command, deadline).await;
+    result.map_err(error::unavailable)?.map_err(error::rejected)
 }
 
-/// The fields of a response header that identify the responding replica and its term.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stamp {
-    /// The cluster.
-    pub cluster: ClusterId,
-    /// The replica.
-    pub node: NodeId,
-    /// The highest term that it has seen.
-    pub term: Term,
-}
-
-impl Stamp {
-    /// The header of a response at `revision`.
-    pub(crate) fn header(&self, revision: Revision) -> ResponseHeader {
-        // etcd's ids have 64 bits and are never 0, which its clients take for "unknown".
-        #[allow(clippy::cast_possible_truncation)]
-        let low = self.cluster.0 as u64;
-        ResponseHeader {
-            cluster_id: low.max(1),
-            member_id: self.node.0,
-            revision: signed(revision.0),
-            raft_term: self.term.0,
-        }
-    }
-}
-
-impl Node for Replica {
+impl ReplicaApi for Replica {
     async fn propose(&self, command: Command, deadline: Instant) -> Result<Outcome, Unavailable> {
         let (outcome, _) = self.propose_anywhere_bounded(command, deadline).await?;
         Ok(outcome)
@@ -171,8 +155,8 @@ impl Node for Replica {
         self.renew_kv_lease_by(connection, lease, deadline).await
     }
 
-    async fn keeper_news(&self, report: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
-        Replica::keeper_news(self, report, deadline).await
+    async fn report_holder_event(&self, event: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
+        Replica::keeper_news(self, event, deadline).await
     }
 
     fn count_spared_leases(&self, leases: usize) {
@@ -195,38 +179,9 @@ impl Node for Replica {
         Replica::leader_lost(self)
     }
 
-    fn stamp(&self) -> Stamp {
+    fn header_fields(&self) -> HeaderFields {
         let (cluster, node) = self.identity().unwrap_or_default();
         let term = self.leadership().borrow().term;
-        Stamp { cluster, node, term }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_header_identifies_the_responding_replica() {
-        let cases = [
-            (0x0123_4567_89ab_cdef_0fed_cba9_8765_4321, 0x0fed_cba9_8765_4321),
-            (u128::MAX, u64::MAX),
-            (1 << 64, 1),
-            (0, 1),
-        ];
-        for (cluster, want) in cases {
-            let stamp = Stamp {
-                cluster: ClusterId(cluster),
-                node: NodeId(3),
-                term: Term(7),
-            };
-            let header = ResponseHeader {
-                cluster_id: want,
-                member_id: 3,
-                revision: 5,
-                raft_term: 7,
-            };
-            assert_eq!(stamp.header(Revision(5)), header, "{cluster:x}");
-        }
+        HeaderFields { cluster, node, term }
     }
 }

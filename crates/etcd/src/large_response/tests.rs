@@ -1,4 +1,4 @@
-//! Tests of large responses on an in-memory node.
+//! Tests of large responses on an in-memory replica.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use futures_util::{FutureExt, StreamExt};
 use prost::Message;
 use quorate_api::etcdserverpb::kv_server::Kv as _;
 use quorate_api::etcdserverpb::request_op::Request as Op;
-use quorate_api::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest};
+use quorate_api::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest};
 use quorate_replica::machine::Command;
 use tokio::time::sleep;
 use tonic::{Code, Request};
@@ -15,19 +15,19 @@ use super::*;
 use crate::auth::Guard;
 use crate::kv::Kv;
 use crate::limits::{RESPONSE_IDLE_MAX, RESPONSE_LAG_MAX, SHORT_READ_KEYS};
-use crate::node::Node;
-use crate::testing::{TestNode, bytes, delete_request, get_request, put_command, put_request, txn};
+use crate::replica_api::ReplicaApi;
+use crate::testing::{TestReplica, bytes, delete_request, get_request, op, put_command, put_request, txn};
 
 /// Enough values of 1 MB to take the whole budget.
 const LARGE_VALUES: usize = RESPONSE_BUDGET_BYTES_MIN / 1_000_000 + 2;
 
 /// Keys from "k0" on.
-fn service(keys: usize, value_bytes: usize) -> Kv<TestNode> {
-    let (node, value) = (TestNode::new(), "v".repeat(value_bytes));
-    node.apply_all((0..keys).map(|number| put_command(&format!("k{number}"), &value)));
+fn service(keys: usize, value_bytes: usize) -> Kv<TestReplica> {
+    let (replica, value) = (TestReplica::new(), "v".repeat(value_bytes));
+    replica.apply_all((0..keys).map(|number| put_command(&format!("k{number}"), &value)));
     Kv {
         responder: Responder::chunked(0),
-        ..Kv::new(node, Guard::new())
+        ..Kv::new(replica, Guard::new())
     }
 }
 
@@ -38,18 +38,12 @@ fn all() -> RangeRequest {
     }
 }
 
-fn op(request: Op) -> RequestOp {
-    RequestOp {
-        request: Some(request),
-    }
-}
-
 fn delivery<M>(response: &Response<M>) -> Delivery<Bytes> {
-    let chunks = response.extensions().get::<Chunks>().expect("a large response");
+    let chunks = response.extensions().get::<Chunks>().unwrap();
     chunks.0.lock().unwrap().take().unwrap()
 }
 
-async fn list(kv: &Kv<TestNode>) -> Result<Delivery<Bytes>, Status> {
+async fn list(kv: &Kv<TestReplica>) -> Result<Delivery<Bytes>, Status> {
     Ok(delivery(&kv.range(Request::new(all())).await?))
 }
 
@@ -74,11 +68,14 @@ async fn assert_same_message<M: Message + Default + PartialEq>(
 #[tokio::test]
 async fn chunks_make_the_same_message_as_a_whole_response() {
     let keys = SHORT_READ_KEYS + 10;
-    let (chunked, whole) = (service(keys, 100), Kv::new(service(keys, 100).node, Guard::new()));
+    let (chunked, whole) = (
+        service(keys, 100),
+        Kv::new(service(keys, 100).replica, Guard::new()),
+    );
     let mut large = put_request("k7", &"w".repeat(300_000));
     (large.prev_kv, large.lease) = (true, -5);
     for kv in [&chunked, &whole] {
-        kv.node
+        kv.replica
             .apply_all([Command::GrantKvLease { lease: -5, ttl_s: 60 }]);
         kv.put(Request::new(large.clone())).await.unwrap();
     }
@@ -223,7 +220,7 @@ async fn a_transaction_that_reads_too_many_rows_gets_a_clear_error() {
 
     request.success.push(op(Op::RequestPut(put_request("a", "1"))));
     let status = kv.txn(Request::new(request)).await.unwrap_err();
-    let applied = format!("was applied at revision {}", kv.node.image().kv_revision());
+    let applied = format!("was applied at revision {}", kv.replica.image().kv_revision());
     assert!(status.message().contains(&applied), "{status:?}");
 }
 
@@ -268,12 +265,13 @@ async fn only_reads_of_many_keys_wait_for_a_scan() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_lease_is_renewed_during_a_scan() {
     let kv = service(0, 0);
-    kv.node.apply_all([Command::GrantKvLease { lease: 1, ttl_s: 60 }]);
+    kv.replica
+        .apply_all([Command::GrantKvLease { lease: 1, ttl_s: 60 }]);
     let deadline = Instant::now() + Duration::from_secs(60);
     let scan = async move {
         let renew = || {
-            let (node, (renewed, has_renewed)) = (kv.node.clone(), std::sync::mpsc::channel());
-            tokio::spawn(async move { renewed.send(node.lease_time(1, deadline).await.is_ok()) });
+            let (replica, (renewed, has_renewed)) = (kv.replica.clone(), std::sync::mpsc::channel());
+            tokio::spawn(async move { renewed.send(replica.lease_time(1, deadline).await.is_ok()) });
             assert_eq!(has_renewed.recv_timeout(Duration::from_secs(30)), Ok(true));
         };
         let cost = |_: &Image| {
@@ -285,7 +283,7 @@ async fn a_lease_is_renewed_during_a_scan() {
             Ok(())
         };
         kv.responder
-            .build(kv.node.image(), deadline, cost, read)
+            .build(kv.replica.image(), deadline, cost, read)
             .await
             .is_ok()
     };

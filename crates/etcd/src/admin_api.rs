@@ -1,0 +1,106 @@
+//! The interface to a replica that the `Cluster` and `Maintenance` services need in addition to [`ReplicaApi`].
+
+use bytes::Bytes;
+use quorate_replica::machine::{Command, Reply};
+use quorate_replica::{MemberChange, MemberError, Replica, Role, TransferError, Unavailable};
+use quorate_types::{Member, NodeId};
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::convert::maintenance::RaftStatus;
+use crate::error;
+use crate::replica_api::{self, ReplicaApi};
+
+/// The members, each with whether it is a voter.
+pub(crate) type Membership = Vec<(Member, bool)>;
+
+/// A replica's membership, leadership transfer, status and snapshots. Cheap to clone.
+pub(crate) trait AdminApi: ReplicaApi {
+    /// The committed membership that this replica knows. After a [`ReplicaApi::read`], it is at least as new as
+    /// that read.
+    fn membership(&self) -> impl Future<Output = Result<Membership, Unavailable>> + Send;
+
+    /// Changes the membership through the leader. Returns the new members once the change is committed.
+    fn change_members(
+        &self,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Membership, MemberError>> + Send;
+
+    /// Transfers leadership, and waits until another replica is_leader. Returns the new leader.
+    fn transfer_leadership(
+        &self,
+        to: NodeId,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Option<NodeId>, TransferError>> + Send;
+
+    /// This replica's Raft status.
+    fn raft_status(&self) -> RaftStatus;
+
+    /// A snapshot of the whole state that includes every write acknowledged before this call.
+    fn snapshot(&self, deadline: Instant) -> impl Future<Output = Result<SnapshotFile, Unavailable>> + Send;
+}
+
+/// Proposes a command that needs a recent feature level. Rejects it instead if a member of an earlier release
+/// could not apply it. Call this after a read barrier.
+pub(crate) async fn propose_if_supported<R: ReplicaApi>(
+    replica: &R,
+    command: Command,
+    deadline: Instant,
+) -> Result<Reply, Status> {
+    replica
+        .local_image()?
+        .supports(&command)
+        .map_err(error::rejected)?;
+    replica_api::propose(replica, command, deadline).await
+}
+
+/// A snapshot of the whole state, in chunks.
+pub(crate) struct SnapshotFile {
+    pub(crate) bytes: u64,
+    /// The contents. Each chunk takes time to encode, so yield to other tasks between chunks.
+    pub(crate) chunks: Box<dyn Iterator<Item = Bytes> + Send>,
+}
+
+impl AdminApi for Replica {
+    async fn membership(&self) -> Result<Membership, Unavailable> {
+        self.decided_members().await
+    }
+
+    async fn change_members(
+        &self,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> Result<Membership, MemberError> {
+        self.change_members_anywhere(&change, deadline).await
+    }
+
+    async fn transfer_leadership(
+        &self,
+        to: NodeId,
+        deadline: Instant,
+    ) -> Result<Option<NodeId>, TransferError> {
+        let leadership = Replica::hand_over(self, Some(to), deadline).await?;
+        Ok(leadership.leader.map(|leader| leader.node))
+    }
+
+    fn raft_status(&self) -> RaftStatus {
+        let status = self.status();
+        RaftStatus {
+            leader: status.leadership.leader.map(|leader| leader.node),
+            is_leader: status.leadership.is_me,
+            is_learner: status.role == Role::Learner,
+            committed: status.committed,
+            applied: status.applied,
+            fault: status.fault.map(|fault| fault.to_string()),
+        }
+    }
+
+    async fn snapshot(&self, deadline: Instant) -> Result<SnapshotFile, Unavailable> {
+        let sealed = self.backup_anywhere(deadline).await?.sealed().await;
+        Ok(SnapshotFile {
+            bytes: sealed.bytes(),
+            chunks: Box::new(sealed),
+        })
+    }
+}

@@ -1,0 +1,45 @@
+//! The headers that identify a request's caller.
+
+use quorate_replica::machine::Image;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+
+use super::token::{self, Token};
+use crate::proxy;
+
+/// The optional prefix of a token in a request header.
+const BEARER: &str = "Bearer ";
+
+/// The request's auth token and proxy headers. Never log them.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Credentials {
+    pub(super) token: Option<Box<str>>,
+    /// See [`proxy::REQUEST_ID`].
+    pub(super) request_id: Option<AsciiMetadataValue>,
+    /// See [`proxy::END_MARKER`].
+    pub(crate) end_marker: Option<i64>,
+}
+
+impl Credentials {
+    pub(crate) fn of(metadata: &MetadataMap) -> Self {
+        let token = token::HEADERS.iter().find_map(|key| metadata.get(*key));
+        let token = token.and_then(|token| token.to_str().ok());
+        let end_marker = metadata.get(proxy::END_MARKER);
+        Self {
+            token: token.map(|token| token.strip_prefix(BEARER).unwrap_or(token).into()),
+            request_id: metadata.get(proxy::REQUEST_ID).cloned(),
+            end_marker: end_marker.and_then(|marker| marker.to_str().ok()?.parse().ok()),
+        }
+    }
+
+    pub(crate) fn has_request_id(&self) -> bool {
+        self.request_id.is_some()
+    }
+
+    /// The parsed token, if this cluster signed it and its user's password has not changed since. It may have
+    /// expired.
+    pub(super) fn verified(&self, image: &Image) -> Option<Token> {
+        let auth = image.kv_auth();
+        let token = token::verify(auth.secret()?, self.token.as_deref()?)?;
+        auth.standing(&token.caller).is_some().then_some(token)
+    }
+}

@@ -1,0 +1,159 @@
+//! Proposes a write on behalf of its caller, who is checked here and again when the write is applied.
+//!
+//! A write may carry a proxy's request id ([`crate::proxy`]). The state machine returns a cached result to any
+//! caller that repeats such an id. So the client id is a hash of the proxy's secret and the caller's user
+//! name, and the caller is authorised before each attempt. Even with the secret, a user reaches only its own
+//! results, and never those of a replica or of the coordinator API.
+
+use quorate_replica::machine::{Command, Image, KvAuthRule, Refusal, Reply, RequestId};
+use quorate_types::ClientId;
+use ring::digest::{SHA256, digest};
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::metadata::AsciiMetadataValue;
+
+use super::credentials::Credentials;
+use super::guard::Guard;
+use super::token;
+use crate::replica_api::{self, ReplicaApi};
+use crate::{error, proxy};
+
+/// The maximum number of proposals for one request. A write is proposed again if the caller's credentials
+/// were out of date when it was applied.
+const ATTEMPTS: usize = 3;
+
+impl Guard {
+    /// Proposes a command on behalf of the caller, and waits for its result.
+    pub(crate) async fn propose<R: ReplicaApi>(
+        &self,
+        replica: &R,
+        credentials: &Credentials,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Reply, Status> {
+        if credentials.has_request_id() {
+            return Box::pin(self.propose_proxied(replica, credentials, command, deadline)).await;
+        }
+        if !replica.auth_is_on() {
+            if credentials.token.is_none() {
+                return replica_api::propose(replica, command, deadline).await;
+            }
+            // Many clients have certificates and no users. They take no image of the state, which would slow
+            // down writes.
+            if let Some(caller) = self.certificate_user(credentials) {
+                return replica_api::propose(replica, Command::By(caller, Box::new(command)), deadline).await;
+            }
+        }
+        let mut image = replica.local_image()?;
+        for _ in 1..ATTEMPTS {
+            let proposal = self
+                .build_proposal(replica, image, credentials, &command, deadline)
+                .await?;
+            if proposal.grows_kv() && replica.space().is_full() {
+                return Err(error::no_space());
+            }
+            match replica
+                .propose(proposal, deadline)
+                .await
+                .map_err(error::unavailable)?
+            {
+                Ok(reply) => return Ok(reply),
+                Err(Refusal::KvAuth {
+                    rule: KvAuthRule::OldRevision | KvAuthRule::UserEmpty,
+                }) => image = replica.read(deadline).await.map_err(error::unavailable)?,
+                Err(rejection) => return Err(error::rejected(rejection)),
+            }
+        }
+        let proposal = self
+            .build_proposal(replica, image, credentials, &command, deadline)
+            .await?;
+        replica_api::propose(replica, proposal, deadline).await
+    }
+
+    /// Authorises a command and attaches the caller to it, so that the state machine can check it again.
+    async fn build_proposal<R: ReplicaApi>(
+        &self,
+        replica: &R,
+        image: Image,
+        credentials: &Credentials,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Command, Status> {
+        let Some(need) = command.need() else {
+            return Ok(command.clone());
+        };
+        let admitted = self.admit(replica, image, credentials, &need, deadline).await;
+        let (_, caller) = admitted.map_err(error::denied)?;
+        Ok(match caller {
+            Some(caller) => Command::By(caller, Box::new(command.clone())),
+            None => command.clone(),
+        })
+    }
+
+    /// The id under which a proxied write is deduplicated. `None` if its header is malformed.
+    fn request_id(&self, credentials: &Credentials) -> Option<RequestId> {
+        let mut parts = credentials.request_id.as_ref()?.to_str().ok()?.splitn(3, '/');
+        let secret = u128::from_str_radix(parts.next()?, 16).ok()?;
+        // Not the verified user: all attempts must get the same id, even if authentication is turned on
+        // between them.
+        let user = match self.certificate_user(credentials) {
+            Some(caller) => Some(caller.user.into_bytes()),
+            None => credentials.token.as_deref().and_then(token::claimed_user),
+        };
+        let hash = digest(
+            &SHA256,
+            &[&secret.to_be_bytes()[..], &user.unwrap_or_default()].concat(),
+        );
+        Some(RequestId {
+            client: ClientId(u128::from_be_bytes(*hash.as_ref().first_chunk()?)),
+            sequence: parts.next()?.parse().ok()?,
+            floor: parts.next()?.parse().ok()?,
+        })
+    }
+
+    /// [`Self::propose`] for a call with a request id.
+    pub(crate) async fn propose_proxied<R: ReplicaApi>(
+        &self,
+        replica: &R,
+        credentials: &Credentials,
+        mut command: Command,
+        deadline: Instant,
+    ) -> Result<Reply, Status> {
+        let malformed = || Status::invalid_argument(format!("etcdserver: invalid {}", proxy::REQUEST_ID));
+        let request = self.request_id(credentials).ok_or_else(malformed)?;
+        // A replay skips the check in the state machine, so an old state must not let a token pass
+        // unverified.
+        if credentials.token.is_some() || replica.auth_is_on() {
+            let image = if replica.auth_is_on() {
+                replica.read_stale()
+            } else {
+                replica.read(deadline).await
+            };
+            let image = image.map_err(error::unavailable)?;
+            command = self
+                .build_proposal(replica, image, credentials, &command, deadline)
+                .await?;
+        }
+        if command.grows_kv() && replica.space().is_full() {
+            return Err(error::no_space());
+        }
+        let result = replica.propose_proxied(command, request, deadline).await;
+        let rejection = match result.map_err(error::unavailable)? {
+            Ok(reply) => return Ok(reply),
+            Err(rejection) => rejection,
+        };
+        let outcome = match rejection {
+            // This rejects the client's registration, and says nothing about the write.
+            Refusal::ClientLimit => return Err(error::rejected(rejection)),
+            Refusal::ClientUnknown { .. } => proxy::EXPIRED,
+            Refusal::KvAuth {
+                rule: KvAuthRule::OldRevision | KvAuthRule::UserEmpty,
+            } => proxy::REJECTED_STALE,
+            _ => proxy::REJECTED,
+        };
+        let mut status = error::rejected(rejection);
+        let outcome = AsciiMetadataValue::from_static(outcome);
+        status.metadata_mut().insert(proxy::OUTCOME, outcome);
+        Err(status)
+    }
+}

@@ -1,0 +1,148 @@
+//! Assembles the services, and the middleware that every call passes through.
+
+use std::sync::Arc;
+
+use axum::extract::Request;
+use axum::middleware::{self, Next};
+use axum::routing::post;
+use quorate_api::etcdserverpb::auth_server::AuthServer;
+use quorate_api::etcdserverpb::cluster_server::ClusterServer;
+use quorate_api::etcdserverpb::kv_server::KvServer;
+use quorate_api::etcdserverpb::lease_server::LeaseServer;
+use quorate_api::etcdserverpb::maintenance_server::MaintenanceServer;
+use quorate_api::etcdserverpb::watch_server::WatchServer;
+use quorate_api::v3electionpb::election_server::ElectionServer;
+use quorate_api::v3lockpb::lock_server::LockServer;
+use quorate_replica::Replica;
+use tokio::runtime::Handle;
+use tokio::time::timeout_at;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
+
+use crate::auth::{Credentials, Guard, TokenChecker};
+use crate::convert::member::Scheme;
+use crate::proxy::{HELLO, RENEW_TOKEN, TOKEN, TOKEN_TTL_MS};
+use crate::replica_api::ReplicaApi;
+use crate::settings::Settings;
+use crate::{
+    auth, cluster, concurrency, convert, deadline, election, error, gate, kv, large_response, lease, lock,
+    maintenance, watch,
+};
+
+/// Builds the routes of all etcd services on `replica`. Member URLs are listed with `scheme`. Background tasks
+/// are spawned on `tasks`; they and all streams end when `shutdown` is cancelled. Passwords are hashed on
+/// blocking threads of `hashing`. Must be called in a tokio runtime.
+pub fn routes(
+    replica: Replica,
+    scheme: Scheme,
+    settings: &Settings,
+    tokens: &TokenChecker,
+    hashing: &Handle,
+    shutdown: &CancellationToken,
+    tasks: &TaskTracker,
+) -> Routes {
+    let (request_bytes, bytes_max) = (settings.request_bytes(), settings.message_bytes_max());
+    let guard = tokens.guard.clone();
+    let watch = watch::Watch::new(replica.clone(), guard.clone(), shutdown.clone());
+    let watch = Arc::new(watch.with_progress_every(settings.watch_progress_every));
+    tasks.spawn(watch.background_task());
+    replica.set_kv_watch_counter(watch.counter());
+    let lease = lease::Lease::new(replica.clone(), guard.clone(), shutdown.clone(), &settings.leases);
+    let lease = Arc::new(lease);
+    tasks.spawn(lease.background_task());
+    let kv = kv::Kv {
+        replica: replica.clone(),
+        guard: guard.clone(),
+        limits: convert::request::Limits {
+            request_bytes,
+            txn_ops: settings.txn_ops_max,
+        },
+        responder: large_response::Responder::chunked(replica.space().quota_bytes),
+    };
+    let queues = concurrency::WaitQueues::new(
+        // Locks and elections build their own transactions, so the configured request limits do not apply.
+        kv::Kv::new(replica.clone(), guard.clone()),
+        Arc::clone(&lease),
+        Arc::clone(&watch),
+        shutdown.clone(),
+        tasks.clone(),
+    );
+    let queues = Arc::new(queues);
+    let cluster = cluster::Cluster {
+        replica: replica.clone(),
+        guard: guard.clone(),
+        scheme,
+        list_access: cluster::ListAccess::new(settings.open_member_list),
+    };
+    let maintenance = maintenance::Maintenance::new(replica.clone(), guard.clone());
+    let auth = auth::Auth::new(replica.clone(), guard.clone(), tasks.clone(), hashing.clone());
+    let lock = lock::Lock(Arc::clone(&queues));
+    let election = election::Election(queues);
+    let routes = Routes::new(KvServer::new(kv).max_decoding_message_size(bytes_max))
+        .add_service(AuthServer::new(auth).max_decoding_message_size(bytes_max))
+        .add_service(WatchServer::from_arc(watch).max_decoding_message_size(bytes_max))
+        .add_service(LeaseServer::from_arc(lease).max_decoding_message_size(bytes_max))
+        .add_service(LockServer::new(lock).max_decoding_message_size(bytes_max))
+        .add_service(ElectionServer::new(election).max_decoding_message_size(bytes_max))
+        .add_service(ClusterServer::new(cluster).max_decoding_message_size(bytes_max))
+        .add_service(MaintenanceServer::new(maintenance).max_decoding_message_size(bytes_max));
+    let routes = with_proxy_routes(routes, replica.clone(), guard);
+    let contact = replica.contact();
+    let shared = Arc::new((replica, shutdown.clone(), contact));
+    let around_calls = middleware::from_fn(move |request: Request, next: Next| {
+        let shared = Arc::clone(&shared);
+        async move {
+            let (replica, shutdown, contact) = &*shared;
+            wait_until_loaded(replica, shutdown, request.headers()).await;
+            match gate::around(contact, request, |request| next.run(request)).await {
+                Ok(response) => large_response::with_chunks(error::with_go_decode_errors(response)),
+                Err(status) => status.into_http(),
+            }
+        }
+    });
+    Routes::from(routes.into_axum_router().layer(around_calls))
+}
+
+/// Adds [`HELLO`] and [`RENEW_TOKEN`].
+fn with_proxy_routes(routes: Routes, replica: Replica, guard: Guard) -> Routes {
+    let hello = || async { Status::ok("").into_http::<Body>() };
+    let renew = move |request: Request| {
+        let (replica, guard) = (replica.clone(), guard.clone());
+        let metadata = MetadataMap::from_headers(request.into_parts().0.headers);
+        async move {
+            let (credentials, deadline) = (Credentials::of(&metadata), deadline::of(&metadata));
+            let mut status = Status::ok("");
+            match guard.renew_token(&replica, &credentials, deadline).await {
+                Ok(Some((token, ttl))) => {
+                    let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+                    let token = token.parse().expect("a token is hexadecimal");
+                    status.metadata_mut().insert(TOKEN, token);
+                    status.metadata_mut().insert(TOKEN_TTL_MS, ttl_ms.into());
+                }
+                Ok(None) => {}
+                Err(denied) => status = error::denied(denied),
+            }
+            status.into_http::<Body>()
+        }
+    };
+    let router = routes.into_axum_router();
+    Routes::from(router.route(HELLO, post(hello)).route(RENEW_TOKEN, post(renew)))
+}
+
+/// Holds a call while a restarted replica loads its state. The client port is open by then, so gRPC clients
+/// already send it their share of calls, and they never retry a failed write.
+///
+/// Returns early at the call's deadline or at shutdown. The call's handler then reports the error.
+async fn wait_until_loaded(replica: &Replica, shutdown: &CancellationToken, headers: &http::HeaderMap) {
+    if replica.is_loading() {
+        let deadline = deadline::of(&MetadataMap::from_headers(headers.clone()));
+        // The revisions can be subscribed to once the state is loaded.
+        let loaded = timeout_at(deadline, replica.kv_revisions());
+        // Boxed, to keep every other call's future small.
+        Box::pin(shutdown.run_until_cancelled(loaded)).await;
+    }
+}

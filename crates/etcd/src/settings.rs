@@ -1,0 +1,45 @@
+//! The settings of the etcd API.
+
+use std::time::Duration;
+
+use crate::lease::policy::LeasePolicy;
+use crate::limits;
+
+/// The configurable settings of the etcd API. The defaults match etcd's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Settings {
+    /// The lease policy.
+    pub leases: LeasePolicy,
+    /// Overrides [`limits::TXN_OPS_MAX`] for the requests that clients send to this replica.
+    pub txn_ops_max: usize,
+    /// Overrides [`limits::REQUEST_BYTES_MAX`], up to [`limits::REQUEST_BYTES_CEILING`].
+    pub request_bytes_max: usize,
+    /// Overrides [`limits::WATCH_PROGRESS_EVERY`].
+    pub watch_progress_every: Duration,
+    /// `MemberList` needs no login.
+    pub open_member_list: bool,
+}
+
+impl Settings {
+    /// The largest message that the services read.
+    #[must_use]
+    pub fn message_bytes_max(&self) -> usize {
+        self.request_bytes() + limits::MESSAGE_OVERHEAD_BYTES
+    }
+
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.request_bytes_max.min(limits::REQUEST_BYTES_CEILING)
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            leases: LeasePolicy::default(),
+            txn_ops_max: limits::TXN_OPS_MAX,
+            request_bytes_max: limits::REQUEST_BYTES_MAX,
+            watch_progress_every: limits::WATCH_PROGRESS_EVERY,
+            open_member_list: false,
+        }
+    }
+}
