@@ -15,9 +15,9 @@ use std::os::fd::OwnedFd;
 
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, getrlimit};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 
-use crate::network::{BoxFuture, Listen, Listener, Network, Stream, Tcp};
+use crate::network::{BoxFuture, Listen, Listener, Network, Stream};
 
 /// The end of the descriptor range, unless the process's limit is lower. It is above the descriptors that a
 /// replica uses for clients. The kernel keeps eight bytes for each descriptor up to the highest.
@@ -60,7 +60,7 @@ fn connection(stream: TcpStream) -> io::Result<TcpStream> {
 
 impl Network for TcpFirstToEnd {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Tcp.resolve(address)
+        Box::pin(async move { Ok(lookup_host(address).await?.collect()) })
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
@@ -85,7 +85,7 @@ impl Listen for Raised {
     }
 
     fn local_address(&self) -> io::Result<String> {
-        Listen::local_address(&self.0)
+        Ok(self.0.local_addr()?.to_string())
     }
 }
 

@@ -5,6 +5,9 @@
 //! tokio's, which the simulation drives. TLS is a layer over [`Network`] in its own crate. Name resolution
 //! policy and retries are up to the callers.
 
+#[macro_use]
+mod forward_writes;
+
 mod answered;
 mod certificate;
 mod clock;
@@ -18,6 +21,7 @@ mod memory;
 mod network;
 mod priority;
 mod socket;
+mod tcp;
 
 pub use answered::Mishap;
 pub use certificate::CertificateName;
@@ -29,6 +33,7 @@ pub use grpc::{
 };
 pub use keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
 pub use memory::memory_bytes;
-pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream, Tcp};
+pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
 pub use priority::give_way;
 pub use socket::Socket;
+pub use tcp::Tcp;

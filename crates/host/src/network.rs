@@ -8,14 +8,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::TcpStream;
 
 use crate::certificate::CertificateName;
-use crate::first_to_end::TcpFirstToEnd;
 use crate::socket::Socket;
 
 /// A boxed future, as object-safe traits need it.
@@ -64,6 +61,8 @@ pub struct Stream {
     /// Declared before `io`, so that [`Socket`]s expire before the descriptor is closed.
     _descriptor: Option<Arc<RawFd>>,
     io: Box<dyn Io>,
+    /// Bytes that the next reads return before any from `io`.
+    unread: Vec<u8>,
     socket: Socket,
     remote: Option<SocketAddr>,
     certificate_name: Option<CertificateName>,
@@ -77,6 +76,7 @@ impl Stream {
         Self {
             _descriptor: None,
             io: Box::new(io),
+            unread: Vec::new(),
             socket: Socket::default(),
             remote: None,
             certificate_name: None,
@@ -84,13 +84,24 @@ impl Stream {
         }
     }
 
-    fn tcp(stream: TcpStream) -> Self {
+    pub(crate) fn tcp(stream: TcpStream) -> Self {
         let descriptor = Arc::new(stream.as_raw_fd());
         Self {
             socket: Socket::of(&descriptor),
             _descriptor: Some(descriptor),
             ..Self::new(stream)
         }
+    }
+
+    /// Puts back bytes that were read from this stream, so that the next reads return them again.
+    pub fn unread(&mut self, bytes: &[u8]) {
+        self.unread = [bytes, &self.unread].concat();
+    }
+
+    /// Whether bytes that were put back have yet to be read.
+    #[must_use]
+    pub fn has_unread(&self) -> bool {
+        !self.unread.is_empty()
     }
 
     /// Records the socket of the stream that this one wraps.
@@ -142,7 +153,13 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.io).poll_read(cx, buffer)
+        if self.unread.is_empty() {
+            return Pin::new(&mut *self.io).poll_read(cx, buffer);
+        }
+        let count = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(&self.unread[..count]);
+        self.unread = self.unread[count..].to_vec();
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -210,94 +227,5 @@ impl Listener {
     /// The transport's error.
     pub fn local_address(&self) -> io::Result<String> {
         self.0.local_address()
-    }
-}
-
-/// Real TCP, without Nagle's delay: every message here is small and urgent.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Tcp;
-
-impl Network for Tcp {
-    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(lookup_host(address).await?.collect()) })
-    }
-
-    fn dial<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
-        Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            Ok(Stream::tcp(stream))
-        })
-    }
-
-    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        Box::pin(async move { Ok(Listener::new(TcpListener::bind(address).await?)) })
-    }
-
-    fn first_to_end(&self) -> Option<Arc<dyn Network>> {
-        Some(Arc::new(TcpFirstToEnd))
-    }
-}
-
-/// HTTP/1 has no pings, so only TCP keepalive ends the idle watch of a client whose host is gone.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(120);
-/// A client that stops reading would otherwise hold a large response, and its share of the memory budget, for
-/// ever.
-#[cfg(target_os = "linux")]
-const UNREAD_MAX: Duration = Duration::from_secs(60);
-
-impl Listen for TcpListener {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Stream>> {
-        Box::pin(async move {
-            let (stream, remote) = TcpListener::accept(self).await?;
-            stream.set_nodelay(true)?;
-            SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER))?;
-            #[cfg(target_os = "linux")]
-            SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_MAX))?;
-            Ok(Stream::tcp(stream).coming_from(remote))
-        })
-    }
-
-    fn local_address(&self) -> io::Result<String> {
-        Ok(self.local_addr()?.to_string())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn bytes_go_both_ways_and_a_closed_listener_refuses() {
-        assert_round_trip(&Tcp).await;
-        assert_round_trip(&*Tcp.first_to_end().expect("it has one")).await;
-    }
-
-    #[tokio::test]
-    async fn is_write_vectored_is_false_only_on_the_first_call() {
-        let mut listener = Tcp.listen("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_address().expect("an address");
-        let (dialed, accepted) = tokio::join!(Tcp.dial(&address), listener.accept());
-        for stream in [dialed.expect("dialed"), accepted.expect("accepted")] {
-            let results = [(); 3].map(|()| stream.is_write_vectored());
-            assert_eq!(results, [false, true, true]);
-        }
-    }
-
-    async fn assert_round_trip(tcp: &dyn Network) {
-        let mut listener = tcp.listen("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_address().expect("an address");
-        let (dialed, accepted) = tokio::join!(tcp.dial(&address), listener.accept());
-        let (mut dialed, mut accepted) = (dialed.expect("dialed"), accepted.expect("accepted"));
-        dialed.write_all(b"ping").await.expect("written");
-        let mut four = [0; 4];
-        accepted.read_exact(&mut four).await.expect("read");
-        assert_eq!(&four, b"ping");
-
-        drop(listener);
-        let refused = tcp.dial(&address).await.map(|_| ()).expect_err("nothing listens");
-        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

@@ -11,7 +11,7 @@
 //! To Raft, this is a membership change by the leader of a later term. It is committed without the other
 //! members, which is safe only because the operator has decided that they are gone.
 
-mod fork;
+pub(crate) mod fork;
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +26,6 @@ use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
 
 use crate::backup::durable;
 use crate::base::config::Listed;
-pub use fork::{ForkError, Forked};
 
 /// A surviving replica's data directory, locked and ready to be recovered into a new cluster of one.
 #[derive(Debug)]

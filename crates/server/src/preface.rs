@@ -26,11 +26,9 @@ pub enum Protocol {
     Http2,
 }
 
-/// A connection that replays the bytes that detection consumed.
+/// A connection whose protocol is known. Reads start at its first byte.
 pub struct Detected {
     stream: Stream,
-    /// Bytes that were read from the stream and not yet passed to hyper.
-    pending: Vec<u8>,
     repair: Option<Repair>,
 }
 
@@ -54,9 +52,9 @@ pub async fn detect(mut stream: Stream) -> Option<(Protocol, Detected)> {
         tracing::debug!("closed a connection that does not use HTTP");
         return None;
     };
+    stream.unread(&first[..read]);
     let detected = Detected {
         stream,
-        pending: first[..read].to_vec(),
         repair: (protocol == Protocol::Http2).then(Repair::default),
     };
     Some((protocol, detected))
@@ -69,48 +67,25 @@ impl AsyncRead for Detected {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        while this.pending.is_empty() {
+        while !this.stream.has_unread() {
             let before = buffer.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
             let Some(repair) = this.repair.as_mut().filter(|_| buffer.filled().len() > before) else {
                 return Poll::Ready(Ok(()));
             };
-            if !repair.filter(&buffer.filled()[before..], &mut this.pending) {
+            let mut repaired = Vec::new();
+            if !repair.filter(&buffer.filled()[before..], &mut repaired) {
                 this.repair = None;
             }
+            this.stream.unread(&repaired);
             buffer.set_filled(before);
         }
-        let bytes = this.pending.len().min(buffer.remaining());
-        buffer.put_slice(&this.pending[..bytes]);
-        this.pending = this.pending[bytes..].to_vec();
-        Poll::Ready(Ok(()))
+        Pin::new(&mut this.stream).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for Detected {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffers: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, buffers)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
+    quorate_host::forward_writes!(stream);
 }
 
 #[cfg(test)]

@@ -161,6 +161,13 @@ pub enum SnapshotError {
     },
 }
 
+impl SnapshotError {
+    pub(crate) fn io(path: &Path, cause: io::Error) -> Self {
+        let (path, cause) = (path.to_owned(), Arc::new(cause));
+        Self::Io { path, cause }
+    }
+}
+
 /// Why a data directory cannot be opened. Its contents were not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {

@@ -13,6 +13,7 @@ mod error;
 mod facts;
 mod identity;
 mod intake;
+pub mod limits;
 mod memory;
 mod snapshot;
 mod stats;
@@ -32,4 +33,4 @@ pub use snapshot::{
     SnapshotMeta, SnapshotReader, SnapshotRecords, SnapshotWriter, Trailer,
 };
 pub use stats::StoreStats;
-pub use store::{Done, Entry, EntryKind, LogState, Store, Vote, limits};
+pub use store::{Done, Entry, EntryKind, LogState, Store, Vote};

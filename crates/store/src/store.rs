@@ -13,23 +13,6 @@ use crate::identity::Identity;
 use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
 use crate::stats::StoreStats;
 
-/// The store's size limits.
-pub mod limits {
-    /// The largest payload of one entry. It is an order of magnitude above the largest command with its
-    /// envelope, and small enough that a damaged length cannot exhaust memory.
-    pub const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// The largest record of a snapshot.
-    pub const RECORD_BYTES_MAX: usize = quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
-    /// The largest encoded membership. Nine members with the longest names and addresses need 8 KiB.
-    pub const MEMBERSHIP_BYTES_MAX: usize = 48 * 1024;
-    /// The number of recent memberships that the store keeps.
-    pub const MEMBERSHIPS_KEPT: usize = 32;
-    /// Queued bytes at which [`Store::room`](super::Store::room) makes callers wait.
-    pub const QUEUE_BYTES_SOFT: usize = 64 * 1024 * 1024;
-    /// The hard limit on queued bytes. A caller that ignores `room` and exceeds it stops the store.
-    pub const QUEUE_BYTES_HARD: usize = 256 * 1024 * 1024;
-}
-
 /// Called once, on any thread, when the write is durable or has failed.
 ///
 /// It must be quick and must not call back into the store.
@@ -68,7 +51,7 @@ pub struct Entry {
     pub position: Position,
     /// The type of its payload.
     pub kind: EntryKind,
-    /// Opaque to the store; at most [`limits::ENTRY_BYTES_MAX`].
+    /// Opaque to the store; at most [`crate::limits::ENTRY_BYTES_MAX`].
     pub payload: Bytes,
 }
 
@@ -101,7 +84,7 @@ pub trait Store: Send + Sync + 'static {
     /// [`room`](Self::room) first.
     fn append(&self, entries: Vec<Entry>, done: Done);
 
-    /// Applies backpressure: resolves immediately unless [`limits::QUEUE_BYTES_SOFT`] bytes are waiting for
+    /// Applies backpressure: resolves immediately unless [`crate::limits::QUEUE_BYTES_SOFT`] bytes are waiting for
     /// the disk. Also resolves if the store has stopped.
     fn room(&self) -> BoxFuture<'_, ()>;
 
@@ -175,7 +158,7 @@ pub trait Store: Send + Sync + 'static {
     /// by a truncated tail, are removed.
     ///
     /// # Errors
-    /// [`StoreError::MembershipTooLarge`] beyond [`limits::MEMBERSHIP_BYTES_MAX`].
+    /// [`StoreError::MembershipTooLarge`] beyond [`crate::limits::MEMBERSHIP_BYTES_MAX`].
     fn save_membership(&self, position: Position, membership: Bytes)
     -> BoxFuture<'_, Result<(), StoreError>>;
 

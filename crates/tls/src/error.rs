@@ -1,9 +1,8 @@
 //! Errors in TLS files. Each is one line that names the file and the fix.
 
 use std::error::Error;
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
 
 /// A file of a TLS configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use quorate_machine::{Counts, Image, Machine};
 use quorate_store::SnapshotFile;
 use quorate_types::{ClusterId, LogTime, Member, Position, Revision};
 
-use super::BackupError;
+use super::error::BackupError;
 
 /// The release name in a backup is truncated to this many characters.
 const RELEASE_MAX: usize = 64;

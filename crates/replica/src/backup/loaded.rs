@@ -5,7 +5,8 @@ use std::path::Path;
 use quorate_machine::Image;
 use quorate_types::{ClusterId, Index, NodeId, Position, Term};
 
-use super::{BackupContents, BackupError, file};
+use super::error::BackupError;
+use super::file::{self, BackupContents};
 
 /// A verified backup in memory, or a state imported from etcd.
 #[derive(Debug, Clone)]

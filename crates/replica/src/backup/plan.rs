@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use quorate_types::{ClusterId, Incarnation, Member, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::BackupContents;
+use super::file::BackupContents;
 use crate::base::config::Listed;
 
 /// The id and members of the cluster that a restore creates.

@@ -18,9 +18,12 @@ use quorate_store::{
 use quorate_types::{ClusterId, MemberName, NodeId, Position};
 use tokio::sync::oneshot;
 
+use super::error::BackupError;
+use super::file::BackupContents;
+use super::loaded::LoadedBackup;
 use super::plan::{Plan, plan};
-use super::{BackupContents, BackupError, LoadedBackup};
 use crate::base::config::{Listed, ReplicaConfig, SnapshotEvery};
+use crate::base::profile::Profile;
 
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,7 +98,7 @@ fn checked(name: &MemberName, listed: &[Listed]) -> Result<Vec<Listed>, BackupEr
         joins: false,
         name: name.clone(),
         listed: listed.to_vec(),
-        profile: crate::Profile::default(),
+        profile: Profile::default(),
         snapshot: SnapshotEvery::default(),
         session_grace: std::time::Duration::ZERO,
         compaction: None,

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_store::Trailer;
 
-use super::Backup;
+use super::save::Backup;
 
 /// An iterator over the chunks of a backup, followed by the trailer as a separate chunk.
 pub struct SealedBackup {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::transport::client::Peers;
+use super::transport::peers::Peers;
 use super::transport::wire;
 use crate::base::fault::{Fault, Faults};
 use crate::state::digests::{Digest, Digests};

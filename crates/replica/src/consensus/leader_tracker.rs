@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::failover::observations::Observations;
 use super::failover::timeline::Timeline;
-use super::raft::membership::name_of;
-use super::raft::types::{Membership, Raft, Vote, leader_term_of};
+use super::raft::instance::{Raft, name_of};
+use super::raft::types::{Membership, Vote, leader_term_of};
 use super::term::LeaderTerm;
 use crate::base::leadership::{ChangeReason, Leader, LeaderChange, Leadership, Step};
 use crate::base::metrics::Metrics;

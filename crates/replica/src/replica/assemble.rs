@@ -17,6 +17,7 @@ use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
 use crate::requests::read_index::contact::ContactTask;
 use crate::requests::read_index::two_node::TwoNodeReadIndex;
+use crate::services::context::JobContext;
 use crate::services::ids::Ids;
 use crate::services::leases::forward::ForwardedLeases;
 use crate::services::leases::kv::KvLeaseService;
@@ -146,7 +147,7 @@ pub(super) fn assemble(
     };
     work.spawn(roles.clone().run(leadership.clone(), stop()));
     let hub = WatchHub::new(applied_state.clone());
-    let services = LeaderServices {
+    let context = JobContext {
         me,
         proposer: proposer.clone(),
         applied_state: applied_state.clone(),
@@ -156,8 +157,11 @@ pub(super) fn assemble(
         barrier: barrier.clone(),
         peers: Arc::clone(peers),
         succession: consensus.succession.clone(),
-        leases: lessor,
         planning: inner.metrics.planning(),
+    };
+    let services = LeaderServices {
+        context,
+        leases: lessor,
         timestamps: Arc::clone(&timestamps.oracle),
     };
     work.spawn(services.run(leadership.clone(), stop()));

@@ -37,7 +37,7 @@ use crate::consensus::liveness::listener;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::{MemberChange, MemberError};
 use crate::requests::read_index::contact::LeaderContact;
-use crate::services::leases::kv::{KeeperNews, KvLeaseTime, LeaseAction, LeaseRequest};
+use crate::services::leases::request::{KeeperNews, KvLeaseTime, LeaseAction, LeaseRequest};
 use crate::services::leases::sessions::Sessions;
 use crate::services::members::forward::no_leader;
 use crate::services::roles::Roles;

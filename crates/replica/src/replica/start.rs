@@ -10,8 +10,8 @@ use quorate_types::BootId;
 use tokio::sync::watch;
 
 use super::assemble::assemble;
-use super::formation::Placement;
 use super::formation::copy_gate::CopyGate;
+use super::formation::decide::Placement;
 use super::formation::first_entry::{begin_log, first_candidate};
 use super::shared::Shared;
 use crate::base::config::Surroundings;

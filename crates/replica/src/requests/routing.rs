@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::transport::client::{Peer, Peers};
+use crate::consensus::transport::peers::{Peer, Peers};
 
 /// The connections to another member.
 pub(crate) fn connection_to(node: NodeId, members: &[Member], peers: &Peers) -> Option<(NodeId, Arc<Peer>)> {

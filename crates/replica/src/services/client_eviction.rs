@@ -7,7 +7,7 @@ use quorate_machine::Command;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::LeaderServices;
+use super::context::JobContext;
 
 /// The interval between checks for idle clients.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Evicts until `end`.
-pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
+pub(crate) async fn run(context: JobContext, end: CancellationToken) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -23,14 +23,14 @@ pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
             _ = ticks.tick() => {}
             () = end.cancelled() => return,
         }
-        let idle = services.applied_state.image().clients_to_evict();
+        let idle = context.applied_state.image().clients_to_evict();
         if idle.is_empty() {
             continue;
         }
         let count = idle.len();
         let command = Command::EvictClients { clients: idle };
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
-        match services.proposer.propose(&command, None, deadline).await {
+        match context.proposer.propose(&command, None, deadline).await {
             Ok(_) => tracing::info!(clients = count, "evicted idle clients"),
             // The next check finds the remaining clients.
             Err(error) => tracing::debug!(%error, "could not evict idle clients"),

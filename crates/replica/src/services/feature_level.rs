@@ -10,7 +10,7 @@ use quorate_types::Member;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::LeaderServices;
+use super::context::JobContext;
 
 /// The interval between checks. They are cheap, and a new cluster should get its features soon.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -21,13 +21,13 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const FOUNDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Raises the level whenever possible, until `end`.
-pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
-    let proposer = services.proposer.bypassing_hold();
-    let (started, mut peer_changes) = (Instant::now(), services.peer_table.subscribe());
+pub(crate) async fn run(context: JobContext, end: CancellationToken) {
+    let proposer = context.proposer.bypassing_hold();
+    let (started, mut peer_changes) = (Instant::now(), context.peer_table.subscribe());
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let current = services.applied_state.image().feature_level();
+        let current = context.applied_state.image().feature_level();
         let is_new = current == FEATURE_LEVEL_FIRST;
         tokio::select! {
             _ = ticks.tick() => {}
@@ -35,19 +35,15 @@ pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
             () = end.cancelled() => return,
         }
         let assumed = (is_new && started.elapsed() >= FOUNDER_TIMEOUT).then_some(FEATURE_LEVEL_MAX);
-        let supported = |member: &Member| match member.node == services.me {
+        let supported = |member: &Member| match member.node == context.me {
             true => Some(FEATURE_LEVEL_MAX),
-            false => services
-                .peer_table
-                .peer(member.node)
-                .feature_level_max
-                .or(assumed),
+            false => context.peer_table.peer(member.node).feature_level_max.or(assumed),
         };
-        let level = services.members.borrow().iter().map(supported).min().flatten();
+        let level = context.members.borrow().iter().map(supported).min().flatten();
         let Some(level) = level else { continue };
         if level <= current {
             // Some members are of an earlier release.
-            services.applied_state.settle();
+            context.applied_state.settle();
             continue;
         }
         let command = Command::RaiseFeatureLevel { level };

@@ -6,6 +6,7 @@
 
 pub(crate) mod client_eviction;
 pub(crate) mod compaction;
+pub(crate) mod context;
 pub(crate) mod feature_level;
 pub(crate) mod ids;
 pub(crate) mod leases;
@@ -16,37 +17,20 @@ pub(crate) mod timestamps;
 
 use std::sync::Arc;
 
-use quorate_types::{Member, NodeId, Term};
+use quorate_types::Term;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::base::leadership::Leadership;
-use crate::base::metrics::PlanningMetrics;
-use crate::consensus::liveness::peer_table::PeerTable;
-use crate::consensus::term::Succession;
-use crate::consensus::transport::client::Peers;
-use crate::requests::proposer::Proposer;
-use crate::requests::read_index::barrier::ReadBarrier;
-use crate::state::applied::AppliedState;
-use crate::state::watch::WatchHub;
+use context::JobContext;
 use leases::lessor::Lessor;
 use timestamps::TimestampOracle;
 
-/// The dependencies of the leader's background jobs.
-#[derive(Clone)]
+/// Runs the leader's background jobs.
 pub(crate) struct LeaderServices {
-    pub(crate) me: NodeId,
-    pub(crate) proposer: Proposer,
-    pub(crate) applied_state: AppliedState,
-    pub(crate) hub: WatchHub,
-    pub(crate) peer_table: Arc<PeerTable>,
-    pub(crate) members: watch::Receiver<Vec<Member>>,
-    pub(crate) barrier: ReadBarrier,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) succession: watch::Receiver<Option<Succession>>,
+    pub(crate) context: JobContext,
     pub(crate) leases: Arc<Lessor>,
-    pub(crate) planning: PlanningMetrics,
     pub(crate) timestamps: Arc<TimestampOracle>,
 }
 
@@ -87,24 +71,34 @@ impl LeaderServices {
     /// Starts reserving timestamps before the term's first entry is applied. The reservation then commits
     /// right after that entry, and timestamp requests wait no longer than writes do.
     fn reserve(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
-        self.timestamps.claim(term, &self.applied_state.image());
-        services.spawn(timestamps::run(self.clone(), end.clone()));
+        self.timestamps.claim(term, &self.context.applied_state.image());
+        services.spawn(timestamps::run(
+            self.context.clone(),
+            Arc::clone(&self.timestamps),
+            end.clone(),
+        ));
     }
 
     fn claim(&self, term: Term, services: &mut JoinSet<()>, end: &CancellationToken) {
         tracing::info!(term = term.0, "starting the leader's background tasks");
-        let image = self.applied_state.image();
+        let image = self.context.applied_state.image();
         self.leases.claim(term, &image);
         services.spawn(leases::lessor::run(
-            self.clone(),
+            self.context.clone(),
+            Arc::clone(&self.leases),
             term,
             image.revision(),
             end.clone(),
         ));
-        services.spawn(leases::handover::run(self.clone(), term, end.clone()));
-        services.spawn(client_eviction::run(self.clone(), end.clone()));
-        services.spawn(feature_level::run(self.clone(), end.clone()));
-        services.spawn(planning::run(self.clone(), end.clone()));
+        services.spawn(leases::handover::run(
+            self.context.clone(),
+            Arc::clone(&self.leases),
+            term,
+            end.clone(),
+        ));
+        services.spawn(client_eviction::run(self.context.clone(), end.clone()));
+        services.spawn(feature_level::run(self.context.clone(), end.clone()));
+        services.spawn(planning::run(self.context.clone(), end.clone()));
     }
 
     async fn renounce(&self, term: Term, mut services: JoinSet<()>, end: CancellationToken) {

@@ -12,7 +12,7 @@ use quorate_types::LogTime;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::LeaderServices;
+use super::context::JobContext;
 
 /// A new leader delays its first plan by this time, because clients are waiting for responses and the first
 /// plan reads all workers.
@@ -27,35 +27,35 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Plans until `end`.
-pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
-    let planning = plan_forever(&services);
+pub(crate) async fn run(context: JobContext, end: CancellationToken) {
+    let planning = plan_forever(&context);
     tokio::select! {
         () = planning => {}
         () = end.cancelled() => {}
     }
 }
 
-async fn plan_forever(services: &LeaderServices) {
+async fn plan_forever(context: &JobContext) {
     sleep(AFTER_TAKEOVER).await;
     let (mut state, limits) = (PlannerState::default(), Limits::default());
-    let mut revisions = services.applied_state.subscribe();
+    let mut revisions = context.applied_state.subscribe();
     loop {
         revisions.mark_unchanged();
-        let image = services.applied_state.image();
+        let image = context.applied_state.image();
         // Log time does not advance while nothing is written.
-        let now = LogTime(services.proposer.now_ms().max(image.log_time().0));
+        let now = LogTime(context.proposer.now_ms().max(image.log_time().0));
         let started = Instant::now();
         let plan = plan(&image, now, &mut state, &limits);
         drop(image);
         let took = started.elapsed();
-        services.planning.planned(took, plan.moves);
+        context.planning.planned(took, plan.moves);
         if !plan.commands.is_empty() {
             tracing::debug!(
                 commands = plan.commands.len(),
                 moves = plan.moves,
                 "proposing assignment changes"
             );
-            if !propose(services, &plan.commands).await {
+            if !propose(context, &plan.commands).await {
                 sleep(RETRY_PAUSE).await;
             }
             continue;
@@ -75,11 +75,11 @@ async fn plan_forever(services: &LeaderServices) {
 }
 
 /// Proposes independent commands concurrently. Returns whether all of them got an outcome.
-async fn propose(services: &LeaderServices, commands: &[Command]) -> bool {
+async fn propose(context: &JobContext, commands: &[Command]) -> bool {
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     let proposals = commands
         .iter()
-        .map(|command| services.proposer.propose(command, None, deadline));
+        .map(|command| context.proposer.propose(command, None, deadline));
     let mut decided = true;
     for outcome in join_all(proposals).await {
         match outcome.map(|decided| decided.outcome) {

@@ -8,15 +8,16 @@ use std::time::Duration;
 use quorate_host::entropy;
 use quorate_types::{Incarnation, Position};
 
-use super::DiskOptions;
 use super::directory::{Directory, Lock, replace_file};
 use super::facts::{DurableSled, FactsError, StoredFacts, encode_facts, encode_snapshot, set_aside};
 use super::files::{FilesState, Shared};
 use super::inspect::{Inspected, inspect};
 use super::log::DiskLog;
 use super::misplaced;
+use super::options::DiskOptions;
 use super::permissions::is_open_to_all;
-use super::snapshots::{SnapshotFiles, Survey, position_of, survey};
+use super::replacement::prepare_directory;
+use super::snapshot_dir::{SnapshotFiles, Survey, position_of, survey};
 use crate::error::{OpenError, SnapshotError};
 use crate::facts::{Facts, MembershipFact};
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile};
@@ -82,7 +83,7 @@ pub(super) fn examine(directory: &Directory, options: DiskOptions) -> Result<Exa
 /// Opens the directory and increments its boot count.
 pub(super) fn boot(root: &Path, options: DiskOptions) -> Result<Booted, OpenError> {
     misplaced::reject(root)?;
-    let (directory, lock) = Directory::prepare(root)?;
+    let (directory, lock) = prepare_directory(root)?;
     let Examined {
         known,
         log: Inspected {

@@ -20,7 +20,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-use super::{permissions, staging};
+use super::permissions;
 use crate::error::OpenError;
 use crate::identity::{DIRECTORY_FORMAT, IdentityFile, IdentityFileError};
 
@@ -55,18 +55,6 @@ impl Directory {
             facts: root.join("facts.sled"),
             identity: root.join("IDENTITY"),
         }
-    }
-
-    /// Creates the directory and its subdirectories, and locks it. First completes any interrupted
-    /// replacement.
-    pub(super) fn prepare(root: &Path) -> Result<(Self, Lock), OpenError> {
-        let directory = Self::at(root);
-        make_directory(root)?;
-        let lock = Lock::take(root)?;
-        staging::recover(&directory)?;
-        make_directory(&directory.log)?;
-        make_directory(&directory.snapshots)?;
-        Ok((directory, lock))
     }
 
     /// Reads `IDENTITY`. Returns `None` if the file does not exist.
@@ -192,17 +180,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_locked_directory_names_its_holder() {
-        let dir = tempfile::tempdir().unwrap();
-        let (_, lock) = Directory::prepare(dir.path()).unwrap();
-        let error = Directory::prepare(dir.path()).unwrap_err().to_string();
-        let want = format!("is in use by process {}; stop it first", std::process::id());
-        assert!(error.contains(&want), "{error}");
-        drop(lock);
-        assert!(Directory::prepare(dir.path()).is_ok());
-    }
-
-    #[test]
     fn lock_held_by_an_exited_process_is_retried() {
         let dir = tempfile::tempdir().unwrap();
         let mut ended = std::process::Command::new("true").spawn().unwrap();
@@ -221,18 +198,6 @@ mod tests {
         };
         assert!(Lock::take_with_retry(dir.path(), pause).is_ok());
         assert_eq!(pauses, 3);
-    }
-
-    #[test]
-    fn path_that_is_not_a_directory_is_rejected() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("file");
-        fs::write(&file, b"mine").unwrap();
-        for path in [file.clone(), file.join("below")] {
-            let error = Directory::prepare(&path).unwrap_err().to_string();
-            assert!(error.contains("is not a directory; give the replica"), "{error}");
-        }
-        assert_eq!(fs::read(&file).unwrap(), b"mine");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
 use super::facts::DurableSled;
-use super::snapshots::SnapshotFiles;
+use super::snapshot_dir::SnapshotFiles;
 use crate::error::{Fault, StoreError};
 use crate::facts::Facts;
 use crate::intake::Intake;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::directory::Directory;
-use super::staging::{NEXT, REPLACED_PREFIX, UNFINISHED};
+use super::replacement::{NEXT, REPLACED_PREFIX, UNFINISHED};
 use crate::error::OpenError;
 
 /// Fails if `root` holds no replica data and a directory around it does. Changes nothing.

@@ -10,8 +10,10 @@ use quorate_types::Incarnation;
 
 use super::boot::{Examined, examine};
 use super::directory::{Directory, Lock, sync_directory};
+use super::misplaced;
+use super::options::DiskOptions;
+use super::replacement::prepare_directory;
 use super::staging::NewDirectory;
-use super::{DiskOptions, misplaced};
 use crate::error::OpenError;
 use crate::facts::MembershipFact;
 use crate::identity::{Identity, IdentityFile};
@@ -63,7 +65,7 @@ impl OfflineDirectory {
                 },
             });
         }
-        let (directory, lock) = Directory::prepare(root)?;
+        let (directory, lock) = prepare_directory(root)?;
         let Examined {
             known,
             log,

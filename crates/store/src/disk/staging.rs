@@ -1,31 +1,15 @@
-//! Builds a replacement inside a data directory, and swaps it in atomically with respect to crashes.
-//!
-//! ```text
-//! next.tmp/          being built; discarded after a crash
-//! next/              complete and durable; moved into place by the next opening at the latest
-//! before-<cluster>/  the replaced parts, kept for the operator; named after the new cluster, or after
-//!                    the incarnation of an empty replacement
-//! ```
-//!
-//! A crash leaves either the old contents untouched, or a complete `next`, whose move resumes where it
-//! stopped. Everything happens inside the directory, because a data directory is often a mount point, which
-//! cannot be renamed. An interrupted restore from a backup never looks empty, so no replica mistakes it for a
-//! new directory.
+//! Builds new contents for a data directory, which [`super::replacement`] then swaps in.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::directory::{Directory, Lock, make_directory, replace_file, sync_directory};
-use super::{DiskOptions, DiskStore, permissions};
+use super::options::DiskOptions;
+use super::replacement::{NEXT, UNFINISHED, remove, replace};
+use super::store::DiskStore;
 use crate::error::OpenError;
 use crate::identity::{Identity, IdentityFile};
 
-pub(super) const UNFINISHED: &str = "next.tmp";
-pub(super) const NEXT: &str = "next";
-pub(super) const REPLACED_PREFIX: &str = "before-";
-/// The parts of a data directory. `IDENTITY` determines where the replaced parts go, so it moves last.
-const PARTS: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
 /// Entries that an empty directory may have: leftovers of an earlier attempt, and what some file systems
 /// create.
 const IGNORED_ENTRIES: [&str; 3] = ["LOCK", UNFINISHED, "lost+found"];
@@ -123,63 +107,6 @@ impl Drop for NewDirectory {
     }
 }
 
-/// Completes an interrupted replacement, and discards an unfinished one. Called with the lock held, before
-/// the directory is read.
-pub(super) fn recover(directory: &Directory) -> Result<(), OpenError> {
-    let (next, unfinished) = (directory.root.join(NEXT), directory.root.join(UNFINISHED));
-    if next.exists() {
-        match Directory::at(&next).read_identity()? {
-            Some(file) => _ = replace(&directory.root, &next, &file)?,
-            // `IDENTITY` moves last, so the replacement is already complete.
-            None => remove(&next)?,
-        }
-    }
-    if !unfinished.exists() {
-        return Ok(());
-    }
-    if !directory.identity.exists() && !directory.facts.exists() {
-        let path = directory.root.clone();
-        return Err(OpenError::HalfRestored { path });
-    }
-    remove(&unfinished)
-}
-
-/// Moves the parts of `next` into place, and the existing ones aside. Skips parts that have already moved.
-fn replace(root: &Path, next: &Path, new: &IdentityFile) -> Result<Option<PathBuf>, OpenError> {
-    let aside = root.join(match &new.identity {
-        Some(identity) => format!("{REPLACED_PREFIX}{}", identity.cluster),
-        None => format!("{REPLACED_PREFIX}{}", new.incarnation),
-    });
-    for part in PARTS {
-        let (from, to) = (next.join(part), root.join(part));
-        move_part(root, &from, &to, &aside).map_err(|error| OpenError::io("replacing", &to, error))?;
-    }
-    remove(next)?;
-    Ok(aside.exists().then_some(aside))
-}
-
-fn move_part(root: &Path, from: &Path, to: &Path, aside: &Path) -> io::Result<()> {
-    if !from.exists() {
-        return Ok(());
-    }
-    if let (true, Some(name)) = (to.exists(), to.file_name()) {
-        permissions::create_directory(aside)?;
-        fs::rename(to, aside.join(name))?;
-        sync_directory(aside)?;
-        sync_directory(root)?;
-    }
-    fs::rename(from, to)?;
-    sync_directory(root)
-}
-
-/// Removes a directory and its contents, if it exists.
-fn remove(path: &Path) -> Result<(), OpenError> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(OpenError::io("removing", path, error)),
-        _ => Ok(()),
-    }
-}
-
 fn check_empty(root: &Path) -> Result<(), OpenError> {
     let io_error = |error| OpenError::io("reading", root, error);
     let entries = match fs::read_dir(root) {
@@ -206,6 +133,7 @@ mod tests {
     use quorate_types::{ClusterId, Incarnation, MemberName, NodeId};
 
     use super::*;
+    use crate::disk::replacement::{PARTS, prepare_directory, recover};
 
     fn identity(cluster: u128) -> Identity {
         Identity {
@@ -299,7 +227,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("data");
         fs::create_dir_all(root.join(UNFINISHED)).unwrap();
-        let error = Directory::prepare(&root).unwrap_err().to_string();
+        let error = prepare_directory(&root).unwrap_err().to_string();
         assert!(error.contains("was interrupted"), "{error}");
         let new = NewDirectory::begin(&root, &identity(1)).unwrap();
         assert!(NewDirectory::begin(&root, &identity(1)).is_err(), "it is locked");
@@ -339,5 +267,28 @@ mod tests {
         fs::write(&file, b"mine").unwrap();
         let error = NewDirectory::begin(&file, &identity(1)).unwrap_err();
         assert!(matches!(error, OpenError::NotADirectory { .. }), "{error}");
+    }
+
+    #[test]
+    fn a_locked_directory_names_its_holder() {
+        let dir = tempfile::tempdir().unwrap();
+        let (_, lock) = prepare_directory(dir.path()).unwrap();
+        let error = prepare_directory(dir.path()).unwrap_err().to_string();
+        let want = format!("is in use by process {}; stop it first", std::process::id());
+        assert!(error.contains(&want), "{error}");
+        drop(lock);
+        assert!(prepare_directory(dir.path()).is_ok());
+    }
+
+    #[test]
+    fn path_that_is_not_a_directory_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        fs::write(&file, b"mine").unwrap();
+        for path in [file.clone(), file.join("below")] {
+            let error = prepare_directory(&path).unwrap_err().to_string();
+            assert!(error.contains("is not a directory; give the replica"), "{error}");
+        }
+        assert_eq!(fs::read(&file).unwrap(), b"mine");
     }
 }

@@ -5,18 +5,17 @@
 //! not simulated (the tests of the disk store cover it), and memory use is not bounded.
 
 mod disk;
+mod host;
 mod snapshots;
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_host::{BoxFuture, entropy};
+use quorate_host::BoxFuture;
 use quorate_types::Position;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::error::{Fault, OpenError, StoreError};
 use crate::facts::Facts;
@@ -27,26 +26,9 @@ use crate::stats::{Flushes, StoreStats};
 use crate::store::{Done, Entry, LogState, Store, Vote};
 
 pub use disk::MemoryDisk;
+use host::Host;
+pub use host::MemoryLatency;
 use snapshots::Inboxes;
-
-/// The flush latency of a simulated disk. Each flush takes a random time between the two bounds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MemoryLatency {
-    /// The shortest latency.
-    pub min: Duration,
-    /// The longest latency.
-    pub max: Duration,
-}
-
-impl Default for MemoryLatency {
-    /// The latency of a good data-centre disk.
-    fn default() -> Self {
-        Self {
-            min: Duration::from_micros(100),
-            max: Duration::from_millis(2),
-        }
-    }
-}
 
 /// A [`Store`] on a simulated [`MemoryDisk`], for tests and simulations.
 ///
@@ -56,14 +38,6 @@ pub struct MemoryStore {
     host: Host,
     inboxes: Inboxes,
     flusher: JoinHandle<()>,
-}
-
-/// The simulated host, shared by the store and its snapshot handles.
-#[derive(Clone)]
-struct Host {
-    disk: MemoryDisk,
-    intake: Arc<Intake>,
-    latency: MemoryLatency,
 }
 
 impl MemoryStore {
@@ -105,47 +79,6 @@ impl Drop for MemoryStore {
         if self.host.disk.lock().is_used_by(&self.host.intake) {
             self.host.disk.crash();
         }
-    }
-}
-
-impl Host {
-    /// Waits for the duration of one flush, and then lets `write` change the durable state.
-    ///
-    /// # Errors
-    /// [`StoreError::Closed`] when the machine crashed meanwhile, or was closed; or the first fault.
-    async fn flush<T>(
-        &self,
-        write: impl FnOnce(&mut disk::DiskState) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
-        self.intake.check_open()?;
-        self.wait_for_latency().await;
-        self.intake.check_open()?;
-        let mut state = self.disk.lock();
-        if !state.is_used_by(&self.intake) {
-            return Err(StoreError::Closed);
-        }
-        write(&mut state)
-    }
-
-    async fn save_fact(
-        &self,
-        save: impl FnOnce(&mut Facts) -> Result<(), StoreError>,
-    ) -> Result<(), StoreError> {
-        self.flush(|state| match state.write_error(0) {
-            None => save(&mut state.durable.facts),
-            Some(cause) => {
-                let fault = Fault::disk("writing facts", Path::new(disk::PATH), cause);
-                Err(self.intake.fail(fault))
-            }
-        })
-        .await
-    }
-
-    async fn wait_for_latency(&self) {
-        let span = self.latency.max.saturating_sub(self.latency.min);
-        let slowdown = self.disk.lock().slowdown;
-        sleep(slowdown + self.latency.min + span.mul_f64(entropy::random_fraction())).await;
-        self.disk.ready(&self.intake).await;
     }
 }
 

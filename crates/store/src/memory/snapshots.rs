@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use quorate_host::BoxFuture;
 
-use super::Host;
 use super::disk::{DiskState, PATH};
+use super::host::Host;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{
     Encoder, Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta,
@@ -201,11 +201,7 @@ impl DiskState {
     fn check_writable(&self, bytes: usize) -> Result<(), StoreError> {
         match self.write_error(bytes) {
             None => Ok(()),
-            Some(cause) => Err(SnapshotError::Io {
-                path: PATH.into(),
-                cause: Arc::new(cause),
-            }
-            .into()),
+            Some(cause) => Err(SnapshotError::io(PATH.as_ref(), cause).into()),
         }
     }
 

@@ -5,12 +5,12 @@
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::format::{Frame, FrameReader, ReadError};
-use super::{Snapshot, SnapshotMeta, trailer};
+use super::meta::{Snapshot, SnapshotMeta};
+use super::trailer;
 use crate::error::SnapshotError;
 
 /// For sequential reads.
@@ -44,7 +44,7 @@ impl SnapshotFile {
                 false => Ok((file, found.len())),
             }
         });
-        let (file, length) = opened.map_err(|error| failed(path, error))?;
+        let (file, length) = opened.map_err(|error| SnapshotError::io(path, error))?;
         let input = BufReader::with_capacity(BUFFER_BYTES, file);
         let frames = match trailer::is_possible(length) {
             true => FrameReader::with_trailer(input),
@@ -104,14 +104,7 @@ impl Iterator for SnapshotFile {
 fn snapshot_error(path: &Path, error: ReadError) -> SnapshotError {
     match error {
         ReadError::Bad(error) => error,
-        ReadError::Io(error) => failed(path, error),
-    }
-}
-
-fn failed(path: &Path, error: io::Error) -> SnapshotError {
-    SnapshotError::Io {
-        path: path.to_owned(),
-        cause: Arc::new(error),
+        ReadError::Io(error) => SnapshotError::io(path, error),
     }
 }
 

@@ -17,8 +17,8 @@ use std::io::{self, Read};
 use bytes::{BufMut, Bytes};
 use quorate_types::{Index, NodeId, Position, Term};
 
+use super::meta::{RECORDS_PER_WRITE, Snapshot, SnapshotId, SnapshotMeta, SnapshotRecords};
 use super::trailer::{TRAILER_BYTES_MAX, Trailer};
-use super::{RECORDS_PER_WRITE, Snapshot, SnapshotId, SnapshotMeta, SnapshotRecords};
 use crate::error::SnapshotError;
 use crate::limits::{MEMBERSHIP_BYTES_MAX, RECORD_BYTES_MAX};
 

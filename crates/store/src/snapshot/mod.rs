@@ -1,74 +1,22 @@
-//! Snapshot metadata, and the traits for writing, reading and receiving snapshots.
+//! The traits for writing, reading and receiving snapshots.
 
 mod file;
 mod format;
+mod meta;
 mod trailer;
 
-use std::fmt;
 use std::io::Read;
 
 use bytes::Bytes;
 use quorate_host::BoxFuture;
-use quorate_types::Position;
 
 use crate::error::{SnapshotError, StoreError};
 
 pub use file::SnapshotFile;
 pub use format::Encoder;
 pub(crate) use format::{Frame, FrameReader, ReadError, damaged, decode_position, encode_position, verify};
+pub use meta::{RECORDS_PER_WRITE, Snapshot, SnapshotId, SnapshotMeta, SnapshotRecords};
 pub use trailer::Trailer;
-
-/// The metadata in a snapshot's checksummed header.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SnapshotMeta {
-    /// The last entry it covers; `None` for the state before any entry.
-    pub last: Option<Position>,
-    /// The position of the membership entry.
-    pub membership_position: Option<Position>,
-    /// The membership that is in force at `last`; opaque to the store.
-    pub membership: Bytes,
-}
-
-/// Identifies the exact bytes of a snapshot file. Two snapshots at the same position may differ, and a
-/// transfer must not resume one with the other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct SnapshotId {
-    /// The last entry it covers.
-    pub last: Option<Position>,
-    /// Its size.
-    pub bytes: u64,
-    /// The CRC-32 of the whole file before its last four bytes.
-    pub crc: u32,
-}
-
-impl fmt::Display for SnapshotId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.last {
-            Some(last) => write!(f, "{last}-{}-{:08x}", self.bytes, self.crc),
-            None => write!(f, "empty-{}-{:08x}", self.bytes, self.crc),
-        }
-    }
-}
-
-/// A complete snapshot.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Snapshot {
-    /// Its id.
-    pub id: SnapshotId,
-    /// Its header.
-    pub meta: SnapshotMeta,
-    /// How many records it holds.
-    pub records: u64,
-    /// The digest of the state, if the writer provided one.
-    pub digest: Option<u64>,
-}
-
-/// Records that are produced lazily, as they are written.
-pub type SnapshotRecords = Box<dyn Iterator<Item = Bytes> + Send>;
-
-/// Records per write: about a megabyte, unless rows are large. Two or three copies of them are in memory
-/// during the write, and the process does not shrink afterwards.
-pub const RECORDS_PER_WRITE: usize = 16;
 
 /// Writes one snapshot. If it is dropped before `finish`, it leaves nothing behind.
 pub trait SnapshotWriter: Send {

@@ -23,10 +23,10 @@ use super::timeline::Timeline;
 use super::witness::{Decision, Report, Witnesses};
 use crate::base::leadership::Step;
 use crate::base::profile::Timing;
-use crate::consensus::raft::membership::name_of;
-use crate::consensus::raft::types::{self, Raft, current_vote, leader_term_of};
+use crate::consensus::raft::instance::{Raft, current_vote, effective, name_of};
+use crate::consensus::raft::types::{self, leader_term_of};
 use crate::consensus::term::LeaderTerm;
-use crate::consensus::transport::client::Peers;
+use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::{convert, wire};
 
 /// The chosen candidate has this long to take over. Then the next reporter in the ranking tries, and so on.
@@ -227,7 +227,7 @@ impl CrashElection {
 
     /// The voter sets of the effective membership, and the voters themselves.
     fn voters(&self) -> (Vec<BTreeSet<NodeId>>, Vec<Member>) {
-        let membership = crate::consensus::raft::membership::effective(&self.raft);
+        let membership = effective(&self.raft);
         let sets = membership.get_joint_config().clone();
         let is_voter = |node: &NodeId| sets.iter().any(|set| set.contains(node));
         let members = membership

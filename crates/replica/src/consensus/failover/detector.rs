@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 use super::observations::Observations;
 use crate::base::profile::Timing;
 use crate::consensus::liveness::peer_table::PeerTable;
-use crate::consensus::raft::types::{Raft, leader_term_of};
+use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
 /// The threshold is this many times the longest recent gap. A false suspicion is such a gap, so it multiplies

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::transfer::Transfers;
 use crate::base::leadership::Leadership;
 use crate::base::profile::Timing;
-use crate::consensus::raft::types::Raft;
+use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::workarounds::submit::{Submitted, submit};
 
 /// How long a transfer may take before the check is repeated.

@@ -15,7 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::observations::Observations;
 use crate::base::profile::Timing;
-use crate::consensus::raft::types::{Raft, leader_term_of};
+use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::types::leader_term_of;
 
 /// The task that watches the leader's acknowledgements.
 pub(crate) struct QuorumCheck {

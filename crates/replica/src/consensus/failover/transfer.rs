@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::observations::Observations;
 use crate::base::leadership::Leadership;
-use crate::consensus::raft::membership::name_of;
-use crate::consensus::raft::types::{Raft, current_vote, leader_term_of};
+use crate::consensus::raft::instance::{Raft, current_vote, effective, name_of};
+use crate::consensus::raft::types::leader_term_of;
 use crate::consensus::term::LeaderTerm;
 
 /// A target has this long to take over before the transfer is repeated.
@@ -215,7 +215,7 @@ impl TransferTask {
     }
 
     fn voters(&self) -> Vec<NodeId> {
-        crate::consensus::raft::membership::effective(&self.raft)
+        effective(&self.raft)
             .voter_ids()
             .filter(|node| *node != self.me)
             .collect()

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use super::Identity;
 use super::link::keep_link;
 use super::peer_table::PeerTable;
-use crate::consensus::raft::types::Raft;
-use crate::consensus::transport::client::Peers;
+use crate::consensus::raft::instance::Raft;
+use crate::consensus::transport::peers::Peers;
 
 /// The task that starts and stops the liveness links as members change.
 pub(crate) struct Links {

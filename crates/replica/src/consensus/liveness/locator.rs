@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::peer_table::PeerTable;
-use crate::consensus::transport::client::Peers;
 use crate::consensus::transport::locations::host_name;
+use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
 
 /// The pause between two rounds, and the timeout of each request.

@@ -3,14 +3,12 @@
 //! The liveness listener owns the socket, so the port still closes last.
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorate_host::{BoxFuture, Listen, Listener, Stream};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -41,7 +39,7 @@ impl Listeners {
 
 struct LivenessSide {
     listener: Listener,
-    pending: FuturesUnordered<BoxFuture<'static, Option<Peeked>>>,
+    pending: FuturesUnordered<BoxFuture<'static, Option<([u8; MAGIC.len()], Stream)>>>,
     peers: mpsc::Sender<Stream>,
 }
 
@@ -53,13 +51,13 @@ impl Listen for LivenessSide {
                     accepted = self.listener.accept() => {
                         let stream = accepted?;
                         if self.pending.len() < PENDING_MAX {
-                            self.pending.push(Box::pin(Peeked::read(stream)));
+                            self.pending.push(Box::pin(peek(stream)));
                         }
                     }
                     Some(peeked) = self.pending.next() => match peeked {
-                        Some(peeked) if peeked.first == MAGIC => return Ok(peeked.into_stream()),
+                        Some((MAGIC, stream)) => return Ok(stream),
                         // This fails once the peer service has stopped, which closes the connection.
-                        Some(peeked) => drop(self.peers.try_send(peeked.into_stream())),
+                        Some((_, stream)) => drop(self.peers.try_send(stream)),
                         None => {}
                     },
                 }
@@ -91,74 +89,13 @@ impl Listen for PeerSide {
     }
 }
 
-/// A connection whose first bytes were read, and are returned again.
-struct Peeked {
-    first: [u8; MAGIC.len()],
-    returned: usize,
-    stream: Stream,
-}
-
-impl Peeked {
-    async fn read(mut stream: Stream) -> Option<Self> {
-        let mut first = [0; MAGIC.len()];
-        let read = timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut first)).await;
-        read.ok()?.ok()?;
-        Some(Self {
-            first,
-            returned: 0,
-            stream,
-        })
-    }
-
-    fn into_stream(self) -> Stream {
-        match self.stream.remote() {
-            Some(remote) => Stream::new(self).coming_from(remote),
-            None => Stream::new(self),
-        }
-    }
-}
-
-impl AsyncRead for Peeked {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let rest = &self.first[self.returned..];
-        if rest.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(cx, buffer);
-        }
-        let count = rest.len().min(buffer.remaining());
-        buffer.put_slice(&rest[..count]);
-        self.returned += count;
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Peeked {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffers: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, buffers)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
+/// Returns the first bytes of a connection, and the connection with those bytes put back.
+async fn peek(mut stream: Stream) -> Option<([u8; MAGIC.len()], Stream)> {
+    let mut first = [0; MAGIC.len()];
+    let read = timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut first)).await;
+    read.ok()?.ok()?;
+    stream.unread(&first);
+    Some((first, stream))
 }
 
 #[cfg(test)]

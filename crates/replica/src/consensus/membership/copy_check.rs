@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::liveness::Identity;
 use crate::consensus::liveness::peer_table::{LIVE_FOR, PeerTable};
-use crate::consensus::raft::types::Raft;
-use crate::consensus::transport::client::Peers;
+use crate::consensus::raft::instance::Raft;
 use crate::consensus::transport::identify::MemberRecord;
+use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
 
 /// The pause between two rounds of requests, and their timeout.

@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::Leadership;
 use crate::consensus::failover::observations::Observations;
-use crate::consensus::raft::types::{Raft, StoredMembership};
+use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::types::StoredMembership;
 use crate::consensus::transport::identify::{PeerIdentity, ask};
 
 /// A replica that hears no leader for this long asks its peers, and repeats that at this interval.

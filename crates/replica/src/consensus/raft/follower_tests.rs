@@ -18,8 +18,9 @@ use quorate_types::{ClusterId, Member, NodeId, Term};
 use tokio::time::{sleep, timeout};
 
 use super::config::config;
+use super::instance::Raft;
 use super::suite::{log, state_machine};
-use super::types::{self, Entry, LeaderId, LogId, Raft, RpcError, TypeConfig, Vote};
+use super::types::{self, Entry, LeaderId, LogId, RpcError, TypeConfig, Vote};
 use super::workarounds::snapshot_install::Installs;
 use crate::base::config::SnapshotEvery;
 use crate::base::profile::Profile;

@@ -1,16 +1,13 @@
-//! Converts memberships between openraft's type and the stored format, and queries the current one.
+//! Converts memberships between openraft's type and the stored format.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
 use quorate_format::envelope::OpenError;
 use quorate_format::raft::{Membership as Durable, Small};
 use quorate_types::{Member, NodeId};
 
-use super::types::{Membership, Raft, TypeConfig};
+use super::types::Membership;
 
 /// Why bytes are not a valid membership.
 #[derive(Debug, thiserror::Error)]
@@ -63,47 +60,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Membership, MembershipError> {
     Membership::new(configs, nodes).map_err(|error| MembershipError::Inconsistent(error.to_string()))
 }
 
-/// The committed members, and whether each is a voter. During a joint change, a voter of either set counts.
-/// Until the cluster's first entry is committed, the founders.
-pub(crate) async fn decided(raft: &Raft) -> Result<Vec<(Member, bool)>, Fatal<TypeConfig>> {
-    let known = |state: &openraft::RaftState<TypeConfig>| {
-        let known = &state.membership_state;
-        (Arc::clone(known.committed()), Arc::clone(known.effective()))
-    };
-    let (committed, effective) = raft.with_raft_state(known).await?;
-    let is_formed = committed.membership().nodes().next().is_some();
-    let decided = if is_formed { committed } else { effective };
-    let voters: BTreeSet<NodeId> = decided.membership().voter_ids().collect();
-    let members = decided.membership().nodes();
-    Ok(members
-        .map(|(node, member)| (member.clone(), voters.contains(node)))
-        .collect())
-}
-
 /// Whether `has` holds for a majority of every voter set.
 pub(crate) fn is_majority(voter_sets: &[BTreeSet<NodeId>], has: impl Fn(&NodeId) -> bool) -> bool {
     let most =
         |voters: &BTreeSet<NodeId>| voters.iter().filter(|voter| has(voter)).count() > voters.len() / 2;
     !voter_sets.is_empty() && voter_sets.iter().all(most)
-}
-
-/// The name of member `node`, for log lines; its id if it is not a member.
-pub(crate) fn name_of(raft: &Raft, node: NodeId) -> String {
-    let server = raft.server_metrics();
-    let server = server.borrow_watched();
-    match server.membership_config.membership().get_node(&node) {
-        Some(member) => member.name.to_string(),
-        None => format!("node {node}"),
-    }
-}
-
-/// The effective membership: the last one in the log, committed or not.
-pub(crate) fn effective(raft: &Raft) -> Membership {
-    raft.server_metrics()
-        .borrow_watched()
-        .membership_config
-        .membership()
-        .clone()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! openraft's types and configuration, and its adapters to our log, state machine and runtime.
 
 pub(crate) mod config;
+pub(crate) mod instance;
 pub(crate) mod log;
 pub(crate) mod membership;
 pub(crate) mod runtime;

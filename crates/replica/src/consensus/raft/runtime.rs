@@ -2,10 +2,9 @@
 //!
 //! openraft draws election timeouts from its runtime's generator, which a simulation must be able to seed.
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 use openraft::impls::TokioRuntime;
 use openraft_rt::{AsyncRuntime, OptionalSend};

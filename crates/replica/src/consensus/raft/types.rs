@@ -3,12 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::errors::Fatal;
 use quorate_machine::Outcome;
 use quorate_types::{Index, Member, NodeId, Position, Revision, Term};
 
 use super::runtime::Runtime;
-use super::state_machine::StateMachine;
 use crate::consensus::term::LeaderTerm;
 
 /// An encoded command, as the log holds it.
@@ -49,7 +47,6 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
@@ -100,9 +97,4 @@ impl LeaderTerm {
 /// The leader that `vote` is for, if that candidate has won.
 pub(crate) fn leader_term_of(vote: &Vote) -> Option<LeaderTerm> {
     vote.committed.then_some(LeaderTerm::of(&vote.leader_id))
-}
-
-/// The vote that this node holds now.
-pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>> {
-    raft.with_raft_state(|state| *state.vote_ref()).await
 }

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::client::Peer;
+use super::peers::Peer;
 
 /// Copies of a request that are sent while its response is overdue; see [`CallStream::ask_repeating`].
 const COPIES_MAX: usize = 4;

@@ -1,18 +1,12 @@
 //! Calling other replicas: openraft's network traits over gRPC.
-//!
-//! There are three connections to each peer, so that neither a large transfer nor many clients can delay a
-//! heartbeat: one for heartbeats, votes and other small calls, one for log entries and snapshots, and one for
-//! forwarded requests. A fourth carries the console's reports. Each is dialled at first use and again after
-//! each loss. A stream or a vote request lives until either side ends it or HTTP/2 pings find the peer gone.
 
 #![allow(
     clippy::result_large_err,
     reason = "the errors are openraft's, and its traits take them by value"
 )]
 
-use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -27,200 +21,26 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, alias::SnapshotOf};
-use quorate_host::{Network, channel_endpoint, connect_lazy};
 use quorate_store::SnapshotReader;
-use quorate_types::limits::PEER_MESSAGE_BYTES_MAX;
 use quorate_types::{Member, NodeId};
 use tokio::sync::watch;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
-use tonic::metadata::MetadataMap;
-use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::Status;
 
 use super::call_stream::CallStream;
-use super::caller::{Caller, write_stored_index};
-use super::stored_indexes::StoredIndexes;
-use super::wire::peer_client::PeerClient as WireClient;
+use super::peers::{Peer, Peers};
 use super::{convert, snapshot, wire};
-use crate::consensus::raft::types::{LogId, RpcError, TypeConfig, Vote};
+use crate::consensus::raft::types::{RpcError, TypeConfig, Vote};
 use crate::consensus::raft::workarounds::append_responses::{OrderedResponses, TrackedRequests};
 use crate::consensus::raft::workarounds::disk_waits::DiskWaits;
-use crate::consensus::raft::workarounds::voter_log::VoterLog;
-use crate::consensus::term::LeaderTerm;
 
-/// A peer that does not accept a connection within this time is unreachable for now.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pauses between attempts to reach a peer that does not respond; the last one repeats. A liveness link that
 /// comes up cuts the pause short.
 const BACKOFF_MS: [u64; 5] = [20, 40, 80, 160, 200];
 /// Heartbeats, pre-votes and transfers get this many times the timeout that openraft suggests. A heartbeat's
 /// response then counts for about as long as the lease lasts, so a congested link does not depose the leader.
 const TIMEOUT_FACTOR: u32 = 10;
-
-/// The connections to all peers.
-pub(crate) struct Peers {
-    /// This replica's identity. `to` is set for each peer.
-    me: Caller,
-    network: Arc<dyn Network>,
-    stored_indexes: Arc<StoredIndexes>,
-    /// The newest leader term whose first entry this replica has applied.
-    applied_term: watch::Receiver<Option<LeaderTerm>>,
-    connected: Mutex<BTreeMap<NodeId, Arc<Peer>>>,
-}
-
-/// The connections to one peer.
-#[derive(Debug)]
-pub(crate) struct Peer {
-    member: Member,
-    metadata: MetadataMap,
-    stored_indexes: Arc<StoredIndexes>,
-    urgent: WireClient<Channel>,
-    bulk: WireClient<Channel>,
-    forwarding: WireClient<Channel>,
-    reports: WireClient<Channel>,
-    /// What the peer's last granted vote showed of its log.
-    granted: Mutex<Option<VoterLog>>,
-    /// The latest term in which this replica has requested the peer's vote.
-    election: watch::Sender<u64>,
-    applied_term: watch::Receiver<Option<LeaderTerm>>,
-}
-
-impl Peers {
-    pub(crate) fn new(
-        me: Caller,
-        network: Arc<dyn Network>,
-        stored_indexes: Arc<StoredIndexes>,
-        applied_term: watch::Receiver<Option<LeaderTerm>>,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            me,
-            network,
-            stored_indexes,
-            applied_term,
-            connected: Mutex::default(),
-        })
-    }
-
-    /// The connections to `member`. They are replaced when its address has changed.
-    pub(crate) fn get(&self, member: &Member) -> Result<Arc<Peer>, tonic::transport::Error> {
-        let mut connected = self.connected.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(peer) = connected.get(&member.node)
-            && peer.member.peer_address == member.peer_address
-        {
-            return Ok(Arc::clone(peer));
-        }
-        let peer = Arc::new(Peer::new(self, member)?);
-        connected.insert(member.node, Arc::clone(&peer));
-        Ok(peer)
-    }
-
-    /// The network through which peers are dialled.
-    pub(crate) fn network(&self) -> Arc<dyn Network> {
-        Arc::clone(&self.network)
-    }
-
-    /// Opens the connections that a failover needs, ahead of their first use.
-    pub(crate) async fn connect(self: Arc<Self>, member: Member) {
-        let Ok(peer) = self.get(&member) else {
-            return;
-        };
-        for mut client in [peer.urgent(), peer.bulk()] {
-            let request = peer.request(wire::IdentifyRequest {
-                name: member.name.to_string(),
-            });
-            // Only the connection matters. If it has failed, the next call reports that.
-            let _ = timeout(CONNECT_TIMEOUT, client.identify(request)).await;
-        }
-    }
-}
-
-/// A client for the peer service at `address`, over a connection of its own.
-pub(crate) fn dial(
-    address: &str,
-    network: &Arc<dyn Network>,
-) -> Result<WireClient<Channel>, tonic::transport::Error> {
-    let endpoint = channel_endpoint(address, CONNECT_TIMEOUT)?;
-    Ok(WireClient::new(connect_lazy(&endpoint, Arc::clone(network)))
-        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
-}
-
-impl Peer {
-    fn new(peers: &Peers, member: &Member) -> Result<Self, tonic::transport::Error> {
-        let mut metadata = MetadataMap::new();
-        Caller {
-            to: member.node,
-            ..peers.me
-        }
-        .write(&mut metadata);
-        let dial = || dial(&member.peer_address, &peers.network);
-        Ok(Self {
-            member: member.clone(),
-            metadata,
-            stored_indexes: Arc::clone(&peers.stored_indexes),
-            urgent: dial()?,
-            bulk: dial()?,
-            forwarding: dial()?,
-            reports: dial()?,
-            granted: Mutex::default(),
-            election: watch::Sender::new(0),
-            applied_term: peers.applied_term.clone(),
-        })
-    }
-
-    /// Records what the peer's vote response shows of its log.
-    fn record_vote(&self, request: &VoteRequest<TypeConfig>, response: &VoteResponse<TypeConfig>) {
-        if let Some(granted) = VoterLog::of(request, response) {
-            *self.granted.lock().unwrap_or_else(PoisonError::into_inner) = Some(granted);
-        }
-    }
-
-    /// Notes an election in `term`, and waits until this replica starts a later one.
-    async fn election_after(&self, term: u64) {
-        self.election.send_modify(|latest| *latest = term.max(*latest));
-        // The sender is in `self`, so the channel cannot close.
-        let _ = self.election.subscribe().wait_for(|latest| *latest > term).await;
-    }
-
-    /// The newest entry of `request` that the peer is known to hold. Call it only after the request was
-    /// created, because openraft takes a response as a sign of life. See
-    /// [`crate::consensus::raft::workarounds::voter_log`].
-    fn holds(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        let granted = (*self.granted.lock().unwrap_or_else(PoisonError::into_inner))?;
-        let held = granted.holds(request)?;
-        (!granted.is_expired(&self.applied_term)).then_some(held)
-    }
-
-    /// A request with this replica's metadata.
-    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        *request.metadata_mut() = self.metadata.clone();
-        let stored_index = self.stored_indexes.of(self.member.node);
-        write_stored_index(stored_index, request.metadata_mut());
-        request
-    }
-
-    /// The connection for small and urgent calls.
-    pub(crate) fn urgent(&self) -> WireClient<Channel> {
-        self.urgent.clone()
-    }
-
-    /// The connection for log entries and snapshots.
-    pub(crate) fn bulk(&self) -> WireClient<Channel> {
-        self.bulk.clone()
-    }
-
-    /// The connection for client requests that are forwarded to the leader.
-    pub(crate) fn forwarding(&self) -> WireClient<Channel> {
-        self.forwarding.clone()
-    }
-
-    /// The connection for the console's reports.
-    pub(crate) fn reports(&self) -> WireClient<Channel> {
-        self.reports.clone()
-    }
-}
 
 /// Makes openraft's clients.
 #[derive(Clone)]
@@ -486,7 +306,10 @@ mod tests {
 
     use super::*;
     use crate::consensus::raft::types;
+    use crate::consensus::raft::types::LogId;
     use crate::consensus::raft::types::{Entry, LeaderId};
+    use crate::consensus::term::LeaderTerm;
+    use crate::consensus::transport::caller::Caller;
 
     const OLD: LeaderId = LeaderId {
         term: 6,

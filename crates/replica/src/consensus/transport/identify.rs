@@ -8,7 +8,7 @@ use quorate_types::{BootId, ClusterId, Incarnation, Index, Member, MemberName, N
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::{client, convert, wire};
+use super::{convert, peers, wire};
 
 /// A peer that does not respond within this time is asked again later.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ pub(crate) async fn ask(
     address: &str,
     network: &Arc<dyn Network>,
 ) -> Result<PeerIdentity, String> {
-    let mut client = client::dial(address, network).map_err(|error| error.to_string())?;
+    let mut client = peers::dial(address, network).map_err(|error| error.to_string())?;
     let request = Request::new(wire::IdentifyRequest {
         name: name.to_string(),
     });
@@ -121,7 +121,7 @@ pub(crate) async fn join(
     address: &str,
     network: &Arc<dyn Network>,
 ) -> Result<Joining, String> {
-    let mut client = client::dial(address, network).map_err(|error| error.to_string())?;
+    let mut client = peers::dial(address, network).map_err(|error| error.to_string())?;
     let request = Request::new(wire::JoinRequest {
         cluster_id: cluster.to_bytes().to_vec().into(),
         applicant: Some(convert::to_member(applicant, false)),

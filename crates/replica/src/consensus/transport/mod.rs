@@ -9,6 +9,7 @@ pub(crate) mod client;
 pub(crate) mod convert;
 pub(crate) mod identify;
 pub(crate) mod locations;
+pub(crate) mod peers;
 pub(crate) mod snapshot;
 pub(crate) mod stored_indexes;
 

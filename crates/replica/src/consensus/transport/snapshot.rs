@@ -12,10 +12,11 @@ use quorate_store::{SnapshotId, SnapshotInbox, SnapshotReader, Store, StoreError
 use tokio::sync::Mutex;
 use tonic::{Status, Streaming};
 
-use super::client::Peer;
+use super::peers::Peer;
 use super::{convert, wire};
+use crate::consensus::raft::instance::Raft;
 use crate::consensus::raft::state_machine;
-use crate::consensus::raft::types::{Raft, Vote};
+use crate::consensus::raft::types::Vote;
 use crate::consensus::raft::workarounds::snapshot_install::Installs;
 
 /// Bytes of one chunk. A broken transfer resumes at a chunk, so one must cross a slow link quickly.

@@ -7,7 +7,6 @@ use quorate_store::Identity as Directory;
 use quorate_types::{ClusterId, Incarnation, Member, MemberName, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Placement, member, names};
 use crate::base::config::Listed;
 use crate::base::fault::Fault;
 use crate::consensus::transport::identify::PeerIdentity;
@@ -39,6 +38,15 @@ pub(super) fn may_rename(
     let is_renamed = |member: &Member| member.node == directory.node && member.name == *name;
     let is_old_name_listed = listed.iter().any(|listed| listed.name == directory.name);
     members.iter().any(is_renamed) || !is_old_name_listed && (listed.len() == 1 || members.len() > 1)
+}
+
+/// The cluster and node id of this replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Placement {
+    pub(crate) directory: Directory,
+    /// The founders, for the first log entry. `None` if the log has that entry or will get it from the
+    /// leader.
+    pub(crate) initial: Option<BTreeMap<NodeId, Member>>,
 }
 
 /// What a replica without a log does next.
@@ -235,6 +243,22 @@ fn cluster_id(members: &BTreeMap<NodeId, Member>) -> ClusterId {
         hash.update(&member.incarnation.to_bytes());
     }
     ClusterId(hash.digest128())
+}
+
+pub(super) fn names(listed: &[Listed]) -> Vec<String> {
+    listed.iter().map(|listed| listed.name.to_string()).collect()
+}
+
+/// Converts a list entry to a member.
+pub(super) fn member(node: NodeId, listed: &Listed, incarnation: Incarnation) -> Member {
+    Member {
+        node,
+        name: listed.name.clone(),
+        incarnation,
+        peer_address: listed.peer_address.clone(),
+        liveness_address: listed.liveness_address.clone(),
+        client_address: listed.client_address.clone(),
+    }
 }
 
 #[cfg(test)]

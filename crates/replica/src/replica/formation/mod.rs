@@ -14,7 +14,7 @@
 
 pub(crate) mod cluster_check;
 pub(crate) mod copy_gate;
-mod decide;
+pub(crate) mod decide;
 pub(crate) mod first_entry;
 mod join;
 mod stateful_set;
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use quorate_host::{Network, entropy};
 use quorate_store::{Identity as Directory, Store};
-use quorate_types::{BootId, ClusterId, Incarnation, Member, MemberName, NodeId, Term};
+use quorate_types::{BootId, ClusterId, Incarnation, MemberName, NodeId, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
@@ -43,7 +43,7 @@ use crate::consensus::transport::identify::{PeerIdentity, ask};
 use crate::consensus::transport::{convert, wire};
 use crate::recover::applied_members;
 use cluster_check::{ClusterCheck, check_cluster};
-use decide::{Decision, Me, decide, may_rename, own_directory};
+use decide::{Decision, Me, Placement, decide, may_rename, member, names, own_directory};
 use join::{JoinRequest, NotJoined};
 use stateful_set::{DNS_CACHE_MAX, StatefulSet, Survey};
 use survivors::Survivors;
@@ -85,15 +85,6 @@ pub(crate) struct Formation {
     candidate_arrived: Notify,
     /// The latest call from a member of the directory's cluster that arrived before there was a group.
     early_call: watch::Sender<Option<Caller>>,
-}
-
-/// The cluster and node id of this replica.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Placement {
-    pub(crate) directory: Directory,
-    /// The founders, for the first log entry. `None` if the log has that entry or will get it from the
-    /// leader.
-    pub(crate) initial: Option<BTreeMap<NodeId, Member>>,
 }
 
 impl Formation {
@@ -468,22 +459,6 @@ fn has_raft_state(store: &dyn Store) -> bool {
     let log = store.log_state();
     let has_voted = log.vote.is_some_and(|vote| vote.term > Term(0));
     has_voted || log.last.is_some() || store.snapshot().is_some()
-}
-
-fn names(listed: &[Listed]) -> Vec<String> {
-    listed.iter().map(|listed| listed.name.to_string()).collect()
-}
-
-/// Converts a list entry to a member.
-fn member(node: NodeId, listed: &Listed, incarnation: Incarnation) -> Member {
-    Member {
-        node,
-        name: listed.name.clone(),
-        incarnation,
-        peer_address: listed.peer_address.clone(),
-        liveness_address: listed.liveness_address.clone(),
-        client_address: listed.client_address.clone(),
-    }
 }
 
 #[cfg(test)]

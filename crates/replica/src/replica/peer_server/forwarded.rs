@@ -17,7 +17,7 @@ use crate::base::unavailable::Unavailable;
 use crate::replica::group::Group;
 use crate::requests::messages::{IndexedResult, Proposal, Proposed};
 use crate::requests::read_index::conditional::Conditional;
-use crate::services::leases::kv::{LeaseRequest, LeaseStatus};
+use crate::services::leases::request::{LeaseRequest, LeaseStatus};
 
 /// The limit on one follower's messages whose proposals are in flight. At the limit, the next is not read.
 const MESSAGES_MAX: usize = 64;

@@ -85,7 +85,7 @@ pub(crate) fn serve(
 /// Passes a connection on to the gRPC server if it speaks HTTP/2, and closes it otherwise.
 async fn pass_on(mut connection: Connection, grpc: mpsc::Sender<Connection>) {
     if speaks_http2(&mut connection).await {
-        connection.unread = PREFACE;
+        connection.stream.unread(PREFACE);
         // The server is gone when the replica stops.
         let _ = grpc.send(connection).await;
     }
@@ -105,8 +105,6 @@ async fn speaks_http2(connection: &mut (impl AsyncRead + Unpin)) -> bool {
 /// An accepted connection that breaks when the replica stops.
 struct Connection {
     stream: Stream,
-    /// The preface, which was read to check it and must be returned again.
-    unread: &'static [u8],
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     _permit: OwnedSemaphorePermit,
     _alive: TaskTrackerToken,
@@ -121,7 +119,6 @@ impl Connection {
     ) -> Self {
         Self {
             stream,
-            unread: &[],
             stopped: Box::pin(stop.clone().cancelled_owned()),
             _permit: permit,
             _alive: tasks.token(),
@@ -163,9 +160,6 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.poll_stopped(cx)?;
-        if !self.unread.is_empty() {
-            return Pin::new(&mut self.unread).poll_read(cx, buffer);
-        }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }

@@ -33,7 +33,7 @@ use super::read_index::follower::{ForwardedReads, ForwardedReadsTask};
 use super::routing::{deadline_error, deposed};
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::transport::client::Peers;
+use crate::consensus::transport::peers::Peers;
 use crate::state::applied::AppliedState;
 use request_ids::{Number, RequestIds};
 use retry::{Attempt, Next, next_step};

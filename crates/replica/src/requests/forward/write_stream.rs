@@ -6,19 +6,19 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt};
 use quorate_types::NodeId;
 use quorate_types::limits::APPEND_BYTES_MAX;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::retry::Attempt;
-use super::writes::Queued;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::transport::client::Peer;
+use crate::consensus::transport::peers::Peer;
 use crate::consensus::transport::wire;
 use crate::requests::messages::{
     self, IndexedResult, PROPOSALS_PER_MESSAGE_MAX, Proposal, Proposed, batches,
@@ -31,6 +31,20 @@ const MESSAGE_BYTES_MAX: usize = APPEND_BYTES_MAX;
 /// at most [`PROPOSALS_PER_MESSAGE_MAX`] writes are sent together, and only a few messages are in flight. If
 /// it does, the writes are reported as lost.
 const UNSENT_MAX: usize = 2 * PROPOSALS_PER_MESSAGE_MAX;
+
+/// A write, and the channel for its result.
+pub(super) struct Queued {
+    pub(super) entry: Bytes,
+    pub(super) deadline: Instant,
+    pub(super) sender: oneshot::Sender<Attempt>,
+}
+
+impl Queued {
+    pub(super) fn respond(self, attempt: Attempt) {
+        // The caller may have given up.
+        let _ = self.sender.send(attempt);
+    }
+}
 
 /// The open stream to one leader.
 pub(super) struct WriteStream {

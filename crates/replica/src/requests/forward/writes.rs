@@ -13,10 +13,10 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::retry::Attempt;
-use super::write_stream::{StreamEnd, WriteStream};
+use super::write_stream::{Queued, StreamEnd, WriteStream};
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::transport::client::{Peer, Peers};
+use crate::consensus::transport::peers::{Peer, Peers};
 use crate::requests::batcher::{BatchQueue, Batches, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
 use crate::requests::messages::PROPOSALS_PER_MESSAGE_MAX;
 use crate::requests::routing::connection_to;
@@ -25,20 +25,6 @@ use crate::requests::routing::connection_to;
 #[derive(Clone)]
 pub(super) struct ForwardedWrites {
     queue: BatchQueue<Queued>,
-}
-
-/// A write, and the channel for its result.
-pub(super) struct Queued {
-    pub(super) entry: Bytes,
-    pub(super) deadline: Instant,
-    pub(super) sender: oneshot::Sender<Attempt>,
-}
-
-impl Queued {
-    pub(super) fn respond(self, attempt: Attempt) {
-        // The caller may have given up.
-        let _ = self.sender.send(attempt);
-    }
 }
 
 /// The background task of [`ForwardedWrites`].

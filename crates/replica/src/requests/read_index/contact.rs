@@ -25,7 +25,7 @@ use crate::base::leadership::{Contact, Leadership};
 use crate::base::profile::Timing;
 use crate::consensus::failover::observations::Observations;
 use crate::consensus::transport::call_stream::CallStream;
-use crate::consensus::transport::client::Peers;
+use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
 use crate::requests::messages;
 

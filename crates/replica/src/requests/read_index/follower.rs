@@ -20,7 +20,7 @@ use super::two_node::voted_for;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::call_stream::CallStream;
-use crate::consensus::transport::client::Peers;
+use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
 use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
 use crate::requests::messages;

@@ -13,12 +13,13 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::kv::{KvLeaseService, KvLeaseTime, LeaseRequest, LeaseStatus};
+use super::kv::KvLeaseService;
 use super::lease_messages as convert;
+use super::request::{KvLeaseTime, LeaseRequest, LeaseStatus};
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::call_stream::CallStream;
-use crate::consensus::transport::client::Peers;
+use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire;
 use crate::requests::batcher::{BatchQueue, Batches, batch_queue};
 use crate::requests::read_index::conditional::Conditional;

@@ -9,6 +9,7 @@
 //! barrier, so it includes no time after the leader was replaced or lost its majority. If the previous leader
 //! has crashed, cannot be reached or is of an older release, the full TTL stands.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_types::Term;
@@ -17,10 +18,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use super::lease_messages as convert;
+use super::lessor::Lessor;
 use super::timers::Idle;
 use crate::consensus::term::{LeaderTerm, Succession};
 use crate::consensus::transport::wire;
-use crate::services::LeaderServices;
+use crate::services::context::JobContext;
 
 /// The pause between two read barriers. Up to this much of each term does not count as idle time.
 const CONFIRM_EVERY: Duration = Duration::from_millis(250);
@@ -28,40 +30,40 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Takes over the previous leader's idle times, and counts idle time for the next leader, until `end`.
-pub(crate) async fn run(services: LeaderServices, term: Term, end: CancellationToken) {
-    let both = async { tokio::join!(inherit(&services, term), confirm(&services, term)) };
+pub(crate) async fn run(context: JobContext, lessor: Arc<Lessor>, term: Term, end: CancellationToken) {
+    let both = async { tokio::join!(inherit(&context, &lessor, term), confirm(&context, &lessor, term)) };
     tokio::select! {
         _ = both => {}
         () = end.cancelled() => {}
     }
 }
 
-async fn confirm(services: &LeaderServices, term: Term) {
+async fn confirm(context: &JobContext, lessor: &Lessor, term: Term) {
     loop {
         sleep(CONFIRM_EVERY).await;
-        if !services.leases.awaits_renewals() {
+        if !lessor.awaits_renewals() {
             return;
         }
         let began = Instant::now();
-        let passed = services.barrier.pass(began + CALL_TIMEOUT).await;
+        let passed = context.barrier.pass(began + CALL_TIMEOUT).await;
         if passed.is_ok_and(|confirmed| confirmed.term == term) {
-            services.leases.confirmed(began);
+            lessor.confirmed(began);
         }
     }
 }
 
-async fn inherit(services: &LeaderServices, term: Term) {
+async fn inherit(context: &JobContext, lessor: &Lessor, term: Term) {
     let mine = LeaderTerm {
         term,
-        leader: services.me,
+        leader: context.me,
     };
-    let succession = *services.succession.borrow();
+    let succession = *context.succession.borrow();
     let Some(Succession { previous, .. }) = succession.filter(|succession| succession.next == mine) else {
         return;
     };
-    while services.leases.awaits_renewals() {
-        if let Some(idle) = fetch(services, previous).await {
-            services.leases.inherit(&idle);
+    while lessor.awaits_renewals() {
+        if let Some(idle) = fetch(context, lessor, previous).await {
+            lessor.inherit(&idle);
             return;
         }
         sleep(RETRY_PAUSE).await;
@@ -69,12 +71,12 @@ async fn inherit(services: &LeaderServices, term: Term) {
 }
 
 /// One attempt. `None` means try again.
-async fn fetch(services: &LeaderServices, previous: LeaderTerm) -> Option<Vec<Idle>> {
-    if previous.leader == services.me {
-        return services.leases.idle_in(previous.term);
+async fn fetch(context: &JobContext, lessor: &Lessor, previous: LeaderTerm) -> Option<Vec<Idle>> {
+    if previous.leader == context.me {
+        return lessor.idle_in(previous.term);
     }
     let member = {
-        let members = services.members.borrow();
+        let members = context.members.borrow();
         members
             .iter()
             .find(|member| member.node == previous.leader)
@@ -83,7 +85,7 @@ async fn fetch(services: &LeaderServices, previous: LeaderTerm) -> Option<Vec<Id
     let Some(member) = member else {
         return Some(Vec::new());
     };
-    let peer = services.peers.get(&member).ok()?;
+    let peer = context.peers.get(&member).ok()?;
     let mut client = peer.forwarding();
     let request = peer.request(wire::IdleLeasesRequest {
         term: previous.term.0,

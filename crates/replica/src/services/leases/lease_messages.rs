@@ -7,7 +7,7 @@ use quorate_types::Revision;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::kv::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
+use super::request::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
 use super::timers::{Idle, Leased};
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::convert::required;

@@ -14,24 +14,24 @@
 //! that setting, a lease whose holder may be waiting for a silent replica also gets
 //! [`SILENT_REPLICA_EXTENSION`].
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_host::entropy;
 use quorate_machine::{Command, Image, KvGrant, KvLease, KvLeaseNews, KvLeases, Lease, LeaseId, Resource};
+use quorate_types::limits::OTHERS_FIRST_MS_MAX;
 use quorate_types::{NodeId, Revision, Term};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::fenced::is_fenced;
-use super::kv::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
 use super::orphan_guard::OrphanGuard;
-use super::sessions::resume_within;
+use super::request::{KvLeaseTime, LeaseAction, LeaseRequest, LeaseStatus};
 use super::timers::{Idle, LeaseTimers, Leased};
 use crate::base::metrics::OrphanCounters;
 use crate::base::unavailable::Unavailable;
-use crate::services::LeaderServices;
+use crate::services::context::JobContext;
 use crate::state::watch::Cancelled;
 
 /// The limit on leases that one command expires. Any others follow in the next command.
@@ -55,6 +55,14 @@ const RECONNECT_WAIT_MAX: Duration = Duration::from_secs(60);
 const SILENT_REPLICA_EXTENSION: Duration = Duration::from_secs(30);
 /// The log line for a revoked orphan counts at most this many keys.
 const KEYS_COUNTED_MAX: usize = 1_000;
+/// The number of sessions per second that a new leader can resume beside its other work, on two shared cores.
+const RESUMED_PER_S: u64 = 5_000;
+
+/// The time within which this many sessions should resume after a leader change.
+pub(crate) fn resume_within(sessions: u64) -> Duration {
+    let returning_ms = sessions * 1_000 / RESUMED_PER_S;
+    Duration::from_millis(returning_ms.min(OTHERS_FIRST_MS_MAX) + returning_ms)
+}
 
 /// The lease timers, which run while this replica leads. Shared with the session streams.
 #[derive(Debug)]
@@ -418,9 +426,14 @@ impl Lessor {
 
 /// Proposes expiries, and tracks new and ended leases, until `end`. `claimed` is the revision of the image
 /// that the timers were started from. A watch from any later one would miss the sessions opened in between.
-pub(crate) async fn run(services: LeaderServices, term: Term, claimed: Revision, end: CancellationToken) {
-    let lessor = &services.leases;
-    let mut watcher = match services.hub.watch(claimed.next()) {
+pub(crate) async fn run(
+    context: JobContext,
+    lessor: Arc<Lessor>,
+    term: Term,
+    claimed: Revision,
+    end: CancellationToken,
+) {
+    let mut watcher = match context.hub.watch(claimed.next()) {
         Ok(watcher) => watcher,
         Err(error) => {
             tracing::error!(%error, "the leader cannot watch for session changes; sessions and leases will not expire in this \
@@ -428,59 +441,59 @@ pub(crate) async fn run(services: LeaderServices, term: Term, claimed: Revision,
             return;
         }
     };
-    let mut kv_leases = services.applied_state.kv_leases();
+    let mut kv_leases = context.applied_state.kv_leases();
     // Pick up the leases granted since the timers started.
-    lessor.follow(&services.applied_state.image().kv_leases());
+    lessor.follow(&context.applied_state.image().kv_leases());
     loop {
         let due = lessor.next_due();
         tokio::select! {
             next = watcher.next() => match next {
-                Ok(change_set) => follow(&services, &change_set.changes),
+                Ok(change_set) => follow(&context, &lessor, &change_set.changes),
                 Err(Cancelled::Stopped) => return,
                 // The watch fell too far behind. Restart the timers from the current state.
                 Err(Cancelled::Compacted { .. }) => {
-                    let image = services.applied_state.image();
+                    let image = context.applied_state.image();
                     lessor.claim(term, &image);
-                    match services.hub.watch(image.revision().next()) {
+                    match context.hub.watch(image.revision().next()) {
                         Ok(fresh) => watcher = fresh,
                         Err(_) => return,
                     }
                 }
             },
             () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {
-                expire(&services).await;
+                expire(&context, &lessor).await;
             }
-            Ok(()) = kv_leases.changed() => lessor.follow(&services.applied_state.image().kv_leases()),
+            Ok(()) = kv_leases.changed() => lessor.follow(&context.applied_state.image().kv_leases()),
             () = lessor.wake.notified() => {}
             () = end.cancelled() => return,
         }
     }
 }
 
-fn follow(services: &LeaderServices, changes: &[quorate_machine::Change]) {
+fn follow(context: &JobContext, lessor: &Lessor, changes: &[quorate_machine::Change]) {
     for change in changes {
         match (change.resource_before(), change.resource_after()) {
             (None, Some(Resource::Session(session))) => {
                 // The image may be past the session's end already; its change set follows.
-                if let Some(lease) = services.applied_state.image().lease(session.id) {
-                    services.leases.granted(lease);
+                if let Some(lease) = context.applied_state.image().lease(session.id) {
+                    lessor.granted(lease);
                 }
             }
-            (Some(Resource::Session(session)), None) => services.leases.ended(session.id),
+            (Some(Resource::Session(session)), None) => lessor.ended(session.id),
             _ => {}
         }
     }
 }
 
-async fn expire(services: &LeaderServices) {
-    let mut silent: Vec<_> = services
+async fn expire(context: &JobContext, lessor: &Lessor) {
+    let mut silent: Vec<_> = context
         .members
         .borrow()
         .iter()
         .map(|member| member.node)
         .collect();
-    silent.retain(|node| services.peer_table.is_silent(*node));
-    let due = services.leases.take_due(&silent);
+    silent.retain(|node| context.peer_table.is_silent(*node));
+    let due = lessor.take_due(&silent);
     let (mut sessions, mut grants) = (Vec::new(), Vec::new());
     for lease in &due {
         match lease {
@@ -490,15 +503,15 @@ async fn expire(services: &LeaderServices) {
     }
     if !sessions.is_empty() {
         let leases: Vec<_> = sessions.iter().copied().map(Leased::Session).collect();
-        propose(services, Command::ExpireLeases { ids: sessions }, &leases).await;
+        propose(context, lessor, Command::ExpireLeases { ids: sessions }, &leases).await;
     }
     if !grants.is_empty() {
         let leases: Vec<_> = grants.iter().copied().map(Leased::Kv).collect();
-        let orphans = services.leases.orphans(&grants);
-        let image = services.applied_state.image();
+        let orphans = lessor.orphans(&grants);
+        let image = context.applied_state.image();
         let keys = |lease: &KvGrant| image.kv_lease_keys(lease.lease).take(KEYS_COUNTED_MAX).count();
         let orphans: Vec<_> = orphans.iter().map(|lease| (lease.lease, keys(lease))).collect();
-        if propose(services, Command::ExpireKvLeases { grants }, &leases).await {
+        if propose(context, lessor, Command::ExpireKvLeases { grants }, &leases).await {
             for (lease, keys) in &orphans {
                 tracing::info!(
                     lease,
@@ -507,16 +520,16 @@ async fn expire(services: &LeaderServices) {
                      return within the grace period"
                 );
             }
-            services.leases.counters.revoked(orphans.len());
+            lessor.counters.revoked(orphans.len());
         }
     }
 }
 
 /// Proposes `expiry`, and returns whether it was executed.
-async fn propose(services: &LeaderServices, expiry: Command, leases: &[Leased]) -> bool {
+async fn propose(context: &JobContext, lessor: &Lessor, expiry: Command, leases: &[Leased]) -> bool {
     tracing::info!(leases = leases.len(), "expiring leases");
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
-    match services.proposer.propose(&expiry, None, deadline).await {
+    match context.proposer.propose(&expiry, None, deadline).await {
         // Applying it stops the timers. It is never rejected, because unknown leases are skipped.
         Ok(_) => true,
         // It may still be applied, so these leases must not be renewed. If it is not, the next leader
@@ -527,7 +540,7 @@ async fn propose(services: &LeaderServices, expiry: Command, leases: &[Leased]) 
         }
         Err(error) => {
             tracing::debug!(%error, "a lease expiry was not executed");
-            services.leases.put_back(leases);
+            lessor.put_back(leases);
             tokio::time::sleep(RETRY_PAUSE).await;
             false
         }

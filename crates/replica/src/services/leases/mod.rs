@@ -9,5 +9,6 @@ pub(crate) mod lease_messages;
 pub(crate) mod lessor;
 pub(crate) mod orphan_guard;
 pub(crate) mod orphans;
+pub(crate) mod request;
 pub(crate) mod sessions;
 pub(crate) mod timers;

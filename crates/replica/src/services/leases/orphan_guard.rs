@@ -9,8 +9,8 @@ use std::time::Duration;
 use quorate_machine::KvGrant;
 use tokio::time::Instant;
 
-use super::kv::{LeaseAction, LeaseRequest};
 use super::orphans::{Break, Orphans, Spared};
+use super::request::{LeaseAction, LeaseRequest};
 use super::timers::{LeaseTimers, Leased};
 
 /// A report that a connection broke is credited with at most this much of its age.

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use quorate_machine::{Command, LeaseId, OpenSession, Refusal, Reply, Worker};
 use quorate_types::Epoch;
-use quorate_types::limits::OTHERS_FIRST_MS_MAX;
 use tokio::time::Instant;
 
-use super::lessor::Lessor;
+use super::lessor::{Lessor, resume_within};
 use crate::base::unavailable::Unavailable;
 use crate::requests::proposer::Proposer;
 use crate::requests::read_index::barrier::ReadBarrier;
@@ -28,15 +27,6 @@ pub struct Grant {
     pub ttl: Duration,
     /// The time within which all sessions should resume after a leader change.
     pub resume_within: Duration,
-}
-
-/// The number of sessions per second that a new leader can resume beside its other work, on two shared cores.
-const RESUMED_PER_S: u64 = 5_000;
-
-/// The time within which this many sessions should resume after a leader change.
-pub(crate) fn resume_within(sessions: u64) -> Duration {
-    let returning_ms = sessions * 1_000 / RESUMED_PER_S;
-    Duration::from_millis(returning_ms.min(OTHERS_FIRST_MS_MAX) + returning_ms)
 }
 
 /// The leader's handle for worker sessions; cheap to clone.

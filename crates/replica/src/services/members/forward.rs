@@ -14,7 +14,7 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::Consensus;
 use crate::consensus::membership::{MemberChange, MemberError, member_messages};
-use crate::consensus::transport::client::Peer;
+use crate::consensus::transport::peers::Peer;
 use crate::requests::forward::Forwarder;
 use crate::requests::routing::{connection_to, deposed, is_rejection};
 

@@ -21,7 +21,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::LeaderServices;
+use super::context::JobContext;
 use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::requests::read_index::barrier::ReadBarrier;
@@ -168,8 +168,7 @@ impl TimestampOracle {
 }
 
 /// Reserves time until `end`.
-pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
-    let oracle = &services.timestamps;
+pub(crate) async fn run(context: JobContext, oracle: Arc<TimestampOracle>, end: CancellationToken) {
     let reserving = async {
         loop {
             let need = oracle.with_allocator(Allocator::need);
@@ -185,13 +184,13 @@ pub(crate) async fn run(services: LeaderServices, end: CancellationToken) {
                 }
                 Need::Reserve(until_ms) => {
                     quorate_types::sabotage!(WindowNotCommitted => {
-                        let from_ms = services.applied_state.image().timestamp_bound_ms();
+                        let from_ms = context.applied_state.image().timestamp_bound_ms();
                         oracle.decided(Ok(Reply::TimestampsReserved { from_ms, until_ms }));
                         continue;
                     });
                     let command = Command::ReserveTimestamps { until_ms };
                     let deadline = Instant::now() + PROPOSE_TIMEOUT;
-                    match services.proposer.propose(&command, None, deadline).await {
+                    match context.proposer.propose(&command, None, deadline).await {
                         Ok(decided) => oracle.decided(decided.outcome),
                         Err(error) => {
                             tracing::debug!(%error, "could not reserve a timestamp window");

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_host::BoxFuture;
 
-use super::READ_BUFFER_BYTES;
 use crate::disk::files::Files;
+use crate::disk::snapshot_dir::READ_BUFFER_BYTES;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Frame, FrameReader, ReadError, Snapshot, SnapshotReader, damaged};
 

@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use quorate_host::BoxFuture;
 
-use super::{FLUSH_BYTES, READ_BUFFER_BYTES, install, length};
+use super::install::install;
 use crate::disk::files::Files;
 use crate::disk::permissions;
+use crate::disk::snapshot_dir::{FLUSH_BYTES, READ_BUFFER_BYTES};
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{
     Frame, FrameReader, ReadError, Snapshot, SnapshotId, SnapshotInbox, check_chunk, check_received,
@@ -92,8 +93,8 @@ fn fault(files: &Files, path: &Path, error: io::Error) -> StoreError {
 impl Receiving {
     fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
         self.file.write_all_at(chunk, self.arrived)?;
-        self.arrived += length(chunk);
-        self.unflushed += length(chunk);
+        self.arrived += chunk.len() as u64;
+        self.unflushed += chunk.len() as u64;
         if self.unflushed >= FLUSH_BYTES {
             self.unflushed = 0;
             self.file.sync_data()?;
@@ -109,7 +110,7 @@ impl SnapshotInbox for Inbox {
 
     fn write(&mut self, offset: u64, chunk: Bytes) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
-            check_chunk(self.id, self.arrived, offset, length(&chunk))?;
+            check_chunk(self.id, self.arrived, offset, chunk.len() as u64)?;
             let mut receiving = self.receiving.take().ok_or(SnapshotError::Cancelled)?;
             let (files, path, handle) = (self.files.clone(), self.path.clone(), self.handle);
             let received = self.files.run(move |files_state| {

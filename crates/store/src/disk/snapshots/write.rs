@@ -6,9 +6,10 @@ use std::path::PathBuf;
 
 use quorate_host::BoxFuture;
 
-use super::{FLUSH_BYTES, failed, install, length};
+use super::install::install;
 use crate::disk::files::Files;
 use crate::disk::permissions;
+use crate::disk::snapshot_dir::FLUSH_BYTES;
 use crate::error::{SnapshotError, StoreError};
 use crate::snapshot::{Encoder, Snapshot, SnapshotMeta, SnapshotRecords, SnapshotWriter};
 
@@ -22,14 +23,14 @@ struct Temporary {
 impl Temporary {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let written = self.file.write_all(bytes).and_then(|()| {
-            self.unflushed += length(bytes);
+            self.unflushed += bytes.len() as u64;
             if self.unflushed >= FLUSH_BYTES {
                 self.unflushed = 0;
                 self.file.sync_data()?;
             }
             Ok(())
         });
-        written.map_err(|error| failed(&self.path, error))
+        written.map_err(|error| SnapshotError::io(&self.path, error))
     }
 }
 
@@ -67,7 +68,8 @@ impl Writer {
             .run(move |files_state| {
                 let number = files_state.snapshots.next_handle();
                 let path = files_state.snapshots.directory.join(format!("{number}.tmp"));
-                let file = permissions::create_file(&path).map_err(|error| failed(&path, error))?;
+                let file =
+                    permissions::create_file(&path).map_err(|error| SnapshotError::io(&path, error))?;
                 let temporary = Temporary {
                     path,
                     file,
@@ -124,7 +126,7 @@ impl SnapshotWriter for Writer {
                 let snapshot = encoder.finish(digest, &mut bytes);
                 temporary.write(&bytes)?;
                 let synced = temporary.file.sync_all();
-                synced.map_err(|error| failed(&temporary.path, error))?;
+                synced.map_err(|error| SnapshotError::io(&temporary.path, error))?;
                 install(files_state, &files, &temporary.path, snapshot)
             });
             finished.await

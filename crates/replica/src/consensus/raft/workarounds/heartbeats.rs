@@ -19,7 +19,8 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::snapshot_install::Installs;
-use crate::consensus::raft::types::{LogId, Raft, TypeConfig};
+use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::types::{LogId, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 

@@ -12,7 +12,7 @@ use quorate_types::Index;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::consensus::raft::types::Raft;
+use crate::consensus::raft::instance::Raft;
 
 /// A purge by entries removes at least this many.
 const PURGE_ENTRIES_MIN: u64 = 256;

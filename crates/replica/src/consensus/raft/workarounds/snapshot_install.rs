@@ -18,7 +18,8 @@ use quorate_store::SnapshotReader;
 use tokio::sync::RwLock;
 
 use super::later_commit;
-use crate::consensus::raft::types::{Raft, TypeConfig, Vote};
+use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::types::{TypeConfig, Vote};
 
 /// Orders snapshot installations and appends. Cheap to clone.
 #[derive(Clone, Default)]

@@ -11,7 +11,8 @@ use openraft::raft::WriteResult;
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
-use crate::consensus::raft::types::{Applied, CommandBytes, Raft, TypeConfig};
+use crate::consensus::raft::instance::Raft;
+use crate::consensus::raft::types::{Applied, CommandBytes, TypeConfig};
 
 /// Results that are passed on in one go.
 const RESULTS_MAX: usize = 1_024;

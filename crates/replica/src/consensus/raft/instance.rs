@@ -1,0 +1,54 @@
+//! The running openraft instance, and queries for its vote and membership.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use quorate_types::{Member, NodeId};
+
+use super::state_machine::StateMachine;
+use super::types::{Membership, TypeConfig, Vote};
+
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// The vote that this node holds now.
+pub(crate) async fn current_vote(raft: &Raft) -> Result<Vote, Fatal<TypeConfig>> {
+    raft.with_raft_state(|state| *state.vote_ref()).await
+}
+
+/// The committed members, and whether each is a voter. During a joint change, a voter of either set counts.
+/// Until the cluster's first entry is committed, the founders.
+pub(crate) async fn decided(raft: &Raft) -> Result<Vec<(Member, bool)>, Fatal<TypeConfig>> {
+    let known = |state: &openraft::RaftState<TypeConfig>| {
+        let known = &state.membership_state;
+        (Arc::clone(known.committed()), Arc::clone(known.effective()))
+    };
+    let (committed, effective) = raft.with_raft_state(known).await?;
+    let is_formed = committed.membership().nodes().next().is_some();
+    let decided = if is_formed { committed } else { effective };
+    let voters: BTreeSet<NodeId> = decided.membership().voter_ids().collect();
+    let members = decided.membership().nodes();
+    Ok(members
+        .map(|(node, member)| (member.clone(), voters.contains(node)))
+        .collect())
+}
+
+/// The name of member `node`, for log lines; its id if it is not a member.
+pub(crate) fn name_of(raft: &Raft, node: NodeId) -> String {
+    let server = raft.server_metrics();
+    let server = server.borrow_watched();
+    match server.membership_config.membership().get_node(&node) {
+        Some(member) => member.name.to_string(),
+        None => format!("node {node}"),
+    }
+}
+
+/// The effective membership: the last one in the log, committed or not.
+pub(crate) fn effective(raft: &Raft) -> Membership {
+    raft.server_metrics()
+        .borrow_watched()
+        .membership_config
+        .membership()
+        .clone()
+}

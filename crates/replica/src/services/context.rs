@@ -1,0 +1,30 @@
+//! What the leader's background jobs use of the lower layers.
+
+use std::sync::Arc;
+
+use quorate_types::{Member, NodeId};
+use tokio::sync::watch;
+
+use crate::base::metrics::PlanningMetrics;
+use crate::consensus::liveness::peer_table::PeerTable;
+use crate::consensus::term::Succession;
+use crate::consensus::transport::peers::Peers;
+use crate::requests::proposer::Proposer;
+use crate::requests::read_index::barrier::ReadBarrier;
+use crate::state::applied::AppliedState;
+use crate::state::watch::WatchHub;
+
+/// The dependencies of the leader's background jobs.
+#[derive(Clone)]
+pub(crate) struct JobContext {
+    pub(crate) me: NodeId,
+    pub(crate) proposer: Proposer,
+    pub(crate) applied_state: AppliedState,
+    pub(crate) hub: WatchHub,
+    pub(crate) peer_table: Arc<PeerTable>,
+    pub(crate) members: watch::Receiver<Vec<Member>>,
+    pub(crate) barrier: ReadBarrier,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) succession: watch::Receiver<Option<Succession>>,
+    pub(crate) planning: PlanningMetrics,
+}

@@ -1,0 +1,95 @@
+//! Requests and reports about etcd leases, and the leader's responses.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A request or report about an etcd lease. The response is the lease's remaining time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LeaseRequest {
+    pub(crate) lease: i64,
+    /// The client connection that renews the lease or that the report is about; 0 if unknown.
+    pub(crate) connection: u64,
+    pub(crate) action: LeaseAction,
+}
+
+/// The kind of a [`LeaseRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaseAction {
+    /// Returns the remaining time.
+    TimeToLive,
+    /// Renews the lease.
+    Renew,
+    /// Reports that this connection renewed the lease at `at`.
+    Kept { at: Instant },
+    /// Reports that the holder's connection broke. `host` identifies the client's host; 0 if unknown.
+    Broke { at: Instant, host: u64 },
+    /// Reports that a client on `host` opened a keepalive stream and sent nothing on it. It names no lease.
+    Back { at: Instant, host: u64 },
+}
+
+/// A replica's report to the leader about the connection of a lease holder. See
+/// [`crate::Replica::keeper_news`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeeperNews {
+    /// A random id of the client's connection; never 0.
+    pub connection: u64,
+    /// A number that identifies the client's host; 0 if unknown.
+    pub host: u64,
+    /// When it happened.
+    pub at: Instant,
+    /// What happened.
+    pub what: KeeperNewsKind,
+}
+
+/// An event on the connection of a lease holder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeeperNewsKind {
+    /// The connection renewed this lease earlier. Reported again to a new leader.
+    Kept(i64),
+    /// The connection that renewed this lease broke. The leader revokes the lease unless the holder returns
+    /// within the grace period.
+    Broke(i64),
+    /// The client opened a keepalive stream and sent nothing on it. It may hold any lease that was renewed
+    /// from the same host before.
+    Back,
+}
+
+impl KeeperNews {
+    pub(crate) fn into_request(self) -> LeaseRequest {
+        let Self {
+            connection,
+            host,
+            at,
+            what,
+        } = self;
+        let (lease, action) = match what {
+            KeeperNewsKind::Kept(lease) => (lease, LeaseAction::Kept { at }),
+            KeeperNewsKind::Broke(lease) => (lease, LeaseAction::Broke { at, host }),
+            KeeperNewsKind::Back => (0, LeaseAction::Back { at, host }),
+        };
+        LeaseRequest {
+            lease,
+            connection,
+            action,
+        }
+    }
+}
+
+/// The leader's response to a [`LeaseRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaseStatus {
+    Absent,
+    Alive(KvLeaseTime),
+    /// Its expiry has been proposed. It will soon be gone, or be renewable again.
+    Expiring,
+}
+
+/// The TTL and remaining time of a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KvLeaseTime {
+    /// The TTL in seconds, which each renewal restores.
+    pub ttl_s: u64,
+    /// The time until the lease expires, unless it is renewed.
+    pub left: Duration,
+}

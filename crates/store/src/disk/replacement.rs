@@ -1,0 +1,96 @@
+//! Replaces the contents of a data directory, atomically with respect to crashes.
+//!
+//! ```text
+//! next.tmp/          being built; discarded after a crash
+//! next/              complete and durable; moved into place by the next opening at the latest
+//! before-<cluster>/  the replaced parts, kept for the operator; named after the new cluster, or after
+//!                    the incarnation of an empty replacement
+//! ```
+//!
+//! A crash leaves either the old contents untouched, or a complete `next`, whose move resumes where it
+//! stopped. Everything happens inside the directory, because a data directory is often a mount point, which
+//! cannot be renamed. An interrupted restore from a backup never looks empty, so no replica mistakes it for a
+//! new directory.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use super::directory::{Directory, Lock, make_directory, sync_directory};
+use super::permissions;
+use crate::error::OpenError;
+use crate::identity::IdentityFile;
+
+pub(super) const UNFINISHED: &str = "next.tmp";
+pub(super) const NEXT: &str = "next";
+pub(super) const REPLACED_PREFIX: &str = "before-";
+/// The parts of a data directory. `IDENTITY` determines where the replaced parts go, so it moves last.
+pub(super) const PARTS: [&str; 4] = ["log", "snapshots", "facts.sled", "IDENTITY"];
+
+/// Creates the directory and its subdirectories, and locks it. First completes any interrupted
+/// replacement.
+pub(super) fn prepare_directory(root: &Path) -> Result<(Directory, Lock), OpenError> {
+    let directory = Directory::at(root);
+    make_directory(root)?;
+    let lock = Lock::take(root)?;
+    recover(&directory)?;
+    make_directory(&directory.log)?;
+    make_directory(&directory.snapshots)?;
+    Ok((directory, lock))
+}
+
+/// Completes an interrupted replacement, and discards an unfinished one. Called with the lock held, before
+/// the directory is read.
+pub(super) fn recover(directory: &Directory) -> Result<(), OpenError> {
+    let (next, unfinished) = (directory.root.join(NEXT), directory.root.join(UNFINISHED));
+    if next.exists() {
+        match Directory::at(&next).read_identity()? {
+            Some(file) => _ = replace(&directory.root, &next, &file)?,
+            // `IDENTITY` moves last, so the replacement is already complete.
+            None => remove(&next)?,
+        }
+    }
+    if !unfinished.exists() {
+        return Ok(());
+    }
+    if !directory.identity.exists() && !directory.facts.exists() {
+        let path = directory.root.clone();
+        return Err(OpenError::HalfRestored { path });
+    }
+    remove(&unfinished)
+}
+
+/// Moves the parts of `next` into place, and the existing ones aside. Skips parts that have already moved.
+pub(super) fn replace(root: &Path, next: &Path, new: &IdentityFile) -> Result<Option<PathBuf>, OpenError> {
+    let aside = root.join(match &new.identity {
+        Some(identity) => format!("{REPLACED_PREFIX}{}", identity.cluster),
+        None => format!("{REPLACED_PREFIX}{}", new.incarnation),
+    });
+    for part in PARTS {
+        let (from, to) = (next.join(part), root.join(part));
+        move_part(root, &from, &to, &aside).map_err(|error| OpenError::io("replacing", &to, error))?;
+    }
+    remove(next)?;
+    Ok(aside.exists().then_some(aside))
+}
+
+fn move_part(root: &Path, from: &Path, to: &Path, aside: &Path) -> io::Result<()> {
+    if !from.exists() {
+        return Ok(());
+    }
+    if let (true, Some(name)) = (to.exists(), to.file_name()) {
+        permissions::create_directory(aside)?;
+        fs::rename(to, aside.join(name))?;
+        sync_directory(aside)?;
+        sync_directory(root)?;
+    }
+    fs::rename(from, to)?;
+    sync_directory(root)
+}
+
+/// Removes a directory and its contents, if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), OpenError> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(OpenError::io("removing", path, error)),
+        _ => Ok(()),
+    }
+}

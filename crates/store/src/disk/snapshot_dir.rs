@@ -1,0 +1,113 @@
+//! The `snapshots/` directory: the names of its files, and their verification and cleanup on opening.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
+
+use quorate_types::{Index, NodeId, Position, Term};
+
+use super::directory::sync_directory;
+use crate::error::SnapshotError;
+use crate::snapshot::{ReadError, Snapshot, verify};
+
+/// A file is flushed after this many written bytes.
+pub(super) const FLUSH_BYTES: u64 = 4 * 1024 * 1024;
+/// For sequential reads of whole files.
+pub(super) const READ_BUFFER_BYTES: usize = 256 * 1024;
+
+/// The snapshot directory, owned by the files thread.
+pub(super) struct SnapshotFiles {
+    pub(super) directory: PathBuf,
+    pub(super) newest: Option<PathBuf>,
+    /// The last handle number issued. It identifies temporary files and inboxes.
+    handles: u64,
+    /// The handle of the active inbox.
+    pub(super) inbox: u64,
+}
+
+/// The snapshot files found on opening.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) newest: Option<(Snapshot, PathBuf)>,
+    pub(super) damaged: Vec<(PathBuf, SnapshotError)>,
+    /// Temporary files and older snapshots that a crash left behind.
+    stale: Vec<PathBuf>,
+}
+
+/// Reads and verifies every snapshot in the directory.
+pub(super) fn survey(directory: &Path) -> io::Result<Survey> {
+    let mut survey = Survey::default();
+    for file in fs::read_dir(directory)? {
+        let path = file?.path();
+        match path.extension().and_then(|extension| extension.to_str()) {
+            Some("tmp") => survey.stale.push(path),
+            Some("snap") => match verify(BufReader::with_capacity(READ_BUFFER_BYTES, File::open(&path)?)) {
+                Ok(snapshot) => survey.found(snapshot, path),
+                Err(ReadError::Bad(error)) => survey.damaged.push((path, error)),
+                Err(ReadError::Io(error)) => return Err(error),
+            },
+            // A partial transfer is checked when it resumes.
+            _ => {}
+        }
+    }
+    Ok(survey)
+}
+
+impl Survey {
+    /// Whether there was no snapshot at all, not even a damaged one.
+    pub(super) fn is_empty(&self) -> bool {
+        self.newest.is_none() && self.damaged.is_empty()
+    }
+
+    fn found(&mut self, snapshot: Snapshot, path: PathBuf) {
+        match &self.newest {
+            Some((newest, _)) if newest.id.last > snapshot.id.last => self.stale.push(path),
+            _ => {
+                let older = self.newest.replace((snapshot, path));
+                self.stale.extend(older.map(|(_, path)| path));
+            }
+        }
+    }
+}
+
+impl SnapshotFiles {
+    /// Removes the stale files that the survey found, and renames the damaged ones.
+    pub(super) fn from_survey(directory: PathBuf, survey: &Survey) -> io::Result<Self> {
+        for path in &survey.stale {
+            fs::remove_file(path)?;
+        }
+        for (path, _) in &survey.damaged {
+            fs::rename(path, path.with_extension("damaged"))?;
+        }
+        if !survey.stale.is_empty() || !survey.damaged.is_empty() {
+            sync_directory(&directory)?;
+        }
+        Ok(Self {
+            directory,
+            newest: survey.newest.as_ref().map(|(_, path)| path.clone()),
+            handles: 0,
+            inbox: 0,
+        })
+    }
+
+    pub(super) fn next_handle(&mut self) -> u64 {
+        self.handles += 1;
+        self.handles
+    }
+}
+
+pub(super) fn file_name(last: Option<Position>) -> String {
+    last.map_or_else(|| "empty.snap".to_owned(), |last| format!("{last}.snap"))
+}
+
+/// Parses the position from a snapshot's file name.
+pub(super) fn position_of(path: &Path) -> Option<Position> {
+    let mut numbers = path.file_stem()?.to_str()?.split('-').map(str::parse);
+    let mut number = || numbers.next()?.ok();
+    let position = Position {
+        term: Term(number()?),
+        leader: NodeId(number()?),
+        index: Index(number()?),
+    };
+    (file_name(Some(position)) == path.file_name()?.to_str()?).then_some(position)
+}

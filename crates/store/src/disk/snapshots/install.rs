@@ -1,0 +1,40 @@
+//! Installs a written or received snapshot by renaming its file.
+
+use std::fs;
+use std::path::Path;
+
+use crate::disk::directory::sync_directory;
+use crate::disk::facts::encode_snapshot;
+use crate::disk::files::{Files, FilesState};
+use crate::disk::snapshot_dir::file_name;
+use crate::error::{SnapshotError, StoreError};
+use crate::snapshot::Snapshot;
+
+/// Makes a complete and durable file the newest snapshot.
+pub(super) fn install(
+    files_state: &mut FilesState,
+    files: &Files,
+    from: &Path,
+    snapshot: Snapshot,
+) -> Result<Snapshot, StoreError> {
+    let newest = files_state.shared.newest().map(|newest| newest.id.last);
+    if newest.is_some_and(|newest| newest > snapshot.id.last) {
+        return Err(SnapshotError::Superseded.into());
+    }
+    let directory = files_state.snapshots.directory.clone();
+    let to = directory.join(file_name(snapshot.id.last));
+    // After a failure from here on, it is unknown which snapshot would survive a crash, so it is a fault.
+    let installed = fs::rename(from, &to)
+        .and_then(|()| sync_directory(&directory))
+        .and_then(|()| files_state.sled.write(encode_snapshot(snapshot.id)));
+    installed.map_err(|error| files.fail("installing a snapshot", &directory, error))?;
+    let older = files_state.snapshots.newest.replace(to.clone());
+    files_state.shared.set_newest(Some(snapshot.clone()));
+    if let Some(older) = older.filter(|older| *older != to)
+        && let Err(error) = fs::remove_file(&older)
+    {
+        // The file only wastes space until the next opening.
+        tracing::warn!(path = %older.display(), %error, "could not remove an old snapshot");
+    }
+    Ok(snapshot)
+}

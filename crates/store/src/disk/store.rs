@@ -1,0 +1,275 @@
+//! [`DiskStore`] and its two threads.
+//!
+//! One thread owns the log, and another the snapshots and facts. Opening runs on the log thread, so nothing
+//! here blocks its caller.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+
+use bytes::Bytes;
+use quorate_host::BoxFuture;
+use quorate_types::Position;
+use tokio::sync::{oneshot, watch};
+
+use super::boot::{self, Booted, boot};
+use super::files::{self, Files, Shared};
+use super::options::DiskOptions;
+use super::{facts, snapshots};
+use crate::error::{Fault, OpenError, StoreError};
+use crate::facts::Facts;
+use crate::identity::Identity;
+use crate::intake::Intake;
+use crate::snapshot::{Snapshot, SnapshotId, SnapshotInbox, SnapshotMeta, SnapshotReader, SnapshotWriter};
+use crate::stats::{Flushes, StoreStats};
+use crate::store::{Done, Entry, LogState, Store, Vote};
+
+const LOG_THREAD: &str = "quorate-log";
+const FILES_THREAD: &str = "quorate-files";
+
+/// Returns whether the calling thread belongs to a store. Panics on those threads are caught and become
+/// errors or faults, because sled panics on corruption and disk errors. A panic hook that aborts the process
+/// must skip these threads.
+#[must_use]
+pub fn catches_panics() -> bool {
+    let thread = thread::current();
+    thread
+        .name()
+        .is_some_and(|name| [LOG_THREAD, FILES_THREAD].contains(&name))
+}
+
+/// A [`Store`] in a data directory. Dropping it without [`Store::close`] also closes it, and blocks until
+/// that is done.
+pub struct DiskStore {
+    intake: Arc<Intake>,
+    files: Files,
+    shared: Arc<Shared>,
+    /// Empty once the threads have been joined.
+    threads: Mutex<Vec<JoinHandle<()>>>,
+    /// Never changes. It closes when both threads have exited.
+    ended: watch::Receiver<()>,
+}
+
+impl DiskStore {
+    /// Opens the data directory at `path`, or creates it.
+    ///
+    /// # Errors
+    /// [`OpenError`] says what is wrong and what to do; nothing was changed then.
+    pub async fn open(path: &Path, options: DiskOptions) -> Result<Self, OpenError> {
+        let (sender, receiver) = oneshot::channel();
+        let path = path.to_owned();
+        let thread_path = path.clone();
+        let log_thread = thread::Builder::new()
+            .name(LOG_THREAD.to_owned())
+            .spawn(move || match boot(&thread_path, options) {
+                Err(error) => drop(sender.send(Err(error))),
+                Ok(booted) => serve(booted, |opened| sender.send(opened).is_ok()),
+            })
+            .map_err(|error| OpenError::io("starting a thread for", &path, error))?;
+        match receiver.await {
+            Ok(opened) => {
+                let (mut store, files_thread) = opened?;
+                let threads = store.threads.get_mut().unwrap_or_else(PoisonError::into_inner);
+                threads.extend([files_thread, log_thread]);
+                Ok(store)
+            }
+            Err(_) => {
+                let error = std::io::Error::other("the thread that opened it panicked");
+                Err(OpenError::io("opening", &path, error))
+            }
+        }
+    }
+
+    /// Joins the threads, which must have been told to exit.
+    fn join(&self) {
+        let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        for thread in threads {
+            // A callback may own the store, and drop it on the thread that runs the callback.
+            if thread.thread().id() == thread::current().id() {
+                continue;
+            }
+            // The threads catch their own panics and turn them into faults.
+            let _ = thread.join();
+        }
+    }
+}
+
+type Opened = Result<(DiskStore, JoinHandle<()>), OpenError>;
+
+/// Starts the files thread, passes the store to the caller of `open`, and then runs as the log thread.
+fn serve(booted: Booted, hand_over: impl FnOnce(Opened) -> bool) {
+    let Booted {
+        lock,
+        view,
+        log,
+        files_state,
+        probe_times,
+    } = booted;
+    let lock = Arc::new(lock);
+    let intake = Arc::new(Intake::new(view, log.bytes(), Flushes::from_probes(probe_times)));
+    let shared = Arc::clone(&files_state.shared);
+    let (files, jobs) = Files::new(Arc::clone(&intake));
+
+    let (running, ended) = watch::channel(());
+    let (files_intake, files_guards) = (Arc::clone(&intake), (Arc::clone(&lock), running.clone()));
+    let spawned = thread::Builder::new()
+        .name(FILES_THREAD.to_owned())
+        .spawn(move || {
+            files::run(files_state, jobs, &files_intake);
+            drop(files_guards);
+        });
+    let handed_over = match spawned {
+        Ok(thread) => hand_over(Ok((
+            DiskStore {
+                intake: Arc::clone(&intake),
+                files,
+                shared,
+                threads: Mutex::new(Vec::new()),
+                ended,
+            },
+            thread,
+        ))),
+        Err(error) => {
+            let error = OpenError::io("starting a thread for", Path::new("the store"), error);
+            hand_over(Err(error));
+            false
+        }
+    };
+    if handed_over && catch_unwind(AssertUnwindSafe(|| log.run(&intake))).is_err() {
+        intake.fail(Fault::invariant("the log's thread panicked"));
+    }
+    // Release the lock first, so that the directory is free when `close` returns.
+    drop((lock, running));
+}
+
+impl Drop for DiskStore {
+    fn drop(&mut self) {
+        self.intake.begin_closing();
+        self.files.end_blocking();
+        self.join();
+    }
+}
+
+impl Store for DiskStore {
+    fn append(&self, entries: Vec<Entry>, done: Done) {
+        self.intake
+            .submit(done, |view, sequence| view.append(entries, sequence).map(Some));
+    }
+
+    fn room(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.intake.room())
+    }
+
+    fn save_vote(&self, vote: Vote, done: Done) {
+        self.intake.submit(done, |view, _| view.save_vote(vote).map(Some));
+    }
+
+    fn save_committed(&self, committed: Option<Position>) {
+        self.intake.save_committed(committed);
+    }
+
+    fn truncate_after(&self, last: Option<Position>, done: Done) {
+        self.intake.submit(done, |view, _| view.truncate_after(last));
+    }
+
+    fn purge_upto(&self, position: Position, done: Done) {
+        self.intake.submit(done, |view, _| view.purge_upto(position));
+    }
+
+    fn log_state(&self) -> LogState {
+        self.intake.log_state()
+    }
+
+    fn read(&self, from: u64, to: u64, bytes_max: usize) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
+        Box::pin(async move {
+            match self.intake.read(from, to, bytes_max)? {
+                Ok(entries) => Ok(entries),
+                Err(response) => response.await.unwrap_or(Err(StoreError::Closed)),
+            }
+        })
+    }
+
+    fn snapshot(&self) -> Option<Snapshot> {
+        self.shared.newest()
+    }
+
+    fn create_snapshot(
+        &self,
+        meta: SnapshotMeta,
+    ) -> BoxFuture<'_, Result<Box<dyn SnapshotWriter>, StoreError>> {
+        Box::pin(async move {
+            let writer = snapshots::Writer::create(self.files.clone(), meta).await?;
+            Ok(Box::new(writer) as Box<dyn SnapshotWriter>)
+        })
+    }
+
+    fn open_snapshot(&self) -> BoxFuture<'_, Result<Option<Box<dyn SnapshotReader>>, StoreError>> {
+        Box::pin(async move {
+            let reader = snapshots::Reader::open(self.files.clone()).await?;
+            Ok(reader.map(|reader| Box::new(reader) as Box<dyn SnapshotReader>))
+        })
+    }
+
+    fn receive_snapshot(&self, id: SnapshotId) -> BoxFuture<'_, Result<Box<dyn SnapshotInbox>, StoreError>> {
+        Box::pin(async move {
+            let inbox = snapshots::Inbox::open(self.files.clone(), id).await?;
+            Ok(Box::new(inbox) as Box<dyn SnapshotInbox>)
+        })
+    }
+
+    fn facts(&self) -> Facts {
+        self.shared.facts()
+    }
+
+    fn save_identity(&self, identity: Identity) -> BoxFuture<'_, Result<(), StoreError>> {
+        let files = self.files.clone();
+        Box::pin(self.files.run(move |files_state| {
+            let mut facts = files_state.facts.clone();
+            if facts.set_identity(identity)? {
+                boot::write_identity(&files_state.identity_path, &files_state.sled, &facts)
+                    .map_err(|error| files.fail("writing", &files_state.identity_path, error))?;
+                files_state.set_facts(facts);
+            }
+            Ok(())
+        }))
+    }
+
+    fn save_membership(
+        &self,
+        position: Position,
+        membership: Bytes,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        let files = self.files.clone();
+        Box::pin(self.files.run(move |files_state| {
+            let mut facts = files_state.facts.clone();
+            facts.add_membership(position, membership)?;
+            let batch = facts::encode_memberships(&files_state.facts.memberships, &facts.memberships);
+            let written = files_state.sled.write(batch);
+            written.map_err(|error| files.fail("writing facts", &files_state.identity_path, error))?;
+            files_state.set_facts(facts);
+            Ok(())
+        }))
+    }
+
+    fn stats(&self) -> StoreStats {
+        StoreStats {
+            snapshot_bytes: self.snapshot().map_or(0, |snapshot| snapshot.id.bytes),
+            ..self.intake.stats()
+        }
+    }
+
+    fn fault(&self) -> watch::Receiver<Option<Arc<Fault>>> {
+        self.intake.fault()
+    }
+
+    fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.intake.begin_closing();
+            self.files.end().await;
+            let mut ended = self.ended.clone();
+            while ended.changed().await.is_ok() {}
+            self.join();
+        })
+    }
+}

@@ -1,0 +1,15 @@
+//! The store's size limits.
+
+/// The largest payload of one entry. It is an order of magnitude above the largest command with its
+/// envelope, and small enough that a damaged length cannot exhaust memory.
+pub const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The largest record of a snapshot.
+pub const RECORD_BYTES_MAX: usize = quorate_types::limits::SNAPSHOT_RECORD_BYTES_MAX;
+/// The largest encoded membership. Nine members with the longest names and addresses need 8 KiB.
+pub const MEMBERSHIP_BYTES_MAX: usize = 48 * 1024;
+/// The number of recent memberships that the store keeps.
+pub const MEMBERSHIPS_KEPT: usize = 32;
+/// Queued bytes at which [`Store::room`](crate::Store::room) makes callers wait.
+pub const QUEUE_BYTES_SOFT: usize = 64 * 1024 * 1024;
+/// The hard limit on queued bytes. A caller that ignores `room` and exceeds it stops the store.
+pub const QUEUE_BYTES_HARD: usize = 256 * 1024 * 1024;
