@@ -67,8 +67,13 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         &["quorate-host", "quorate-api", "quorate-bench", "quorate-local"],
     ),
     (
+        "quorate-config",
+        &["quorate-types", "quorate-tls", "quorate-replica", "quorate-etcd"],
+    ),
+    (
         "quorate",
         &[
+            "quorate-config",
             "quorate-types",
             "quorate-host",
             "quorate-tls",
@@ -99,6 +104,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-tls",
             "quorate-api",
             "quorate-client",
+            "quorate-config",
             "quorate-import",
             "quorate-local",
             "quorate-bench",

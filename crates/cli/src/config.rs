@@ -3,11 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate_config::SAMPLE;
+use quorate_config::environment::Environment;
 
 use crate::exit::Failure;
-use crate::input::environment::Environment;
 use crate::output::{note, write};
-use crate::serve::{self, SAMPLE, Settings, Values};
+use crate::serve::flags::SettingFlags;
+use crate::serve::read_settings;
 
 const AFTER_HELP: &str = "\
 --check reads the file, the flags and the environment exactly as `serve` does, and loads the TLS files. It does not
@@ -24,20 +26,21 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
     #[command(flatten)]
-    flags: Values,
+    flags: SettingFlags,
 }
 
 pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
     let Some(path) = &arguments.check else {
-        return match arguments.flags.is_empty() {
-            true => write(SAMPLE),
-            false => Err(Failure::Usage(
+        return if arguments.flags.0.is_empty() {
+            write(SAMPLE)
+        } else {
+            Err(Failure::Usage(
                 "settings can be given only with --check FILE".to_owned(),
-            )),
+            ))
         };
     };
-    let settings = Settings::read(arguments.flags, environment, Some(path))?;
-    for unknown in environment.unknown(&serve::variables()) {
+    let settings = read_settings(arguments.flags, environment, Some(path))?;
+    for unknown in environment.unknown() {
         note(&unknown.to_string());
     }
     let (name, count) = (&settings.name, settings.replicas.len());

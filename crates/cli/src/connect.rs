@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate_client::{Client, Credentials, TlsFiles, v1};
+use quorate_config::address::{Endpoint, endpoints};
+use quorate_config::value::millis;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
 use crate::exit::Failure;
-use crate::input::address::{Endpoint, endpoints};
-use crate::input::value::millis;
 use crate::output::{Format, Output};
 
 /// The heading of these flags in help.

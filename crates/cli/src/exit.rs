@@ -2,11 +2,9 @@
 
 use std::fmt;
 use std::io;
-use std::process::ExitCode;
 
 use quorate_client::{Error, Outcome};
-
-use crate::output::text::plain;
+use quorate_types::text::plain;
 
 /// Why a command failed. The message also tells the user what to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,12 +52,6 @@ impl fmt::Display for Failure {
     }
 }
 
-impl From<&Failure> for ExitCode {
-    fn from(failure: &Failure) -> Self {
-        Self::from(failure.code())
-    }
-}
-
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let message = error.to_string();
@@ -92,11 +84,6 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// An error and all its causes in one line.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    quorate::chain(error)
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_client::v1;
@@ -122,11 +109,11 @@ mod tests {
     fn errors_of_the_client_have_their_codes() {
         let unavailable = |outcome| Error::Unavailable {
             outcome,
-            why: "nobody answered".to_owned(),
+            why: "no replica responded".to_owned(),
         };
         let cases: [(&str, Error, fn(String) -> Failure, &str); 5] = [
             (
-                "refused",
+                "rejected",
                 Error::Refused {
                     reason: v1::Reason::CollectionExists,
                     message: "collection \"a\" exists".to_owned(),
@@ -148,14 +135,14 @@ mod tests {
                 "not executed",
                 unavailable(Outcome::NotExecuted),
                 Failure::Unavailable,
-                "nobody answered; nothing was executed; check that --seeds lists a running replica, or raise \
+                "no replica responded; nothing was executed; check that --seeds lists a running replica, or raise \
                  --deadline-ms",
             ),
             (
                 "unknown",
                 unavailable(Outcome::Unknown),
                 Failure::Unavailable,
-                "nobody answered; the request may or may not have been executed; check whether it took effect before you retry",
+                "no replica responded; the request may or may not have been executed; check whether it took effect before you retry",
             ),
             (
                 "another program",
@@ -175,8 +162,8 @@ mod tests {
 
     #[test]
     fn closed_pipe_is_not_an_error() {
-        let gone = io::Error::from(io::ErrorKind::BrokenPipe);
-        assert_eq!(Failure::from(gone), Failure::ReaderGone);
+        let closed = io::Error::from(io::ErrorKind::BrokenPipe);
+        assert_eq!(Failure::from(closed), Failure::ReaderGone);
         let full = io::Error::from(io::ErrorKind::StorageFull);
         assert!(matches!(Failure::from(full), Failure::Failed(_)));
     }

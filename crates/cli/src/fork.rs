@@ -4,12 +4,13 @@ use std::path::PathBuf;
 
 use quorate::MemberName;
 use quorate::recovery::{ForkError, Recovery};
+use quorate_types::chain;
 use serde::Serialize;
 
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 use crate::output::text::plain;
 use crate::output::{Format, Output, note};
-use crate::{recover, serve};
+use crate::recover;
 
 const AFTER_HELP: &str = "\
 Use this on copies of a cluster's data directories, as in a restore drill. Stop the copies, run it on each with the same
@@ -48,7 +49,7 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let parse_name = |name: &str| MemberName::new(name).map_err(|error| Failure::Usage(error.to_string()));
     let (name, source) = (parse_name(&arguments.name)?, parse_name(&arguments.from)?);
-    let listed = serve::parse_list(&arguments.replicas, None);
+    let listed = quorate_config::parse_list(&arguments.replicas, None);
     let listed = listed.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     let copy = Recovery::open(&arguments.data_dir, &name).map_err(|error| recover::failure(&error))?;
     let last = copy.last();

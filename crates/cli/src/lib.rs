@@ -13,9 +13,9 @@ mod connect;
 mod dev;
 mod etcd;
 mod exit;
+mod flag_rules;
 mod fork;
 mod index;
-mod input;
 mod kubernetes;
 mod leader;
 mod load;
@@ -44,10 +44,10 @@ mod works;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use quorate_config::environment::Environment;
 use rustix::fs::Mode;
 
 use crate::exit::Failure;
-use crate::input::environment::Environment;
 
 const AFTER_HELP: &str = "\
 Getting started:
@@ -142,7 +142,7 @@ enum Command {
 
 /// The definition of the command line.
 fn command(environment: &Environment) -> clap::Command {
-    input::flags::with_common_rules(CommandLine::command(), environment)
+    flag_rules::apply(CommandLine::command(), environment)
 }
 
 /// Runs the program.
@@ -156,7 +156,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             failure.print();
-            ExitCode::from(&failure)
+            ExitCode::from(failure.code())
         }
     }
 }
@@ -177,7 +177,10 @@ fn parse(environment: &Environment) -> Result<Command, Failure> {
 /// # Errors
 /// One line that says what is wrong.
 pub fn check_configuration(text: &str) -> Result<(), String> {
-    serve::check_text(text)
+    let settings = quorate_config::Settings::from_toml(text)?;
+    quorate::Builder::from_settings(&settings)
+        .check()
+        .map_err(|error| quorate_types::chain(&error))
 }
 
 fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
@@ -187,7 +190,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         subcommand,
         Command::Serve(_) | Command::Etcd(_) | Command::Config(_)
     ) {
-        let unknown = environment.unknown(&serve::variables());
+        let unknown = environment.unknown();
         for typo in unknown.iter().filter(|unknown| unknown.similar.is_some()) {
             output::note(&typo.to_string());
         }
@@ -210,7 +213,7 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Man(arguments) => about::man(&arguments, command(environment)),
         Command::Dev(arguments) => dev::run(&arguments),
         Command::Serve(arguments) => serve::run(arguments, environment),
-        Command::Etcd(arguments) => etcd::run(&arguments, environment),
+        Command::Etcd(arguments) => etcd::run(&arguments),
         Command::Proxy(arguments) => proxy::run(arguments),
         Command::Run(arguments) => run::run(arguments),
         Command::Bench(arguments) => bench::run(arguments),

@@ -5,13 +5,13 @@
 
 pub(crate) mod enum_name;
 pub(crate) mod table;
-pub(crate) mod text;
 pub(crate) mod time;
 
 use std::io::{self, Write};
 use std::pin::pin;
 
 use futures_util::{Stream, StreamExt};
+pub(crate) use quorate_types::text;
 use serde::Serialize;
 
 use crate::exit::Failure;

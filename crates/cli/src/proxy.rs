@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_config::address::{Endpoint, endpoints, http_address};
+use quorate_config::value;
 use quorate_proxy::{Error, Proxy, Settings};
 use tokio::runtime::Builder;
 
 use crate::connect::{seed_addresses, tls_files};
 use crate::exit::Failure;
-use crate::input::address::{Endpoint, endpoints, http_address};
-use crate::input::value;
 use crate::serve;
 use crate::signals::Signals;
 
@@ -70,7 +70,7 @@ pub(crate) struct Arguments {
     fence_ttl: Option<Duration>,
 
     /// The log level: error, warn, info or debug
-    #[arg(long, env = "QUORATE_LOG", value_name = "LEVEL", default_value = "info", value_parser = serve::log::filter)]
+    #[arg(long, env = "QUORATE_LOG", value_name = "LEVEL", default_value = "info", value_parser = quorate_config::log_filter::parse)]
     log: String,
 
     /// A program to run, and its arguments. It must stay in the foreground
@@ -88,9 +88,10 @@ fn listen_address(text: &str) -> Result<String, String> {
 
 fn fence_ttl(text: &str) -> Result<Duration, String> {
     let ttl = value::duration(text, Some(Duration::from_secs(1)))?;
-    match (2..=60).contains(&ttl.as_secs()) && ttl.subsec_nanos() == 0 {
-        true => Ok(ttl),
-        false => Err("expected whole seconds from 2s to 60s".to_owned()),
+    if (2..=60).contains(&ttl.as_secs()) && ttl.subsec_nanos() == 0 {
+        Ok(ttl)
+    } else {
+        Err("expected whole seconds from 2s to 60s".to_owned())
     }
 }
 

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 
 use quorate::recovery::{RecoverError, Recovered, Recovery};
 use quorate::{Listed, MemberName};
+use quorate_types::chain;
 use serde::Serialize;
 
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 use crate::output::text::plain;
 use crate::output::{Format, Output, note};
-use crate::serve;
 
 const AFTER_HELP: &str = "\
 Use this only when a majority of the replicas is lost permanently, so that no leader can be elected. It turns the data
@@ -74,7 +74,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 
 /// The one entry of a list, which must be that of the replica itself.
 fn parse_own_entry(list: &str, name: &MemberName) -> Result<Listed, Failure> {
-    let listed = serve::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
+    let listed =
+        quorate_config::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     match <[Listed; 1]>::try_from(listed) {
         Ok([listed]) if listed.name == *name => Ok(listed),
         _ => Err(Failure::Usage(format!(

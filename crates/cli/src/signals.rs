@@ -1,41 +1,47 @@
-//! The signals that end the command.
+//! The signals that end a command.
+
+use std::future::poll_fn;
+use std::task::Poll;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::exit::Failure;
 
-/// SIGINT, SIGTERM, SIGHUP and SIGQUIT.
+const SIGINT: (SignalKind, &str) = (SignalKind::interrupt(), "SIGINT");
+const SIGTERM: (SignalKind, &str) = (SignalKind::terminate(), "SIGTERM");
+const SIGHUP: (SignalKind, &str) = (SignalKind::hangup(), "SIGHUP");
+const SIGQUIT: (SignalKind, &str) = (SignalKind::quit(), "SIGQUIT");
+
+/// Installed signal handlers. These signals no longer terminate the process.
 #[derive(Debug)]
-pub(crate) struct Signals {
-    all: [Signal; 4],
-}
+pub(crate) struct Signals(Vec<(Signal, &'static str)>);
 
 impl Signals {
-    /// Installs the handlers. From then on, these signals no longer terminate the process.
     pub(crate) fn new() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))
-        };
-        let [interrupt, terminate] = [SignalKind::interrupt(), SignalKind::terminate()];
-        let [hangup, quit] = [SignalKind::hangup(), SignalKind::quit()];
-        Ok(Self {
-            all: [
-                listen(interrupt)?,
-                listen(terminate)?,
-                listen(hangup)?,
-                listen(quit)?,
-            ],
-        })
+        Self::install(&[SIGINT, SIGTERM, SIGHUP, SIGQUIT])
     }
 
-    /// Waits for the next signal. Cancel-safe.
-    pub(crate) async fn next(&mut self) {
-        let [one, two, three, four] = &mut self.all;
-        tokio::select! {
-            _ = one.recv() => {}
-            _ = two.recv() => {}
-            _ = three.recv() => {}
-            _ = four.recv() => {}
-        }
+    /// For a replica, where SIGHUP and SIGQUIT keep their default action.
+    pub(crate) fn interrupt_and_terminate() -> Result<Self, Failure> {
+        Self::install(&[SIGINT, SIGTERM])
+    }
+
+    fn install(kinds: &[(SignalKind, &'static str)]) -> Result<Self, Failure> {
+        let handlers = kinds.iter().map(|&(kind, name)| Ok((signal(kind)?, name)));
+        let handlers: std::io::Result<_> = handlers.collect();
+        handlers
+            .map(Self)
+            .map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))
+    }
+
+    /// Waits for the next signal, and returns its name. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> &'static str {
+        poll_fn(|context| {
+            let mut handlers = self.0.iter_mut();
+            let received =
+                handlers.find_map(|(handler, name)| handler.poll_recv(context).is_ready().then_some(*name));
+            received.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
     }
 }

@@ -12,13 +12,13 @@ use clap::value_parser;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use quorate_client::{Client, Worker, WorkerState, v1};
+use quorate_config::value::millis;
 use quorate_workers::{Habits, Name};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use crate::connect::Connection;
 use crate::exit::Failure;
-use crate::input::value::millis;
 use crate::serve::raise_open_files_limit;
 use crate::signals::Signals;
 use line::Line;
@@ -150,7 +150,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 None => break false,
             },
             Some(line) = line_receiver.recv() => print(line)?,
-            () = signals.next() => break true,
+            _ = signals.next() => break true,
         }
     };
     drop(starting);
@@ -165,7 +165,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                     "all workers were fenced: their sessions expired or were taken over".to_owned(),
                 ));
             },
-            () = signals.next() => is_stopping = true,
+            _ = signals.next() => is_stopping = true,
         }
     }
     shutdown.send_replace(true);
@@ -176,7 +176,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             ended = workers.join_next() => if ended.is_none() {
                 break;
             },
-            () = signals.next() => return Ok(()),
+            _ = signals.next() => return Ok(()),
         }
     }
     while let Ok(line) = line_receiver.try_recv() {

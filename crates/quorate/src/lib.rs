@@ -5,8 +5,8 @@
 //! [`Coordinator::shutdown`] transfers leadership before it stops, so that clients can move to another
 //! replica. There is no global state: several coordinators can run in one process.
 //!
-//! Your program handles flags, configuration files, signals and the `tracing` subscriber. It should also wait
-//! for [`Coordinator::fault`] and exit when a fault occurs.
+//! [`Builder::from_config_file`] reads the settings from `quorate.toml`. Your program handles flags, signals
+//! and the `tracing` subscriber. It should also wait for [`Coordinator::fault`] and exit when a fault occurs.
 //!
 //! ```no_run
 //! use quorate::{Coordinator, Listed, MemberName};
@@ -34,6 +34,7 @@
 
 mod auth;
 mod builder;
+mod config_file;
 mod coordinator;
 mod error;
 mod etcd_directory;
@@ -42,6 +43,7 @@ mod listen;
 mod tls;
 
 pub use builder::Builder;
+pub use config_file::ConfigFileError;
 pub use coordinator::Coordinator;
 pub use error::StartError;
 pub use leading::{LeaderGuard, NotLeading};

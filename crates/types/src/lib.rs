@@ -11,6 +11,7 @@ pub mod limits;
 mod member;
 mod position;
 pub mod sabotage;
+pub mod text;
 mod timestamp;
 
 pub use error_chain::chain;

@@ -14,8 +14,9 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_bench::{BenchError, Progress};
+use quorate_types::chain;
 
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 use crate::serve::raise_open_files_limit;
 
 /// The commit that the binary was built from. It is recorded at build time, because the benchmark may run in

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_bench::SessionOptions;
+use quorate_config::value::{millis, seconds};
 
 use super::{Record, program, progress, run_interruptible};
 use crate::exit::Failure;
-use crate::input::value::{millis, seconds};
 
 /// Arguments of `quorate bench sessions`.
 #[derive(Debug, Args)]

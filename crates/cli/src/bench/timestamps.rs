@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_bench::TimestampOptions;
+use quorate_config::value::seconds;
 
 use super::{Record, program, progress, run_interruptible};
 use crate::exit::Failure;
-use crate::input::value::seconds;
 
 /// Arguments of `quorate bench timestamps`.
 #[derive(Debug, Args)]

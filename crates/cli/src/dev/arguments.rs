@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use quorate::Profile;
-
-use crate::input::value;
+use quorate_config::value;
 
 /// Each worker keeps a stream open.
 const WORKERS_MAX: u16 = 1_000;

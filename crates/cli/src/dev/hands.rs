@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use quorate_local::{Cluster, LocalError, Process, State as ProcessState};
+use quorate_types::chain;
 
 use super::event::{Action, Event, RunState, Tone};
 use super::moment::MonotonicTime;
 use super::state::State;
-use crate::exit::chain;
 
 /// Signals and restarts the replicas' processes.
 #[derive(Debug, Default)]

@@ -7,8 +7,10 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use quorate_client::Client;
+use quorate_config::address::CLIENT_PORT;
 use quorate_local::{Cluster, LocalError, Plan};
 use quorate_types::NodeId;
+use quorate_types::chain;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -24,8 +26,7 @@ use super::poll::{self, Events, emit};
 use super::state::{self, Settings, State};
 use super::verbs::{Command, HELP, Target};
 use super::workload::{catalog, reads, rows, workers, writes};
-use crate::exit::{Failure, chain};
-use crate::input::address::CLIENT_PORT;
+use crate::exit::Failure;
 use crate::signals::Signals;
 
 /// How long the cluster may take to become ready.
@@ -140,7 +141,7 @@ async fn stop(cluster: Cluster, at_once: bool, signals: &mut Signals) {
     tokio::select! {
         () = graceful => {}
         // A second signal: dropping the cluster kills what still runs.
-        () = signals.next() => {}
+        _ = signals.next() => {}
     }
 }
 
@@ -261,7 +262,7 @@ impl<'a> Runner<'a> {
         let mut is_ready = false;
         while !self.ui.is_closed() {
             tokio::select! {
-                () = signals.next() => return Ok(()),
+                _ = signals.next() => return Ok(()),
                 input = self.ui.next_input() => {
                     if self.handle_input(input, is_ready) {
                         return Ok(());

@@ -14,11 +14,12 @@ use hyper::client::conn::http2;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_host::Tcp;
+use quorate_types::chain;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::objects::{Pod, Set, VOTERS_MAX};
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -10,10 +10,11 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_host::{Network, Tcp, channel_endpoint, connect_lazy};
 use quorate_tls::ClientTls;
+use quorate_types::chain;
 use tonic::{Code, Status};
 
 use crate::connect::Connection;
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 use crate::output::note;
 
 const ROOT: &str = "root";

@@ -4,15 +4,14 @@ use std::path::PathBuf;
 
 use futures_util::FutureExt;
 use quorate_client::Client;
+use quorate_config::environment::Environment;
 use serde_json::{Map, Value};
 
 use super::api::Api;
 use super::objects::{Set, VOTERS_MAX};
 use crate::exit::Failure;
-use crate::input::environment::Environment;
 use crate::member::{Member, read_members_with_unstarted};
 use crate::output::note;
-use crate::serve;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Target {
@@ -64,7 +63,12 @@ impl Target {
             Value::String(text) => (name, text),
             other => (name, other.to_string()),
         });
-        serve::check_variables(&Environment::new(variables))
+        quorate_config::Settings::from_pod_variables(&Environment::new(variables))
+            .and_then(|settings| {
+                quorate::Builder::from_settings(&settings)
+                    .check()
+                    .map_err(|error| quorate::chain(&error))
+            })
             .map_err(|why| Failure::Usage(format!("settings: {why}")))
     }
 }

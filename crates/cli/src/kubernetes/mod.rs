@@ -52,6 +52,6 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     };
     tokio::select! {
         result = command => result,
-        () = signals.next() => Err(Failure::Unavailable("interrupted; run the command again to continue".to_owned())),
+        _ = signals.next() => Err(Failure::Unavailable("interrupted; run the command again to continue".to_owned())),
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_config::value::millis;
 use tokio::time::{Instant, sleep};
 
 use super::api::Api;
@@ -16,7 +17,6 @@ use super::records::Records;
 use super::steps::{Pass, Planner};
 use crate::connect::Connection;
 use crate::exit::Failure;
-use crate::input::value::millis;
 
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 86_400_000;

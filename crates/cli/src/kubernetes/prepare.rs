@@ -15,11 +15,12 @@ use std::path::{Path, PathBuf};
 
 use quorate::MemberName;
 use quorate::recovery::Recovery;
+use quorate_config::parse_list;
+use quorate_types::chain;
 
 use super::progress::Progress;
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 use crate::output::{Format, note};
-use crate::serve::parse_list;
 use crate::snapshot::{Restore, restore};
 
 #[derive(Debug, clap::Args)]

@@ -1,9 +1,9 @@
 //! The command line reference, from the clap definitions.
 
 use clap::{Arg, Command};
+use quorate_config::environment::Environment;
 
 use super::{code, header, row};
-use crate::input::environment::Environment;
 use crate::{connect, serve};
 
 pub(super) fn page() -> String {
@@ -49,7 +49,7 @@ fn section(command: &Command, parent: &str, page: &mut String) {
     let shared = [
         (connect::HEADING, "the [connection flags](#connection-flags)"),
         (
-            serve::values::HEADING,
+            serve::flags::HEADING,
             "every [setting](configuration.md#settings) as a flag",
         ),
     ];

@@ -1,7 +1,8 @@
 //! The configuration reference, from the table of settings.
 
+use quorate_config::SETTINGS;
+
 use super::{code, header, row};
-use crate::serve::table::SETTINGS;
 
 pub(super) fn page() -> String {
     let mut table = header(&["Key, flag and variable", "Default", "Description"]);

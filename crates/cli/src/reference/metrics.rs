@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use quorate::Coordinator;
 use quorate_client::Client;
+use quorate_config::parse_list;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::{code, header, row};
-use crate::serve::parse_list;
 
 const INTRODUCTION: &str = "\
 # Metrics

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use clap::ArgGroup;
 use clap::builder::NonEmptyStringValueParser;
+use quorate_config::value;
 use quorate_supervisor::{Check, Service, Settings, Vip};
-
-use crate::input::value;
 
 const DAY: Duration = Duration::from_secs(86_400);
 const STOP_MARGIN_MIN: Duration = Duration::from_millis(100);

@@ -3,85 +3,66 @@
 //! All settings are checked before anything is opened. SIGTERM and SIGINT shut down gracefully, and a second
 //! one at once. A fault ends the process immediately, because its peers take over when it is gone.
 
-mod arguments;
-mod compaction;
-mod file;
+pub(crate) mod flags;
 pub(crate) mod log;
 mod notify;
 mod process;
-mod replicas;
 mod run;
 mod runtimes;
-mod settings;
-pub(crate) mod table;
-pub(crate) mod values;
 
-pub(crate) use arguments::Arguments;
-pub(crate) use file::{SAMPLE, read_text};
-pub(crate) use process::raise_open_files_limit;
-pub(crate) use replicas::parse_list;
-pub(crate) use run::failure;
-pub(crate) use settings::{Settings, TXN_OPS_CEILING};
-pub(crate) use values::Values;
+use std::path::{Path, PathBuf};
 
 use quorate::Builder;
+use quorate_config::Settings;
+use quorate_config::environment::Environment;
 
 use crate::exit::Failure;
-use crate::input::environment::Environment;
-use crate::input::flags::SEEDS_VARIABLES;
-use crate::input::value::boolean;
+use flags::SettingFlags;
+pub(crate) use process::raise_open_files_limit;
+pub(crate) use run::failure;
 
-/// Checks the text of a configuration file, without flags or environment.
-pub(crate) fn check_text(text: &str) -> Result<(), String> {
-    let file = file::parse(text, "the file")?;
-    Settings::merge(Values::default(), Some(file), "host")?
-        .checked()
-        .map(drop)
+const AFTER_HELP: &str = "\
+Without arguments, this runs a single replica that serves the etcd API on 127.0.0.1:2379.
+
+Example, on each of three hosts with its own --name:
+  quorate serve --name a --replicas a=10.0.0.1,b=10.0.0.2,c=10.0.0.3 --data-dir /var/lib/quorate/data
+
+On SIGTERM the replica transfers leadership, finishes running requests and exits. `quorate config` prints a sample
+configuration file.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct Arguments {
+    /// A TOML file with settings; flags and environment variables override it
+    #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
+
+    /// Exit when this process, which must be the parent, exits
+    #[arg(long, value_name = "PID", hide = true)]
+    stop_with_parent: Option<u32>,
+
+    #[command(flatten)]
+    flags: SettingFlags,
 }
 
-/// Checks the variables that a pod gets in addition to its name, its cluster and its TLS files.
-pub(crate) fn check_variables(environment: &Environment) -> Result<(), String> {
-    if let Some(unknown) = environment.unknown(&variables()).first() {
-        let hint = unknown
-            .similar
-            .as_ref()
-            .map(|name| format!("; did you mean {name}?"));
-        return Err(format!(
-            "{} is not a setting{}",
-            unknown.name,
-            hint.unwrap_or_default()
-        ));
-    }
-    let mut values = Values::from_environment(environment);
-    values.parse("auth-client-cert-user", boolean)?;
-    // It would need the TLS files.
-    values.remove("auth-client-cert-user");
-    Settings::merge(values, None, "host")?.checked().map(drop)
-}
-
-/// All environment variables that some command reads.
-pub(crate) fn variables() -> Vec<String> {
-    let others = SEEDS_VARIABLES
-        .into_iter()
-        .chain(["QUORATE_CONFIG", "QUORATE_USER", "QUORATE_PASSWORD_FILE"])
-        .chain([
-            "QUORATE_BACKUP_PREFIX",
-            "QUORATE_REPLICA_SETTINGS",
-            "QUORATE_FENCE_TTL",
-        ])
-        .map(str::to_owned);
-    table::SETTINGS
-        .iter()
-        .map(table::Setting::variable)
-        .chain(others)
-        .collect()
+/// Reads the settings, and checks everything that needs neither the ports nor the data directory.
+pub(crate) fn read_settings(
+    flags: SettingFlags,
+    environment: &Environment,
+    file: Option<&Path>,
+) -> Result<Settings, Failure> {
+    let settings = Settings::read(flags.0, environment, file).map_err(Failure::Usage)?;
+    Builder::from_settings(&settings)
+        .check()
+        .map_err(|error| failure(&error))?;
+    Ok(settings)
 }
 
 /// Runs the replica until a signal or a fault.
 pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(), Failure> {
-    let settings = Settings::read(arguments.flags, environment, arguments.config.as_deref())?;
-    start_logging(&settings)?;
-    for unknown in environment.unknown(&variables()) {
+    let settings = read_settings(arguments.flags, environment, arguments.config.as_deref())?;
+    log::start(&settings.log_filter, settings.log_json)?;
+    for unknown in environment.unknown() {
         tracing::warn!("{unknown}");
     }
     if settings.is_standalone {
@@ -91,11 +72,7 @@ pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(),
             "no replicas are listed; running a single replica without fault tolerance"
         );
     }
-    run_replica(settings.builder(), arguments.stop_with_parent)
-}
-
-pub(crate) fn start_logging(settings: &Settings) -> Result<(), Failure> {
-    log::start(&settings.log, settings.log_json)
+    run_replica(Builder::from_settings(&settings), arguments.stop_with_parent)
 }
 
 /// Prepares the process, and runs the replica until a signal or a fault.
@@ -106,4 +83,40 @@ pub(crate) fn run_replica(builder: Builder, stop_with_parent: Option<u32>) -> Re
     }
     process::exit_on_panic();
     run::run(builder)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::*;
+
+    fn read(line: &str) -> Result<Settings, Failure> {
+        let command = SettingFlags::augment_args(clap::Command::new("serve").no_binary_name(true));
+        let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
+        let flags = SettingFlags::from_arg_matches(&matches).unwrap();
+        read_settings(flags, &Environment::default(), None)
+    }
+
+    #[test]
+    fn a_boolean_flag_needs_no_value() {
+        let settings = read("--name a --replicas a=x,b=y --join --require-login").unwrap();
+        assert!(settings.joins && settings.require_login);
+    }
+
+    #[test]
+    fn the_library_checks_the_parsed_settings() {
+        for line in ["", "--bind 0.0.0.0", "--bind ::1 --http 80"] {
+            read(line).expect(line);
+        }
+        for (line, want) in [
+            ("--lease-orphan-grace 799ms", "lease.orphan_grace"),
+            ("--lease-ttl-max-s 1", "lease.ttl_max_s"),
+        ] {
+            assert!(
+                matches!(read(line), Err(Failure::Usage(why)) if why.contains(want)),
+                "{line}"
+            );
+        }
+    }
 }

@@ -1,14 +1,14 @@
 //! Starts the replica, and runs it until a signal or a fault.
 
-use quorate::{Builder, StartError, chain};
+use quorate::{Builder, StartError};
+use quorate_types::chain;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::notify;
 use super::runtimes::Runtimes;
 use crate::exit::Failure;
+use crate::signals::Signals;
 
-/// Runs the replica until a signal or a fault.
 pub(crate) fn run(builder: Builder) -> Result<(), Failure> {
     let Runtimes { consensus, clients } = Runtimes::start()?;
     consensus.block_on(serve(builder, clients.handle()))
@@ -16,7 +16,7 @@ pub(crate) fn run(builder: Builder) -> Result<(), Failure> {
 
 async fn serve(builder: Builder, clients: &Handle) -> Result<(), Failure> {
     // Handle signals before anything is opened, so that a signal during startup is not lost.
-    let mut signals = Signals::new()?;
+    let mut signals = Signals::interrupt_and_terminate()?;
     let coordinator = tokio::select! {
         started = builder.clients_on(clients.clone()).start() => started.map_err(|error| failure(&error))?,
         name = signals.next() => {
@@ -66,30 +66,5 @@ pub(crate) fn failure(error: &StartError) -> Failure {
         | StartError::Leases(_)
         | StartError::NoStore => Failure::Usage(line),
         StartError::Listen { .. } | StartError::Store(_) => Failure::Failed(line),
-    }
-}
-
-/// SIGTERM and SIGINT.
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Signals {
-    fn new() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))
-        };
-        Ok(Self {
-            terminate: listen(SignalKind::terminate())?,
-            interrupt: listen(SignalKind::interrupt())?,
-        })
-    }
-
-    async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-        }
     }
 }

@@ -4,12 +4,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_import::{Checksum, EtcdSnapshot, Progress};
+use quorate_types::chain;
 use quorate_types::limits::{COMMAND_BYTES_MAX, KV_LEASES_MAX, KV_ROLES_MAX, KV_USERS_MAX};
 use serde::Serialize;
 
 use super::source::Source;
 use super::view::bytes;
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 use crate::output::note;
 use crate::output::table::pairs;
 

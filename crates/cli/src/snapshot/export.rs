@@ -76,7 +76,7 @@ pub(super) async fn run(wanted: &Export) -> Result<(), Failure> {
     });
     let exported = tokio::select! {
         exported = result => exported.map_err(io::Error::other).flatten().map_err(failed)?,
-        () = signals.next() => return Err(Failure::Failed("interrupted; no file was created".to_owned())),
+        _ = signals.next() => return Err(Failure::Failed("interrupted; no file was created".to_owned())),
     };
     check_free(&wanted.file, wanted.force)?;
     temporary.install(&wanted.file)?;

@@ -175,7 +175,7 @@ impl RestoreArguments {
                     self.initial_cluster.as_deref(),
                     self.initial_advertise_peer_urls.as_deref(),
                 );
-                crate::etcd::restored_cluster(&name, list, own).map_err(Failure::Usage)?
+                quorate_config::etcd::restored_cluster(&name, list, own).map_err(Failure::Usage)?
             }
         };
         if self.wal_dir.is_some() {
@@ -236,7 +236,7 @@ pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
 
 /// Creates one replica's data directory.
 pub(crate) async fn restore(wanted: Restore) -> Result<(), Failure> {
-    let listed = serve::parse_list(&wanted.replicas, None);
+    let listed = quorate_config::parse_list(&wanted.replicas, None);
     let listed = listed.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     // Reject now what `serve` would reject later.
     let start = Coordinator::builder()

@@ -6,13 +6,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate::backup::{BackupContents, inspect};
 use quorate_client::{Client, SnapshotDownload, v1};
+use quorate_types::chain;
 use tokio::time::Instant;
 
 use super::retention;
 use super::temporary::{Temporary, cannot, check_free};
 use super::view::{View, bytes};
 use crate::connect::Connection;
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 use crate::output::note;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);

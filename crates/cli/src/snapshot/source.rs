@@ -4,9 +4,10 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use quorate::backup::BackupError;
+use quorate_types::chain;
 use tempfile::NamedTempFile;
 
-use crate::exit::{Failure, chain};
+use crate::exit::Failure;
 
 pub(super) enum Source<'a> {
     File(&'a Path),

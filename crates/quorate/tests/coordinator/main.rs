@@ -7,6 +7,7 @@ mod bad_input;
 mod catalog;
 mod client_cert;
 mod cluster;
+mod config_file;
 mod console;
 mod etcd;
 mod etcd_auth;

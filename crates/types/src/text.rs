@@ -1,5 +1,4 @@
-//! Escapes untrusted text for a terminal: control characters, line breaks, and characters that hide or
-//! reorder text.
+//! Escapes, shortens and wraps untrusted text, so that it is safe to print on a terminal.
 
 use std::fmt::Write;
 
@@ -24,8 +23,8 @@ fn needs_escape(c: char) -> bool {
         )
 }
 
-/// Escapes such characters as `\n`, `\t`, `\u{1b}` and so on. The result is one line.
-pub(crate) fn plain(text: &str) -> String {
+/// Escapes control and invisible characters as `\n`, `\t`, `\u{1b}` and so on. The result is one line.
+pub fn plain(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         if needs_escape(c) {
@@ -45,8 +44,8 @@ fn escape_remaining(c: char) -> impl Iterator<Item = char> {
     escaped.into_iter().flatten().chain(same)
 }
 
-/// Escapes such characters in JSON. They occur only inside strings, so the value does not change.
-pub(crate) fn json_safe(json: &str) -> String {
+/// Escapes control and invisible characters in JSON. They occur only inside strings, so the value does not change.
+pub fn json_safe(json: &str) -> String {
     let mut safe = String::with_capacity(json.len());
     for c in json.chars() {
         if needs_escape(c) {
@@ -62,7 +61,7 @@ pub(crate) fn json_safe(json: &str) -> String {
 }
 
 /// At most `max` characters of `text`, with an ellipsis in place of the rest.
-pub(crate) fn cut(text: &str, max: usize) -> String {
+pub fn cut(text: &str, max: usize) -> String {
     if text.chars().count() <= max {
         return text.to_owned();
     }
@@ -72,17 +71,17 @@ pub(crate) fn cut(text: &str, max: usize) -> String {
 
 /// Wraps `text` at `width` characters, at spaces where possible. Lines after the first are indented by
 /// `indent`.
-pub(crate) fn wrapped(text: &str, width: usize, indent: usize) -> String {
+pub fn wrapped(text: &str, width: usize, indent: usize) -> String {
     let mut lines = String::new();
     let mut line_width = width.max(1);
     let mut used = 0;
     for word in text.split_whitespace() {
         let mut rest: Vec<char> = word.chars().collect();
         loop {
-            let blank = usize::from(used > 0);
-            if used + blank + rest.len() <= line_width {
-                lines.extend((blank == 1).then_some(' '));
-                used += blank + rest.len();
+            let space = usize::from(used > 0);
+            if used + space + rest.len() <= line_width {
+                lines.extend((space == 1).then_some(' '));
+                used += space + rest.len();
                 lines.extend(rest);
                 break;
             }
@@ -105,12 +104,12 @@ mod tests {
     #[test]
     fn control_and_invisible_characters_are_escaped() {
         let cases = [
-            ("words", "books", "books"),
-            ("umlauts and wide ones", "Bücher 本", "Bücher 本"),
+            ("plain text", "books", "books"),
+            ("umlauts and wide characters", "Bücher 本", "Bücher 本"),
             ("a colour", "\u{1b}[31mred", "\\u{1b}[31mred"),
             ("a line break", "a\r\nb\tc", "a\\r\\nb\\tc"),
             ("a nul and a delete", "\0\u{7f}", "\\0\\u{7f}"),
-            ("C1's way to start a sequence", "\u{9b}2J", "\\u{9b}2J"),
+            ("a C1 control sequence", "\u{9b}2J", "\\u{9b}2J"),
             ("right to left", "a\u{202e}b\u{2066}c", "a\\u{202e}b\\u{2066}c"),
             (
                 "invisible",
@@ -151,7 +150,7 @@ mod tests {
         let cases = [
             ("nothing", "", 10, 2, ""),
             ("fits", "one two", 10, 2, "one two"),
-            ("breaks at a blank", "one two three", 8, 2, "one two\n  three"),
+            ("breaks at a space", "one two three", 8, 2, "one two\n  three"),
             ("breaks a long word", "abcdefghij", 4, 1, "abcd\n efg\n hij"),
             (
                 "a long word after a short one",
@@ -160,7 +159,7 @@ mod tests {
                 2,
                 "ab\n  cde\n  fgh\n  ij",
             ),
-            ("no room at all", "abc", 1, 4, "a\n    b\n    c"),
+            ("an indent wider than the line", "abc", 1, 4, "a\n    b\n    c"),
         ];
         for (name, text, width, indent, want) in cases {
             assert_eq!(wrapped(text, width, indent), want, "{name}");

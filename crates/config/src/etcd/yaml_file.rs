@@ -2,9 +2,9 @@
 
 use yaml_rust2::{Yaml, YamlLoader};
 
-use super::given::{Given, SHOWN_CHARS_MAX};
+use super::flags::Flags;
 use super::table::{self, Flag};
-use crate::output::text::cut;
+use crate::value::excerpt;
 
 const DURATIONS: [&str; 3] = [
     "watch-progress-notify-interval",
@@ -15,12 +15,12 @@ const CLIENT_TLS: &str = "client-transport-security";
 const PEER_TLS: &str = "peer-transport-security";
 
 /// Parses the text of the file called `name`, and adds a warning for each unknown key, which etcd ignores too.
-pub(super) fn parse(text: &str, name: &str, warnings: &mut Vec<String>) -> Result<Given, String> {
+pub(super) fn parse(text: &str, name: &str, warnings: &mut Vec<String>) -> Result<Flags, String> {
     let documents = YamlLoader::load_from_str(text.trim_start_matches('\u{feff}'));
     let documents = documents.map_err(|error| format!("{name} is not valid YAML: {error}"))?;
     let mut reader = Reader {
         name,
-        given: Given::default(),
+        flags: Flags::default(),
         warnings,
     };
     let mut documents = documents
@@ -31,28 +31,26 @@ pub(super) fn parse(text: &str, name: &str, warnings: &mut Vec<String>) -> Resul
     }
     match documents.next() {
         Some(_) => Err(format!("{name} has more than one YAML document")),
-        None => Ok(reader.given),
+        None => Ok(reader.flags),
     }
 }
 
 struct Reader<'a> {
     name: &'a str,
-    given: Given,
+    flags: Flags,
     warnings: &'a mut Vec<String>,
 }
 
 impl Reader<'_> {
     fn mapping(&mut self, section: &str, mapping: &Yaml) -> Result<(), String> {
         let Yaml::Hash(mapping) = mapping else {
+            let name = self.name;
             let what = if section.is_empty() {
                 "the content"
             } else {
                 section
             };
-            return Err(format!(
-                "{what} of {} is not a mapping of keys to values",
-                self.name
-            ));
+            return Err(format!("{what} of {name} is not a mapping of keys to values"));
         };
         for (key, value) in mapping.iter().filter(|(_, value)| !is_empty(value)) {
             // Go matches keys in any letter case.
@@ -63,7 +61,7 @@ impl Reader<'_> {
                 self.mapping(&key, value)?;
                 continue;
             }
-            let path = format!("{section}.{}", cut(&key, SHOWN_CHARS_MAX));
+            let path = format!("{section}.{}", excerpt(&key));
             let origin = format!("{} in {}", path.trim_start_matches('.'), self.name);
             let Some(flag) = flag(section, &key) else {
                 // A merge key, `<<`, could bring in any other key.
@@ -82,14 +80,10 @@ impl Reader<'_> {
             };
             let text =
                 text.ok_or_else(|| format!("invalid type for {origin}: expected a value or a list"))?;
-            if self
-                .given
-                .get(flag.name)
-                .is_some_and(|earlier| earlier.value != text)
-            {
+            if self.flags.value(flag.name).is_some_and(|earlier| earlier != text) {
                 return Err(format!("{origin} is set twice, in different spellings"));
             }
-            self.given.set(flag, &text, origin)?;
+            self.flags.set(flag, &text, origin)?;
         }
         Ok(())
     }

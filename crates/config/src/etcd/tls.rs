@@ -1,48 +1,48 @@
 //! Turns etcd's TLS flags into the settings of each port. A flag that would leave an open port without the TLS that it
 //! asks for is an error.
 
-use quorate::{ClientPortTls, TlsFiles};
+use quorate_tls::{ClientPortSettings, ReplicaFiles};
 
 use super::cluster::Cluster;
-use super::given::Given;
-use crate::input::address::entries;
-use crate::input::value::is_second;
+use super::flags::Flags;
+use crate::address::entries;
+use crate::value::keyword;
 
 /// TLS for the https client URLs, if there are any.
 pub(super) fn clients(
-    given: &Given,
+    flags: &Flags,
     cluster: &Cluster,
     warnings: &mut Vec<String>,
-) -> Result<Option<ClientPortTls>, String> {
-    let needs_tls13 = given.parse("tls-min-version", |text| is_second(text, ["tls1.2", "tls1.3"]))?;
-    let suites = given.parse("cipher-suites", cipher_suites)?;
+) -> Result<Option<ClientPortSettings>, String> {
+    let min_version = flags.parse("tls-min-version", |text| keyword(text, ["tls1.2", "tls1.3"]))?;
+    let suites = flags.parse("cipher-suites", cipher_suites)?;
     if cluster.https_clients.is_empty() {
-        let flags = [
+        let names = [
             "cert-file",
             "key-file",
             "trusted-ca-file",
             "client-cert-auth",
             "auto-tls",
         ];
-        return reject_unused(given, &flags, "--listen-client-urls").map(|()| None);
+        return reject_unused(flags, &names, "--listen-client-urls").map(|()| None);
     }
-    let (Some(cert), Some(key)) = (given.value("cert-file"), given.value("key-file")) else {
+    let (Some(cert), Some(key)) = (flags.value("cert-file"), flags.value("key-file")) else {
         return Err(
             "an https client URL needs --cert-file and --key-file; Quorate generates no certificates"
                 .to_owned(),
         );
     };
-    warnings.extend(unused_auto_tls(given, "auto-tls"));
-    let mut tls = ClientPortTls::new(cert, key);
-    match given.value("trusted-ca-file") {
+    warnings.extend(unused_auto_tls(flags, "auto-tls"));
+    let mut tls = ClientPortSettings::new(cert, key);
+    match flags.value("trusted-ca-file") {
         // As in etcd, this requires certificates even without --client-cert-auth.
         Some(ca) => tls = tls.client_ca(ca),
-        None if given.is_on("client-cert-auth") => {
+        None if flags.is_on("client-cert-auth") => {
             return Err("--client-cert-auth needs --trusted-ca-file".to_owned());
         }
         None => {}
     }
-    if needs_tls13 == Some(true) {
+    if min_version == Some("tls1.3") {
         tls = tls.tls12_cipher_suites([]);
     } else if let Some(suites) = suites {
         tls = tls.tls12_cipher_suites(suites);
@@ -57,11 +57,11 @@ pub(super) fn clients(
 
 /// TLS between members, if their URLs are https.
 pub(super) fn peers(
-    given: &Given,
+    flags: &Flags,
     cluster: &Cluster,
     warnings: &mut Vec<String>,
-) -> Result<Option<TlsFiles>, String> {
-    let flags = [
+) -> Result<Option<ReplicaFiles>, String> {
+    let names = [
         "peer-cert-file",
         "peer-key-file",
         "peer-trusted-ca-file",
@@ -69,7 +69,7 @@ pub(super) fn peers(
         "peer-auto-tls",
     ];
     if !cluster.peers_use_https {
-        return match reject_unused(given, &flags, "--listen-peer-urls") {
+        return match reject_unused(flags, &names, "--listen-peer-urls") {
             Err(why) if cluster.peers_are_local => {
                 warnings.push(format!("{why}; only this host can connect to the peer port"));
                 Ok(None)
@@ -77,9 +77,9 @@ pub(super) fn peers(
             checked => checked.map(|()| None),
         };
     }
-    warnings.extend(unused_auto_tls(given, "peer-auto-tls"));
-    match flags.map(|flag| given.value(flag)) {
-        [Some(cert), Some(key), Some(ca), ..] => Ok(Some(TlsFiles {
+    warnings.extend(unused_auto_tls(flags, "peer-auto-tls"));
+    match names.map(|flag| flags.value(flag)) {
+        [Some(cert), Some(key), Some(ca), ..] => Ok(Some(ReplicaFiles {
             cert: cert.into(),
             key: key.into(),
             ca: ca.into(),
@@ -93,13 +93,13 @@ pub(super) fn peers(
 }
 
 /// As in etcd, certificate files take precedence.
-fn unused_auto_tls(given: &Given, flag: &str) -> Option<String> {
-    let entry = given.get(flag).filter(|entry| entry.value == "true")?;
+fn unused_auto_tls(flags: &Flags, flag: &str) -> Option<String> {
+    let entry = flags.get(flag).filter(|entry| entry.value == "true")?;
     Some(format!("ignoring {}: certificate files are given", entry.origin))
 }
 
-fn reject_unused(given: &Given, flags: &[&str], urls: &str) -> Result<(), String> {
-    let mut entries = flags.iter().filter_map(|flag| given.get(flag));
+fn reject_unused(flags: &Flags, names: &[&str], urls: &str) -> Result<(), String> {
+    let mut entries = names.iter().filter_map(|flag| flags.get(flag));
     match entries.find(|entry| entry.value != "false") {
         Some(entry) => Err(format!(
             "{} would have no effect, because {urls} has no https URL",

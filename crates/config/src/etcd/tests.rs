@@ -1,24 +1,28 @@
 //! From etcd's flags, variables and file to the settings of a member.
 
-use quorate::ClientPortTls;
+use std::ffi::OsString;
+use std::path::Path;
+
+use quorate_tls::ClientPortSettings;
 
 use super::*;
-use crate::serve::Values;
+use crate::raw::RawSettings;
+use crate::settings::Settings;
 
 const THREE: &str = "--name a --initial-cluster a=http://h:2380,b=http://h:2381,c=http://h:2382";
 const HTTPS: &str = "--listen-client-urls https://h:1 --cert-file c --key-file k";
 
-/// Words that start with `ETCD_` or `QUORATE_` are variables.
+/// Arguments that start with `ETCD_` or `QUORATE_` are variables.
 fn read(line: &str) -> Result<Member, String> {
-    let is_variable = |word: &&str| word.starts_with("ETCD_") || word.starts_with("QUORATE_");
+    let is_variable = |text: &&str| text.starts_with("ETCD_") || text.starts_with("QUORATE_");
     let (variables, flags): (Vec<_>, Vec<_>) = line.split_whitespace().partition(is_variable);
-    let variables = || variables.iter().filter_map(|variable| variable.split_once('='));
+    let variables = variables.iter().filter_map(|variable| variable.split_once('='));
+    let variables = Vec::from_iter(variables.map(|(name, value)| (name.into(), value.into())));
     let flags: Vec<OsString> = flags.into_iter().map(OsString::from).collect();
-    let CommandLine::Start(flags) = given::command_line(&flags)? else {
+    let CommandLine::Start(flags) = parse_command_line(&flags)? else {
         panic!("{line} does not start a member");
     };
-    let etcd = Environment::with_prefix(VARIABLE_PREFIX, variables());
-    Member::read(flags, &etcd, &Environment::new(variables()))
+    Member::read(flags, &variables)
 }
 
 fn read_file(yaml: &str, line: &str) -> Result<Member, String> {
@@ -27,14 +31,14 @@ fn read_file(yaml: &str, line: &str) -> Result<Member, String> {
     read(&format!("ETCD_CONFIG_FILE={} {line}", file.path().display()))
 }
 
-/// Everything but the warnings.
+/// The whole configuration as text, without the warnings.
 fn effect(member: Member) -> String {
     let warnings = Vec::new();
     format!("{:?}", Member { warnings, ..member })
 }
 
 fn replicas(member: &Member) -> Vec<String> {
-    let describe = |listed: &quorate::Listed| {
+    let describe = |listed: &quorate_replica::Listed| {
         assert_eq!(listed.liveness_address, listed.peer_address);
         format!(
             "{} {} {}",
@@ -50,8 +54,8 @@ fn defaults_are_those_of_etcd() {
     assert_eq!(replicas(&member), ["default localhost:2380 localhost:2379"]);
     assert_eq!(member.cluster.peers, ["127.0.0.1:2380"]);
     assert_eq!(member.cluster.http_clients, ["127.0.0.1:2379"]);
-    assert_eq!(member.settings.data_dir(), Path::new("default.etcd"));
-    assert_eq!(read("--name n").unwrap().settings.data_dir(), Path::new("n.etcd"));
+    assert_eq!(member.settings.data_dir, Path::new("default.etcd"));
+    assert_eq!(read("--name n").unwrap().settings.data_dir, Path::new("n.etcd"));
     assert!(member.warnings.is_empty());
 }
 
@@ -116,11 +120,11 @@ fn flags_become_the_settings_of_serve() {
         ("require-login", "true"),
     ];
     for (line, want) in cases {
-        let mut values = Values::default();
+        let mut values = RawSettings::default();
         for (setting, value) in defaults.iter().chain(want) {
             values.set(setting, *value, String::new());
         }
-        let want = serve::Settings::without_cluster(values).unwrap();
+        let want = Settings::without_cluster(values).unwrap();
         assert_eq!(read(line).expect(line).settings, want, "{line}");
     }
 }
@@ -129,7 +133,6 @@ fn flags_become_the_settings_of_serve() {
 fn urls_become_replicas_and_local_addresses() {
     let member = read(&format!("{THREE} --listen-client-urls http://0.0.0.0:7")).unwrap();
     assert_eq!(replicas(&member), ["a h:2380 h:7", "b h:2381 ", "c h:2382 "]);
-    member.builder().check().unwrap();
 
     let member = read(
         "--name a --initial-cluster a=http://127.0.0.1:2,a=http://y:2,a=http://x:2 --cert-file c --key-file k \
@@ -148,45 +151,14 @@ fn urls_become_replicas_and_local_addresses() {
 }
 
 #[test]
-fn a_restart_accepts_a_list_that_could_not_form_a_cluster() {
-    let directory = tempfile::tempdir().unwrap();
-    let starts = |line: &str| {
-        let member = read(&format!(
-            "--name a --data-dir {} {line}",
-            directory.path().display()
-        ));
-        member.is_ok_and(|member| member.builder().check().is_ok())
-    };
-    let lines = [
-        "--initial-cluster a=http://a:1,b=http://b:1,c=http://c:1,d=http://d:1,e=http://e:1,f=http://f:1",
-        "--initial-cluster a=http://a:1 --initial-cluster-state existing",
-        "--initial-cluster b=http://localhost:2380",
-        "--initial-cluster a=https://a:1",
-        "--initial-cluster a=http://a:1 --initial-advertise-peer-urls http://a:2",
-    ];
-    assert_eq!(lines.map(starts), [false; 5]);
-    assert!(starts(&format!("{} --initial-cluster-state existing", lines[0])));
-    std::fs::write(directory.path().join("IDENTITY"), "").unwrap();
-    assert_eq!(lines.map(starts), [true; 5]);
-    for line in lines {
-        let member = read(&format!(
-            "--name a --data-dir {} {line}",
-            directory.path().display()
-        ));
-        assert!(member.unwrap().cluster.joins, "{line} could form a cluster");
-    }
-}
-
-#[test]
 fn every_list_that_etcdctl_prints_is_accepted() {
     let line = "--name c --initial-cluster-state existing --initial-cluster a=http://a:1,=http://b:1,c=http://c:1,=http://d:1";
     let member = read(line).unwrap();
     assert_eq!(replicas(&member), ["a a:1 ", "c c:1 localhost:2379"]);
-    member.builder().check().unwrap();
 }
 
 #[test]
-fn a_setting_that_costs_no_protection_becomes_the_nearest_one() {
+fn an_unsupported_value_that_is_safe_to_change_becomes_the_nearest_one() {
     let cases = [
         ("--max-txn-ops 100000", "--max-txn-ops 65536"),
         ("--max-request-bytes 33554432", "--max-request-bytes 10485760"),
@@ -221,7 +193,7 @@ fn a_setting_that_costs_no_protection_becomes_the_nearest_one() {
 }
 
 #[test]
-fn any_name_becomes_a_valid_one_of_its_own() {
+fn every_name_becomes_a_distinct_valid_name() {
     let long = "a".repeat(70);
     let cases = [
         ("node-1.example", "node-1.example".to_owned()),
@@ -232,7 +204,7 @@ fn any_name_becomes_a_valid_one_of_its_own() {
     for (name, want) in cases {
         let member = read(&format!("--name {name} --initial-cluster {name}=http://h:1")).unwrap();
         assert_eq!(member.name.as_str(), want);
-        assert_eq!(member.settings.data_dir(), Path::new(&format!("{name}.etcd")));
+        assert_eq!(member.settings.data_dir, Path::new(&format!("{name}.etcd")));
     }
 }
 
@@ -271,7 +243,7 @@ fn the_flags_of_etcdutl_become_a_list_without_a_third_port() {
 
 #[test]
 fn tls_flags_restrict_the_client_port() {
-    let open = || ClientPortTls::new("c", "k");
+    let open = || ClientPortSettings::new("c", "k");
     let chacha = "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305";
     let cases = [
         (
@@ -295,7 +267,7 @@ fn tls_flags_restrict_the_client_port() {
 }
 
 #[test]
-fn what_has_no_effect_is_logged() {
+fn ignored_flags_cause_a_warning() {
     let cases = [
         ("--max-wals 5", "ignoring --max-wals: old snapshots"),
         (
@@ -374,7 +346,7 @@ fn errors_name_the_flag_and_the_reason() {
 fn no_security_flag_is_accepted_without_effect() {
     for flag in table::flags().filter(|flag| flag.is_security) {
         let value = match flag.handling {
-            table::Handling::Refused(_, ["true"]) => "false",
+            table::Handling::Rejected(_, ["true"]) => "false",
             _ if flag.is_boolean => "true",
             _ => "17",
         };

@@ -5,18 +5,14 @@ use std::path::PathBuf;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Arg, Command};
-
-use super::environment::Environment;
-use super::value;
-
-/// The variable of `--seeds`, and the one named after its alias.
-pub(crate) const SEEDS_VARIABLES: [&str; 2] = ["QUORATE_SEEDS", "QUORATE_ENDPOINTS"];
+use quorate_config::environment::{Environment, SEEDS_VARIABLES};
+use quorate_config::value;
 
 /// Applies the rules to `command` and its subcommands.
-pub(crate) fn with_common_rules(command: Command, environment: &Environment) -> Command {
+pub(crate) fn apply(command: Command, environment: &Environment) -> Command {
     command
         .mut_args(|flag| adjust(flag, environment))
-        .mut_subcommands(|command| with_common_rules(command, environment))
+        .mut_subcommands(|command| apply(command, environment))
 }
 
 fn adjust(mut flag: Arg, environment: &Environment) -> Arg {

@@ -1,40 +1,52 @@
 //! Merges etcd's flags, variables and file into the checked settings of a replica.
 
+use std::ffi::OsString;
 use std::path::Path;
 
-use quorate::{Builder, ClientPortTls, MemberName, TlsFiles};
+use quorate_tls::{ClientPortSettings, ReplicaFiles};
+use quorate_types::MemberName;
 
 use super::cluster::Cluster;
-use super::given::{self, Given};
+use super::flags::{Flags, VARIABLE_PREFIX, read_variables};
 use super::name::member_name;
 use super::table::Handling;
-use super::{bounds, file, tls};
-use crate::input::environment::Environment;
-use crate::serve::{self, Settings, Values};
+use super::{clamp, tls, yaml_file};
+use crate::environment::Environment;
+use crate::raw::RawSettings;
+use crate::settings::Settings;
+use crate::toml_file::read_text;
 
-/// Settings of `serve` whose place etcd's flags take, so that their `QUORATE_*` variables do not apply.
+/// Settings of `serve` that etcd's flags replace, so their `QUORATE_*` variables do not apply.
 const CLUSTER_SETTINGS: [&str; 6] = ["name", "replicas", "peers-dns", "group-size", "join", "bind"];
 const TLS_SETTINGS: [&str; 4] = ["tls-cert", "tls-key", "tls-ca", "tls-client-ca"];
 
+/// The configuration of a replica that is started like an etcd member.
 #[derive(Debug)]
-pub(super) struct Member {
-    pub(super) name: MemberName,
-    pub(super) settings: Settings,
-    pub(super) cluster: Cluster,
-    pub(super) client_tls: Option<ClientPortTls>,
-    pub(super) peer_tls: Option<TlsFiles>,
-    pub(super) is_certificate_user: bool,
+pub struct Member {
+    /// etcd's `--name`, made valid.
+    pub name: MemberName,
+    /// All settings other than the name, the cluster and TLS.
+    pub settings: Settings,
+    /// The members and the local addresses.
+    pub cluster: Cluster,
+    /// TLS for the https client URLs.
+    pub client_tls: Option<ClientPortSettings>,
+    /// TLS between members.
+    pub peer_tls: Option<ReplicaFiles>,
     /// To be logged once logging has started.
-    pub(super) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl Member {
-    /// `etcd` has the `ETCD_*` variables and `quorate` the `QUORATE_*` ones, which set what etcd's flags do not.
-    pub(super) fn read(flags: Given, etcd: &Environment, quorate: &Environment) -> Result<Self, String> {
+    /// Merges `flags`, the `ETCD_*` variables in `environment` and the YAML file that they name. `QUORATE_*`
+    /// variables set what those do not.
+    pub fn read(flags: Flags, environment: &[(OsString, OsString)]) -> Result<Self, String> {
+        let etcd = Environment::with_prefix(VARIABLE_PREFIX, environment.iter().cloned());
+        let quorate = Environment::new(environment.iter().cloned());
         let mut warnings = Vec::new();
-        let variables = given::variables(etcd, &mut warnings)?;
-        let given = merge(flags, variables, &mut warnings)?;
-        let given_name = given.value("name").unwrap_or("default");
+        let variables = read_variables(&etcd, &mut warnings)?;
+        let flags = merge(flags, variables, &mut warnings)?;
+        let given_name = flags.value("name").unwrap_or("default");
         let name = member_name(given_name);
         if name.as_str() != given_name {
             warnings.push(format!(
@@ -42,85 +54,52 @@ impl Member {
             ));
         }
 
-        let mut own = Values::from_environment(quorate);
-        warnings.extend(
-            quorate
-                .unknown(&serve::variables())
-                .iter()
-                .map(ToString::to_string),
-        );
+        let mut quorate_values = RawSettings::from_environment(&quorate);
+        warnings.extend(quorate.unknown().iter().map(ToString::to_string));
         for setting in CLUSTER_SETTINGS.into_iter().chain(TLS_SETTINGS) {
-            let Some(variable) = own.remove(setting) else {
+            let Some(variable) = quorate_values.remove(setting) else {
                 continue;
             };
-            // Beside --cert-file, these are for other commands in the same container.
-            if TLS_SETTINGS.contains(&setting) && given.get("cert-file").is_none() {
+            // If --cert-file is set, these are for other commands in the same container.
+            if TLS_SETTINGS.contains(&setting) && flags.get("cert-file").is_none() {
                 return Err(format!(
                     "{variable} does not apply to `etcd`; use --cert-file and the other TLS flags"
                 ));
             }
             warnings.push(format!("ignoring {variable}: etcd's flags take its place"));
         }
-        let values = bounds::nearest(&given, &mut warnings).or(apply_table(&given, &mut warnings)?);
-        let values = tokens(&given, &mut warnings)?
+        let values = clamp::nearest(&flags, &mut warnings).or(apply_table(&flags, &mut warnings)?);
+        let values = token_settings(&flags, &mut warnings)?
             .or(values)
-            .or(own)
+            .or(quorate_values)
             .or(defaults(given_name));
         let settings = Settings::without_cluster(values)?;
 
-        let has_data = settings.data_dir().read_dir().is_ok_and(|mut entries| {
+        let has_data = settings.data_dir.read_dir().is_ok_and(|mut entries| {
             entries.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lost+found"))
         });
-        let cluster = Cluster::read(&given, &name, has_data, &mut warnings)?;
+        let cluster = Cluster::read(&flags, &name, has_data, &mut warnings)?;
         Ok(Self {
-            client_tls: tls::clients(&given, &cluster, &mut warnings)?,
-            peer_tls: tls::peers(&given, &cluster, &mut warnings)?,
-            is_certificate_user: given.is_on("client-cert-auth"),
+            client_tls: tls::clients(&flags, &cluster, &mut warnings)?,
+            peer_tls: tls::peers(&flags, &cluster, &mut warnings)?,
             name,
             settings,
             cluster,
             warnings,
         })
     }
-
-    pub(super) fn builder(&self) -> Builder {
-        let cluster = &self.cluster;
-        let mut builder = self
-            .settings
-            .builder()
-            .name(self.name.as_str())
-            .replicas(cluster.replicas.clone())
-            .joins(cluster.joins)
-            .etcd_membership(true)
-            .listen_peers(cluster.peers.clone())
-            .listen_clients(cluster.https_clients.clone())
-            .listen_clients_without_tls(cluster.http_clients.clone());
-        if !cluster.metrics.is_empty() {
-            builder = builder.listen_http(cluster.metrics.clone());
-        }
-        if let Some(tls) = &self.client_tls {
-            builder = builder.client_tls(tls.clone());
-        }
-        if self.is_certificate_user {
-            builder = builder.client_cert_user(true);
-        }
-        if let Some(files) = &self.peer_tls {
-            builder = builder.peer_tls(files.clone());
-        }
-        builder
-    }
 }
 
 /// As in etcd, a file replaces all flags and variables. Unlike there, it cannot silently drop a security flag.
-fn merge(flags: Given, variables: Given, warnings: &mut Vec<String>) -> Result<Given, String> {
+fn merge(flags: Flags, variables: Flags, warnings: &mut Vec<String>) -> Result<Flags, String> {
     let Some(path) = flags.value("config-file").or(variables.value("config-file")) else {
         return flags.with_variables(variables);
     };
-    let file = file::parse(&serve::read_text(Path::new(path))?, path, warnings)?;
+    let file = yaml_file::parse(&read_text(Path::new(path))?, path, warnings)?;
     for entry in flags.entries().chain(variables.entries()) {
         let (name, value) = (entry.flag.name, entry.value.as_str());
         let is_default = match entry.flag.handling {
-            Handling::Refused(_, accepted) => accepted.contains(&value),
+            Handling::Rejected(_, accepted) => accepted.contains(&value),
             _ => entry.flag.is_security && value == "false" || (name, value) == ("auth-token", "simple"),
         };
         if name == "config-file" || file.value(name).map_or(is_default, |in_file| in_file == value) {
@@ -139,10 +118,10 @@ fn merge(flags: Given, variables: Given, warnings: &mut Vec<String>) -> Result<G
     Ok(file)
 }
 
-/// Converts, ignores or refuses each flag.
-fn apply_table(given: &Given, warnings: &mut Vec<String>) -> Result<Values, String> {
-    let mut values = Values::default();
-    for entry in given.entries() {
+/// Converts, ignores or rejects each flag.
+fn apply_table(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings, String> {
+    let mut values = RawSettings::default();
+    for entry in flags.entries() {
         let origin = &entry.origin;
         match *entry.flag.handling {
             Handling::Setting(setting, convert) => {
@@ -152,17 +131,17 @@ fn apply_table(given: &Given, warnings: &mut Vec<String>) -> Result<Values, Stri
             }
             Handling::Mapped(_) => {}
             Handling::Ignored(why) => warnings.push(format!("ignoring {origin}: {why}")),
-            Handling::Refused(_, accepted) if accepted.contains(&entry.value.as_str()) => {}
-            Handling::Refused(why, _) => return Err(format!("{origin} is not supported: {why}")),
+            Handling::Rejected(_, accepted) if accepted.contains(&entry.value.as_str()) => {}
+            Handling::Rejected(why, _) => return Err(format!("{origin} is not supported: {why}")),
         }
     }
     Ok(values)
 }
 
 /// Quorate's own tokens are signed and valid at every member, which is what JWT is chosen for. Only its `ttl` is used.
-fn tokens(given: &Given, warnings: &mut Vec<String>) -> Result<Values, String> {
-    let mut values = Values::default();
-    let Some(entry) = given.get("auth-token") else {
+fn token_settings(flags: &Flags, warnings: &mut Vec<String>) -> Result<RawSettings, String> {
+    let mut values = RawSettings::default();
+    let Some(entry) = flags.get("auth-token") else {
         return Ok(values);
     };
     let mut options = entry.value.split(',');
@@ -183,8 +162,8 @@ fn tokens(given: &Given, warnings: &mut Vec<String>) -> Result<Values, String> {
 }
 
 /// Where etcd's defaults differ from those of `serve`.
-fn defaults(name: &str) -> Values {
-    let mut values = Values::default();
+fn defaults(name: &str) -> RawSettings {
+    let mut values = RawSettings::default();
     for (setting, value) in [
         ("data-dir", format!("{name}.etcd").as_str()),
         ("http", "off"),

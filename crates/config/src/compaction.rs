@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use quorate::AutoCompaction;
+use quorate_replica::AutoCompaction;
 
-use crate::input::value::{duration, is_off, number};
+use crate::value::{duration, is_off, number};
 
-const HOUR: Duration = Duration::from_secs(3_600);
-const RETENTION_MIN: Duration = Duration::from_secs(1);
-const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
+/// The unit of a retention that is a bare number.
+pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
+pub(crate) const RETENTION_MIN: Duration = Duration::from_secs(1);
+pub(crate) const RETENTION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 /// `None` if automatic compaction is off.
-pub(super) fn parse(retention: &str, by_revision: bool) -> Result<Option<AutoCompaction>, String> {
+pub(crate) fn parse(retention: &str, by_revision: bool) -> Result<Option<AutoCompaction>, String> {
     if is_off(retention) {
         return Ok(None);
     }

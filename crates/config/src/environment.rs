@@ -3,24 +3,38 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
+use crate::table::{SETTINGS, Setting};
+
 const PREFIX: &str = "QUORATE_";
+/// The variables of `--seeds` and of its alias `--endpoints`.
+pub const SEEDS_VARIABLES: [&str; 2] = ["QUORATE_SEEDS", "QUORATE_ENDPOINTS"];
+/// The variables of other flags that are not settings of a replica.
+const OTHER_VARIABLES: [&str; 6] = [
+    "QUORATE_CONFIG",
+    "QUORATE_USER",
+    "QUORATE_PASSWORD_FILE",
+    "QUORATE_BACKUP_PREFIX",
+    "QUORATE_REPLICA_SETTINGS",
+    "QUORATE_FENCE_TTL",
+];
 /// A name within this edit distance of a known one is taken for a typo.
 const TYPO_DISTANCE_MAX: usize = 2;
 
 /// The variables that are set. An empty one counts as unset: Helm and Compose write one for a value that is
 /// missing.
 #[derive(Debug, Default)]
-pub(crate) struct Environment(BTreeMap<String, OsString>);
+pub struct Environment(BTreeMap<String, OsString>);
 
 /// A variable that Quorate does not read.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Unknown {
-    pub(crate) name: String,
+pub struct UnknownVariable {
+    /// The name as it was written.
+    pub name: String,
     /// The known variable that was probably meant.
-    pub(crate) similar: Option<String>,
+    pub similar: Option<String>,
 }
 
-impl std::fmt::Display for Unknown {
+impl std::fmt::Display for UnknownVariable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ignoring the unknown environment variable {}", self.name)?;
         match &self.similar {
@@ -31,9 +45,8 @@ impl std::fmt::Display for Unknown {
 }
 
 impl Environment {
-    pub(crate) fn new(
-        variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
-    ) -> Self {
+    /// Keeps the `QUORATE_*` variables.
+    pub fn new(variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>) -> Self {
         Self::with_prefix(PREFIX, variables)
     }
 
@@ -41,34 +54,42 @@ impl Environment {
         prefix: &str,
         variables: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>,
     ) -> Self {
-        let ours = variables.into_iter().filter_map(|(name, value)| {
+        let matching = variables.into_iter().filter_map(|(name, value)| {
             let (name, value) = (name.into().into_string().ok()?, value.into());
             let is_set = !value.as_encoded_bytes().trim_ascii().is_empty();
             (is_set && name.to_ascii_uppercase().starts_with(prefix)).then_some((name, value))
         });
-        Self(ours.collect())
+        Self(matching.collect())
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&OsStr> {
+    /// The value of a variable, if it is set.
+    pub fn get(&self, name: &str) -> Option<&OsStr> {
         self.0.get(name).map(OsString::as_os_str)
     }
 
+    /// The `QUORATE_*` variables that no command reads.
+    pub fn unknown(&self) -> Vec<UnknownVariable> {
+        let settings = SETTINGS.iter().map(Setting::variable);
+        let others = SEEDS_VARIABLES.into_iter().chain(OTHER_VARIABLES);
+        self.other_than(&Vec::from_iter(settings.chain(others.map(str::to_owned))))
+    }
+
     /// The variables that are neither `known` nor injected by Kubernetes.
-    pub(crate) fn unknown(&self, known: &[String]) -> Vec<Unknown> {
+    pub(crate) fn other_than(&self, known: &[String]) -> Vec<UnknownVariable> {
         let unknown = self
             .0
             .iter()
             .filter(|(name, value)| !known.contains(name) && !is_service_link(name, value));
-        let describe = |(name, _): (&String, _)| Unknown {
+        let describe = |(name, _): (&String, _)| UnknownVariable {
             name: name.clone(),
-            similar: similar(&name.to_ascii_uppercase(), known.iter().cloned()),
+            similar: closest_name(&name.to_ascii_uppercase(), known.iter().cloned()),
         };
         unknown.map(describe).collect()
     }
 }
 
 /// The known name closest to `name`, if `name` looks like a typo of it.
-pub(crate) fn similar(name: &str, known: impl Iterator<Item = String>) -> Option<String> {
+pub(crate) fn closest_name(name: &str, known: impl Iterator<Item = String>) -> Option<String> {
     let distances = known
         .filter(|known| known.len().abs_diff(name.len()) <= TYPO_DISTANCE_MAX)
         .map(|known| (strsim::osa_distance(name, &known), known));
@@ -95,7 +116,6 @@ mod tests {
 
     #[test]
     fn unknown_variables_are_reported_unless_kubernetes_set_them() {
-        let known = ["QUORATE_DATA_DIR".to_owned(), "QUORATE_NAME".to_owned()];
         // The outer `None` means no warning, the inner one no suggestion.
         let cases = [
             ("QUORATE_NAME", "a", None),
@@ -113,7 +133,7 @@ mod tests {
             ("QUORATE_PORT_2379_TCP_ADDR", "10.0.0.1", None),
         ];
         for (name, value, want) in cases {
-            let unknown = Environment::new([(name, value)]).unknown(&known);
+            let unknown = Environment::new([(name, value)]).unknown();
             assert_eq!(
                 unknown.first().map(|unknown| unknown.similar.as_deref()),
                 want,

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::input::value::{boolean, duration, is_second, whole};
-use Handling::{Ignored, Mapped, Refused, Setting};
+use crate::settings::ENTRIES_MAX;
+use crate::value::{boolean, duration, keyword, whole_number};
+use Handling::{Ignored, Mapped, Rejected, Setting};
 
 /// etcd renames flags by adding or removing this, so every flag is accepted with it and without.
 pub(super) const EXPERIMENTAL: &str = "experimental-";
@@ -15,12 +16,12 @@ type Convert = fn(&str) -> Result<Option<String>, String>;
 pub(super) enum Handling {
     /// Becomes this setting of `serve`.
     Setting(&'static str, Convert),
-    /// Read by another module of this command, with this meaning.
+    /// Read by another module, with this meaning.
     Mapped(&'static str),
     /// Has no effect, for this reason, which is logged.
     Ignored(&'static str),
-    /// Stops the start for this reason, unless the value is one of these, which ask for nothing else than Quorate does.
-    Refused(&'static str, &'static [&'static str]),
+    /// Fails the start for this reason, unless the value is one of these, which match what Quorate does anyway.
+    Rejected(&'static str, &'static [&'static str]),
 }
 
 /// Flags that are handled alike.
@@ -35,7 +36,7 @@ pub(super) struct Row {
 pub(super) struct Flag {
     pub(super) name: &'static str,
     pub(super) is_boolean: bool,
-    /// It must take effect or stop the start, wherever it is given.
+    /// It must take effect or fail the start, wherever it is given.
     pub(super) is_security: bool,
     pub(super) handling: &'static Handling,
 }
@@ -49,7 +50,7 @@ impl Row {
 }
 
 pub(super) fn flags() -> impl Iterator<Item = Flag> {
-    let rows = GENERAL.iter().chain(SATISFIED).map(|row| (row, false));
+    let rows = GENERAL.iter().chain(SAFE_TO_IGNORE).map(|row| (row, false));
     let rows = rows.chain(SECURITY.iter().map(|row| (row, true)));
     rows.flat_map(|(row, is_security)| {
         row.names.split_whitespace().map(move |name| Flag {
@@ -76,15 +77,15 @@ const OFF: &[&str] = &["false"];
 pub(super) static GENERAL: &[Row] = &[
     row("config-file", Mapped("a YAML file, which replaces all other flags and ETCD_* variables")),
     row("name", Mapped("this member's name; the default is `default`")),
-    row("data-dir", Setting("data-dir", same)),
+    row("data-dir", Setting("data-dir", unchanged)),
     row("listen-client-urls listen-client-http-urls", Mapped("where to accept clients, over both gRPC and HTTP")),
     row("listen-peer-urls", Mapped("where to accept peers")),
     row("listen-metrics-urls", Mapped("where to serve metrics, probes and the console, without TLS")),
     row("advertise-client-urls initial-advertise-peer-urls", Mapped("this member's addresses; one of each is used")),
     row("initial-cluster", Mapped("the members: up to 5 for a new cluster; a restart does not need it")),
     row("initial-cluster-state", Mapped("`existing` joins a running cluster, after `etcdctl member add`")),
-    row("auto-compaction-mode", Setting("auto-compaction-mode", same)),
-    row("auto-compaction-retention", Setting("auto-compaction-retention", same)),
+    row("auto-compaction-mode", Setting("auto-compaction-mode", unchanged)),
+    row("auto-compaction-retention", Setting("auto-compaction-retention", unchanged)),
     row("quota-backend-bytes", Setting("quota-backend-bytes", quota)),
     row("max-txn-ops", Setting("max-txn-ops", unless_zero)),
     row("max-request-bytes", Setting("max-request-bytes", unless_zero)),
@@ -94,7 +95,7 @@ pub(super) static GENERAL: &[Row] = &[
     row("snapshot-count", Setting("snapshot-every", snapshot_count)),
     row("snapshot-catchup-entries", Setting("snapshot-keep", unless_zero)),
     row("election-timeout", Setting("profile", profile)),
-    row("log-level", Setting("log", same)),
+    row("log-level", Setting("log", unchanged)),
     row("debug?", Setting("log", debug)),
     row("log-format", Setting("log-format", log_format)),
 
@@ -119,7 +120,7 @@ pub(super) static GENERAL: &[Row] = &[
         Ignored("the log goes to standard error")),
     row("warning-apply-duration warning-unary-request-duration", Ignored("slow requests are not logged")),
     row("metrics", Ignored("all metrics are always exported")),
-    // Not refused, because the sample files of etcd 3.4 and 3.5 turn it on.
+    // Not rejected, because the sample files of etcd 3.4 and 3.5 turn it on.
     row("enable-v2? enable-v2v3", Ignored("there is no v2 API, so its clients will fail")),
     row("enable-pprof?", Ignored("there is no Go profiler")),
     row("enable-distributed-tracing? distributed-tracing-address distributed-tracing-service-name \
@@ -133,16 +134,16 @@ pub(super) static GENERAL: &[Row] = &[
         Ignored("there is no discovery and no proxy mode")),
 
     row("discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints",
-        Refused("there is no discovery; list the members in --initial-cluster", &[])),
-    row("proxy", Refused("there is no proxy mode; connect clients to the members", &["off"])),
-    row("force-new-cluster?", Refused("run `quorate recover` on the data directory instead", OFF)),
+        Rejected("there is no discovery; list the members in --initial-cluster", &[])),
+    row("proxy", Rejected("there is no proxy mode; connect clients to the members", &["off"])),
+    row("force-new-cluster?", Rejected("run `quorate recover` on the data directory instead", OFF)),
 ];
 
 #[rustfmt::skip]
 pub(super) static SECURITY: &[Row] = &[
     row("cert-file key-file", Mapped("TLS for https client URLs")),
     row("trusted-ca-file", Mapped("clients must present a certificate from this CA")),
-    row("client-cert-auth?", Setting("auth-client-cert-user", same)),
+    row("client-cert-auth?", Setting("auth-client-cert-user", unchanged)),
     row("peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth?",
         Mapped("TLS between members, which is always mutual")),
     row("tls-min-version cipher-suites", Mapped("restricts TLS 1.2, which only clients may use")),
@@ -151,19 +152,19 @@ pub(super) static SECURITY: &[Row] = &[
     row("auth-token", Mapped("`simple` or `jwt`: both get tokens that the cluster signs; JWT's `ttl` applies")),
     row("auto-tls? peer-auto-tls?", Mapped("ignored beside certificate files; Quorate generates no certificates")),
 
-    row("client-crl-file peer-crl-file", Refused("revocation lists are not supported; replace the CA instead", &[])),
+    row("client-crl-file peer-crl-file", Rejected("revocation lists are not supported; replace the CA instead", &[])),
     row("client-cert-allowed-hostname peer-cert-allowed-cn peer-cert-allowed-hostname",
-        Refused("every certificate from the CA is accepted; use a CA that signs only the allowed ones", &[])),
+        Rejected("every certificate from the CA is accepted; use a CA that signs only the allowed ones", &[])),
     row("peer-skip-client-san-verification?",
-        Refused("the certificate of a connecting peer is never compared with its IP address", &["true"])),
-    row("bcrypt-cost", Refused("the cost of password hashes is always 10", &["4", "5", "6", "7", "8", "9", "10"])),
-    row("host-whitelist", Refused("the Host header is not checked; use TLS", &["*"])),
-    row("enable-grpc-gateway?", Refused("the JSON gateway cannot be turned off", &["true"])),
+        Rejected("the certificate of a connecting peer is never compared with its IP address", &["true"])),
+    row("bcrypt-cost", Rejected("the cost of password hashes is always 10", &["4", "5", "6", "7", "8", "9", "10"])),
+    row("host-whitelist", Rejected("the Host header is not checked; use TLS", &["*"])),
+    row("enable-grpc-gateway?", Rejected("the JSON gateway cannot be turned off", &["true"])),
 ];
 
-/// Flags about security whose every value asks for no more protection than Quorate gives.
+/// Security flags that can be ignored, because no value asks for more protection than Quorate gives.
 #[rustfmt::skip]
-pub(super) static SATISFIED: &[Row] = &[
+pub(super) static SAFE_TO_IGNORE: &[Row] = &[
     row("tls-max-version", Ignored("TLS 1.3 is always allowed")),
     row("self-signed-cert-validity", Ignored("Quorate generates no certificates")),
     row("peer-client-cert-file peer-client-key-file", Ignored("a member uses --peer-cert-file in both directions")),
@@ -174,7 +175,7 @@ pub(super) static SATISFIED: &[Row] = &[
         Ignored("there is no discovery")),
 ];
 
-fn same(value: &str) -> Result<Option<String>, String> {
+fn unchanged(value: &str) -> Result<Option<String>, String> {
     Ok(Some(value.to_owned()))
 }
 
@@ -185,9 +186,9 @@ fn unless_zero(value: &str) -> Result<Option<String>, String> {
 
 /// A negative quota turns etcd's off. Here the memory is a limit in any case, so the default applies.
 fn quota(value: &str) -> Result<Option<String>, String> {
-    match value.strip_prefix('-').and_then(whole) {
+    match value.strip_prefix('-').and_then(whole_number) {
         Some(_) => Ok(None),
-        None => same(value),
+        None => unchanged(value),
     }
 }
 
@@ -201,13 +202,13 @@ fn keepalive(value: &str) -> Result<Option<String>, String> {
 }
 
 fn snapshot_count(value: &str) -> Result<Option<String>, String> {
-    let count = whole(value).ok_or("expected a whole number")?;
-    Ok((count > 0).then(|| count.clamp(10, 10_000_000).to_string()))
+    let count = whole_number(value).ok_or("expected a whole number")?;
+    Ok((count > 0).then(|| count.clamp(10, ENTRIES_MAX).to_string()))
 }
 
 /// A timeout above etcd's default is a sign of a slow network or disk.
 fn profile(value: &str) -> Result<Option<String>, String> {
-    let milliseconds = whole(value).ok_or("expected a number of milliseconds")?;
+    let milliseconds = whole_number(value).ok_or("expected a number of milliseconds")?;
     Ok((milliseconds > 1_000).then(|| "region".to_owned()))
 }
 
@@ -216,11 +217,8 @@ fn debug(value: &str) -> Result<Option<String>, String> {
 }
 
 fn log_format(value: &str) -> Result<Option<String>, String> {
-    same(if is_second(value, ["console", "json"])? {
-        "json"
-    } else {
-        "text"
-    })
+    let is_json = keyword(value, ["console", "json"])? == "json";
+    unchanged(if is_json { "json" } else { "text" })
 }
 
 #[cfg(test)]
@@ -228,7 +226,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::serve::table::SETTINGS;
+    use crate::table::SETTINGS;
 
     #[test]
     fn names_are_unique_settings_exist_and_no_security_flag_is_ignored() {
@@ -240,16 +238,16 @@ mod tests {
                 Ignored(_) => {
                     let words = ["tls", "cert", "key", "ca", "crl", "auth", "cipher", "password"];
                     let sounds_like_security = flag.name.split('-').any(|word| words.contains(&word));
-                    let is_satisfied = SATISFIED
+                    let is_safe = SAFE_TO_IGNORE
                         .iter()
                         .flat_map(Row::names)
                         .any(|name| name == flag.name);
                     assert!(
-                        !flag.is_security && (is_satisfied || !sounds_like_security),
+                        !flag.is_security && (is_safe || !sounds_like_security),
                         "{flag:?}"
                     );
                 }
-                Mapped(_) | Refused(..) => {}
+                Mapped(_) | Rejected(..) => {}
             }
         }
     }

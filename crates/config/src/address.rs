@@ -6,13 +6,15 @@
 use std::net::Ipv6Addr;
 
 use quorate_types::check_address;
-
-use crate::output::text::cut;
+use quorate_types::text::cut;
 
 /// etcd's client port.
-pub(crate) const CLIENT_PORT: u16 = 2379;
+pub const CLIENT_PORT: u16 = 2379;
+/// etcd's peer port.
+pub const PEER_PORT: u16 = 2380;
 /// The port of probes, metrics and the console.
 pub(crate) const HTTP_PORT: u16 = 9091;
+pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
 /// `[SCHEME://]HOST[:PORTS]`, split into its parts.
 #[derive(Debug)]
@@ -101,19 +103,19 @@ pub(crate) fn entries(text: &str) -> Result<Vec<&str>, String> {
 
 /// The client address of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     /// `host:port`.
-    pub(crate) address: String,
+    pub address: String,
     /// Whether the scheme is `https`; `None` without a scheme.
-    pub(crate) tls: Option<bool>,
+    pub tls: Option<bool>,
 }
 
 /// A list of client addresses.
-pub(crate) fn endpoints(text: &str) -> Result<Vec<Endpoint>, String> {
+pub fn endpoints(text: &str) -> Result<Vec<Endpoint>, String> {
     let endpoint = |entry| {
         let parts = Address::split(entry)?;
         let host = if parts.host.is_empty() {
-            "127.0.0.1"
+            LOOPBACK
         } else {
             &parts.host
         };
@@ -140,7 +142,7 @@ pub(crate) fn bind_host(text: &str) -> Result<String, String> {
 }
 
 /// The address of the HTTP port, as `host:port`. An empty host means all interfaces.
-pub(crate) fn http_address(text: &str) -> Result<String, String> {
+pub fn http_address(text: &str) -> Result<String, String> {
     if let Ok(port) = text.parse::<u16>() {
         return Ok(format!(":{port}"));
     }

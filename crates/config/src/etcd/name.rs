@@ -1,6 +1,6 @@
 //! Turns etcd's member names, which may be any text, into valid ones.
 
-use quorate::MemberName;
+use quorate_types::MemberName;
 use quorate_types::limits::MEMBER_NAME_BYTES_MAX;
 
 /// The name itself if it is valid. Otherwise its first valid characters and a hash of all of it, so that every member

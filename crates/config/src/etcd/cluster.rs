@@ -6,18 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use quorate::{Listed, MemberName};
+use quorate_replica::Listed;
+use quorate_types::MemberName;
 
-use super::given::{Given, SHOWN_CHARS_MAX};
+use super::flags::Flags;
 use super::name::member_name;
-use crate::input::address::{Address, CLIENT_PORT, entries};
-use crate::input::value::is_second;
-use crate::output::text::cut;
+use crate::address::{Address, CLIENT_PORT, PEER_PORT, entries};
+use crate::value::{excerpt, keyword};
 
-const PEER_PORT: u16 = 2380;
 const LOCALHOST: &str = "localhost";
 /// The most members that can form a cluster.
-const FOUNDERS_MAX: usize = 5;
+const INITIAL_MEMBERS_MAX: usize = 5;
+
+/// The peer URLs of each member.
+type Members = BTreeMap<MemberName, Vec<Url>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Url {
@@ -26,23 +28,30 @@ struct Url {
     port: u16,
 }
 
-/// Where a member listens, and who its peers are. Local addresses are as the builder takes them.
+/// A member's peers, and the local addresses at which it listens: each `host:port`, or `:port` for all
+/// interfaces.
 #[derive(Debug)]
-pub(super) struct Cluster {
-    pub(super) replicas: Vec<Listed>,
-    pub(super) joins: bool,
+pub struct Cluster {
+    /// The initial members. Only this member's entry has a client address.
+    pub replicas: Vec<Listed>,
+    /// The member never forms a new cluster.
+    pub joins: bool,
+    /// Where it accepts peers.
+    pub peers: Vec<String>,
+    /// Where it accepts clients with TLS.
+    pub https_clients: Vec<String>,
+    /// Where it accepts clients without TLS.
+    pub http_clients: Vec<String>,
+    /// Where it serves metrics, probes and the console.
+    pub metrics: Vec<String>,
     pub(super) peers_use_https: bool,
     /// Only this host can connect to the peer port.
     pub(super) peers_are_local: bool,
-    pub(super) peers: Vec<String>,
-    pub(super) https_clients: Vec<String>,
-    pub(super) http_clients: Vec<String>,
-    pub(super) metrics: Vec<String>,
 }
 
 impl Url {
     fn parse(text: &str) -> Result<Self, String> {
-        let invalid = |why: &str| format!("in {:?}, {why}", cut(text, SHOWN_CHARS_MAX));
+        let invalid = |why: &str| format!("in {:?}, {why}", excerpt(text));
         if text.starts_with("unix:") || text.starts_with("unixs:") {
             return Err(invalid("Unix sockets are not supported"));
         }
@@ -89,11 +98,7 @@ impl Url {
 
     /// This listen URL as an advertised one, with `host` in place of a wildcard.
     fn advertised(&self, host: &str) -> Self {
-        let host = if self.is_wildcard() {
-            host
-        } else {
-            self.host.as_str()
-        };
+        let host = if self.is_wildcard() { host } else { &self.host };
         Self {
             host: host.to_owned(),
             ..*self
@@ -116,7 +121,7 @@ fn listen_addresses<'a>(urls: impl IntoIterator<Item = &'a Url>) -> Vec<String> 
 }
 
 /// Parses `NAME=URL,...`, in which a name may repeat.
-fn initial_cluster(text: &str) -> Result<BTreeMap<MemberName, Vec<Url>>, String> {
+fn initial_cluster(text: &str) -> Result<Members, String> {
     let mut members = BTreeMap::<_, Vec<_>>::new();
     for entry in entries(text)? {
         let (name, url) = entry.split_once('=').ok_or("expected NAME=URL,...")?;
@@ -129,9 +134,7 @@ fn initial_cluster(text: &str) -> Result<BTreeMap<MemberName, Vec<Url>>, String>
     Ok(members)
 }
 
-type Members = BTreeMap<MemberName, Vec<Url>>;
-
-/// Checks that `members` has this one at its `advertised` URLs.
+/// Checks that `members` lists `name` at its `advertised` URLs.
 fn check_listed(members: &Members, name: &MemberName, advertised: Option<&[Url]>) -> Result<(), String> {
     let own = members.get(name);
     let own =
@@ -146,29 +149,30 @@ fn check_listed(members: &Members, name: &MemberName, advertised: Option<&[Url]>
 }
 
 fn check_scheme<'a>(mut urls: impl Iterator<Item = &'a Url>, is_https: bool) -> Result<(), String> {
-    match urls.all(|url| url.is_https == is_https) {
-        true => Ok(()),
-        false => Err(
+    if urls.all(|url| url.is_https == is_https) {
+        Ok(())
+    } else {
+        Err(
             "the peer URLs mix http and https; use one scheme in --listen-peer-urls, \
                       --initial-advertise-peer-urls and --initial-cluster"
                 .to_owned(),
-        ),
+        )
     }
 }
 
 /// The peer URLs of every member, including this one, and whether they can be used to form a cluster.
 fn members(
-    given: &Given,
+    flags: &Flags,
     name: &MemberName,
     listen: &[Url],
     has_data: bool,
     warnings: &mut Vec<String>,
 ) -> Result<(Members, bool), String> {
-    let advertised = given.parse("initial-advertise-peer-urls", urls)?;
+    let advertised = flags.parse("initial-advertise-peer-urls", urls)?;
     let own = advertised.clone();
     let own = own.unwrap_or_else(|| listen.iter().map(|url| url.advertised(LOCALHOST)).collect());
     let alone = Members::from([(name.clone(), own)]);
-    let members = given
+    let members = flags
         .parse("initial-cluster", initial_cluster)?
         .unwrap_or_else(|| alone.clone());
     let checked = check_listed(&members, name, advertised.as_deref())
@@ -187,7 +191,7 @@ fn members(
 /// Converts etcdutl's flags to this member's name and a list for `--replicas`.
 ///
 /// The client ports are placeholders that differ on each host. A member publishes its client URL when it starts.
-pub(crate) fn restored_cluster(
+pub fn restored_cluster(
     name: &str,
     list: Option<&str>,
     advertised: Option<&str>,
@@ -216,9 +220,9 @@ pub(crate) fn restored_cluster(
 }
 
 /// The URL at which clients reach this member: an https one if it has TLS, because a cluster has one scheme.
-fn client_url(given: &Given, listen: &[Url], peer: &Url, warnings: &mut Vec<String>) -> Result<Url, String> {
+fn client_url(flags: &Flags, listen: &[Url], peer: &Url, warnings: &mut Vec<String>) -> Result<Url, String> {
     let is_https = listen.iter().any(|url| url.is_https);
-    let advertised = given.parse("advertise-client-urls", urls)?;
+    let advertised = flags.parse("advertise-client-urls", urls)?;
     let is_list = advertised.as_ref().is_some_and(|urls| urls.len() > 1);
     let advertised =
         advertised.unwrap_or_else(|| listen.iter().map(|url| url.advertised(&peer.host)).collect());
@@ -239,20 +243,18 @@ fn client_url(given: &Given, listen: &[Url], peer: &Url, warnings: &mut Vec<Stri
 
 impl Cluster {
     pub(super) fn read(
-        given: &Given,
+        flags: &Flags,
         name: &MemberName,
         has_data: bool,
         warnings: &mut Vec<String>,
     ) -> Result<Self, String> {
         let listen =
-            |flag, port| Ok::<_, String>(given.parse(flag, urls)?.unwrap_or_else(|| vec![Url::local(port)]));
-        let (peers, mut clients) = (
-            listen("listen-peer-urls", PEER_PORT)?,
-            listen("listen-client-urls", CLIENT_PORT)?,
-        );
+            |flag, port| Ok::<_, String>(flags.parse(flag, urls)?.unwrap_or_else(|| vec![Url::local(port)]));
+        let peers = listen("listen-peer-urls", PEER_PORT)?;
+        let mut clients = listen("listen-client-urls", CLIENT_PORT)?;
         let peers_use_https = peers[0].is_https;
         check_scheme(peers.iter(), peers_use_https)?;
-        let (members, can_form) = members(given, name, &peers, has_data, warnings)?;
+        let (members, can_form) = members(flags, name, &peers, has_data, warnings)?;
         let mut replicas = Vec::new();
         for (member, urls) in &members {
             let peer = preferred(urls).expect("a member has a URL");
@@ -266,24 +268,23 @@ impl Cluster {
                 name: member.clone(),
                 peer_address: peer.address(),
                 liveness_address: peer.address(),
-                client_address: match member == name {
-                    true => client_url(given, &clients, peer, warnings)?.address(),
-                    false => String::new(),
+                client_address: if member == name {
+                    client_url(flags, &clients, peer, warnings)?.address()
+                } else {
+                    String::new()
                 },
             });
         }
 
-        let is_existing = given.parse("initial-cluster-state", |text| {
-            is_second(text, ["new", "existing"])
-        })?;
-        let is_existing = is_existing.unwrap_or(false);
+        let state = flags.parse("initial-cluster-state", |text| keyword(text, ["new", "existing"]))?;
+        let is_existing = state == Some("existing");
         if is_existing && replicas.len() == 1 && !has_data {
             return Err(
                 "--initial-cluster-state is existing, but --initial-cluster names no other member".to_owned(),
             );
         }
         // A restart forms no cluster, so its list may have any length, as that of a joining member may.
-        let joins = is_existing || !can_form || has_data && replicas.len() > FOUNDERS_MAX;
+        let joins = is_existing || !can_form || has_data && replicas.len() > INITIAL_MEMBERS_MAX;
         if !joins && !has_data && replicas.len().is_multiple_of(2) {
             let count = replicas.len();
             warnings.push(format!(
@@ -293,14 +294,14 @@ impl Cluster {
         }
 
         let has_https = clients.iter().any(|url| url.is_https);
-        let more_clients = given.parse("listen-client-http-urls", urls)?.unwrap_or_default();
+        let more_clients = flags.parse("listen-client-http-urls", urls)?.unwrap_or_default();
         if !has_https && more_clients.iter().any(|url| url.is_https) {
             return Err(
                 "--listen-client-http-urls has an https URL, so --listen-client-urls needs one".to_owned(),
             );
         }
         clients.extend(more_clients);
-        let metrics = given.parse("listen-metrics-urls", |text| match urls(text)? {
+        let metrics = flags.parse("listen-metrics-urls", |text| match urls(text)? {
             urls if urls.iter().any(|url| url.is_https) => {
                 Err("this port does not support TLS; the client port also serves /metrics".to_owned())
             }

@@ -1,27 +1,26 @@
 //! Parses the list of replicas: `NAME=HOST` or `NAME=HOST:CLIENTS/PEERS/LIVENESS`.
 
-use quorate::{Listed, MemberName};
+use quorate_replica::Listed;
+use quorate_types::MemberName;
 
-use crate::input::address::{Address, CLIENT_PORT, entries};
-use crate::output::text::cut;
+use crate::address::{Address, CLIENT_PORT, PEER_PORT, entries};
+use crate::value::excerpt;
 
 /// etcd's client and peer ports, and Quorate's liveness port.
-const PORTS: [u16; 3] = [CLIENT_PORT, 2380, 2382];
-const FORM: &str = "write NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS";
-/// Longer entries are cut in errors.
-const SHOWN_CHARS_MAX: usize = 60;
+const PORTS: [u16; 3] = [CLIENT_PORT, PEER_PORT, 2382];
+const SYNTAX_HINT: &str = "write NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS";
 
-/// Parses a list. If it is known whether TLS is on, the scheme of a URL must agree with that.
-pub(crate) fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<Listed>, String> {
+/// Parses a list of replicas. `tls` says whether TLS is on, if that is known; the scheme of a URL must then
+/// agree with it.
+pub fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<Listed>, String> {
     let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
-    let parse =
-        |entry| parse(entry, tls).map_err(|why| format!("in {:?}, {why}", cut(entry, SHOWN_CHARS_MAX)));
+    let parse = |entry| parse(entry, tls).map_err(|why| format!("in {:?}, {why}", excerpt(entry)));
     entries(&text)?.into_iter().map(parse).collect()
 }
 
 /// The first `size` pods of the StatefulSet of `member`, and whether `member` joins them because its ordinal
 /// is higher.
-pub(super) fn of_stateful_set(member: &str, domain: &str, size: u64) -> Result<(Vec<Listed>, bool), String> {
+pub(crate) fn of_stateful_set(member: &str, domain: &str, size: u64) -> Result<(Vec<Listed>, bool), String> {
     let ordinal = |text: &str| {
         text.parse::<u64>()
             .ok()
@@ -33,7 +32,7 @@ pub(super) fn of_stateful_set(member: &str, domain: &str, size: u64) -> Result<(
     let Some((set, own)) = named else {
         return Err(format!(
             "this replica's name, {:?}, is not that of a StatefulSet's pod, such as quorate-0; set --name",
-            cut(member, SHOWN_CHARS_MAX)
+            excerpt(member)
         ));
     };
     let domain = domain.trim_matches('.');
@@ -45,11 +44,11 @@ pub(super) fn of_stateful_set(member: &str, domain: &str, size: u64) -> Result<(
 fn parse(entry: &str, tls: Option<bool>) -> Result<Listed, String> {
     let (name, address) = entry
         .split_once('=')
-        .ok_or_else(|| format!("the '=' is missing; {FORM}"))?;
+        .ok_or_else(|| format!("the '=' is missing; {SYNTAX_HINT}"))?;
     let name = MemberName::new(name).map_err(|error| error.to_string())?;
     let address = Address::split(address)?;
     if address.host.is_empty() {
-        return Err(format!("the host is missing; {FORM}"));
+        return Err(format!("the host is missing; {SYNTAX_HINT}"));
     }
     match (address.tls, tls) {
         (Some(true), Some(false)) => return Err("https:// needs tls_cert, tls_key and tls_ca".to_owned()),
@@ -140,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_replicas_of_a_stateful_set() {
-        let seen = |member, domain, size| {
+        let parsed = |member, domain, size| {
             let (listed, joins) = of_stateful_set(member, domain, size)?;
             let entries = listed
                 .iter()
@@ -148,14 +147,14 @@ mod tests {
             Ok::<_, String>((entries.collect::<Vec<_>>().join(" "), joins))
         };
         let three = "q-0=q-0.d.svc:2380 q-1=q-1.d.svc:2380 q-2=q-2.d.svc:2380";
-        assert_eq!(seen("q-1", "d.svc", 3), Ok((three.to_owned(), false)));
-        assert_eq!(seen("q-0", ".d.svc.", 3), Ok((three.to_owned(), false)));
+        assert_eq!(parsed("q-1", "d.svc", 3), Ok((three.to_owned(), false)));
+        assert_eq!(parsed("q-0", ".d.svc.", 3), Ok((three.to_owned(), false)));
         assert_eq!(
-            seen("q-3", "d.svc", 3),
+            parsed("q-3", "d.svc", 3),
             Ok((format!("{three} q-3=q-3.d.svc:2380"), true))
         );
         assert_eq!(
-            seen("my-q-0", "d", 1),
+            parsed("my-q-0", "d", 1),
             Ok(("my-q-0=my-q-0.d:2380".to_owned(), false))
         );
         let long = "x".repeat(100_000);
@@ -167,7 +166,7 @@ mod tests {
             ("q-0", "d,e", "cannot contain ','"),
         ];
         for (member, domain, want) in cases {
-            let why = seen(member, domain, 3).expect_err(want);
+            let why = parsed(member, domain, 3).expect_err(want);
             assert!(why.contains(want) && why.len() < 300, "{want}: {why}");
         }
     }

@@ -1,32 +1,33 @@
-//! Reads the configuration file of `serve`. An unknown key is an error.
+//! Reads `quorate.toml`. An unknown key is an error.
 
 use std::path::Path;
 
+use quorate_types::text::plain;
 use toml::de::{DeTable, DeValue};
 
-use super::table::{SETTINGS, Setting};
-use super::values::Values;
-use crate::input::environment::similar;
-use crate::output::text::{cut, plain};
+use crate::environment::closest_name;
+use crate::raw::RawSettings;
+use crate::table::{SETTINGS, Setting};
+use crate::value::excerpt;
 
 /// The file that `quorate config` prints: every key, commented out.
-pub(crate) const SAMPLE: &str = include_str!("quorate.toml");
+pub const SAMPLE: &str = include_str!("quorate.toml");
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-pub(super) fn read(path: &Path) -> Result<Values, String> {
+pub(crate) fn read(path: &Path) -> Result<RawSettings, String> {
     parse(&read_text(path)?, &path.display().to_string())
 }
 
 /// The text of a configuration file in any format.
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
-    let shown = path.display();
-    let unreadable = |error| format!("cannot read the configuration file {shown}: {error}");
+    let name = path.display();
+    let unreadable = |error| format!("cannot read the configuration file {name}: {error}");
     let metadata = std::fs::metadata(path).map_err(unreadable)?;
     if !metadata.is_file() {
-        return Err(format!("the configuration {shown} is not a file"));
+        return Err(format!("the configuration {name} is not a file"));
     }
     if metadata.len() > FILE_BYTES_MAX {
-        return Err(format!("the configuration file {shown} is larger than 1 MiB"));
+        return Err(format!("the configuration file {name} is larger than 1 MiB"));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
     Ok(decode(&bytes))
@@ -47,7 +48,7 @@ fn decode(bytes: &[u8]) -> String {
 }
 
 /// Parses the text of the file called `name`. An error is one line.
-pub(super) fn parse(text: &str, name: &str) -> Result<Values, String> {
+pub(crate) fn parse(text: &str, name: &str) -> Result<RawSettings, String> {
     let text = text
         .trim_start_matches('\u{feff}')
         .replace("\r\n", "\n")
@@ -55,7 +56,7 @@ pub(super) fn parse(text: &str, name: &str) -> Result<Values, String> {
     let mut reader = Reader {
         text: &text,
         name,
-        values: Values::default(),
+        values: RawSettings::default(),
     };
     let table = DeTable::parse(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
@@ -63,7 +64,7 @@ pub(super) fn parse(text: &str, name: &str) -> Result<Values, String> {
         let line = text.lines().nth(reader.line(offset) - 1).unwrap_or_default();
         format!(
             "{position} is not valid TOML: {message}: {:?}",
-            cut(line.trim(), 60)
+            excerpt(line.trim())
         )
     })?;
     reader.table("", table.get_ref())?;
@@ -73,7 +74,7 @@ pub(super) fn parse(text: &str, name: &str) -> Result<Values, String> {
 struct Reader<'a> {
     text: &'a str,
     name: &'a str,
-    values: Values,
+    values: RawSettings,
 }
 
 impl Reader<'_> {
@@ -90,11 +91,11 @@ impl Reader<'_> {
                 continue;
             }
             let Some(setting) = SETTINGS.iter().find(|setting| setting.flag == flag) else {
-                let hint = match similar(&flag.replace('-', "_"), SETTINGS.iter().map(Setting::key)) {
+                let hint = match closest_name(&flag.replace('-', "_"), SETTINGS.iter().map(Setting::key)) {
                     Some(similar) => format!("did you mean {similar}?"),
                     None => "`quorate config` lists the keys".to_owned(),
                 };
-                return Err(format!("unknown key {:?} in {position}; {hint}", cut(&key, 60)));
+                return Err(format!("unknown key {:?} in {position}; {hint}", excerpt(&key)));
             };
             let origin = format!("{} in {position}", setting.key());
             if self.values.has(setting.flag) {
@@ -107,18 +108,14 @@ impl Reader<'_> {
             if text.contains(char::REPLACEMENT_CHARACTER) {
                 return Err(format!("{origin} is not UTF-8; save the file as UTF-8"));
             }
-            self.values.insert(setting, text, origin);
+            self.values.set(setting.flag, text, origin);
         }
         Ok(())
     }
 
     fn line(&self, offset: usize) -> usize {
-        1 + self
-            .text
-            .bytes()
-            .take(offset)
-            .filter(|&byte| byte == b'\n')
-            .count()
+        let before = self.text.bytes().take(offset);
+        1 + before.filter(|&byte| byte == b'\n').count()
     }
 
     fn position(&self, offset: usize) -> String {
@@ -128,7 +125,7 @@ impl Reader<'_> {
 
 /// The value as it would be written in a flag; `None` if its type makes no sense for the setting.
 fn as_text(setting: &Setting, value: &DeValue<'_>) -> Option<String> {
-    match (value, setting.value) {
+    match (value, setting.value_name) {
         (DeValue::String(text), _) => Some(text.to_string()),
         (DeValue::Array(entries), "LIST") => {
             let entries = entries
@@ -151,7 +148,7 @@ fn as_text(setting: &Setting, value: &DeValue<'_>) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn text(values: &Values, flag: &str) -> Option<String> {
+    fn text(values: &RawSettings, flag: &str) -> Option<String> {
         values.optional(flag, |text| Ok(text.to_owned())).unwrap()
     }
 
@@ -162,18 +159,10 @@ mod tests {
         let keys: Vec<&str> = lines.filter(|line| !line.starts_with(' ')).collect();
         let values = parse(&keys.join("\n"), "sample").unwrap();
         for setting in SETTINGS {
-            assert!(
-                SAMPLE.contains(&format!("\n#{} = ", setting.key())),
-                "{}",
-                setting.flag
-            );
+            let key = setting.key();
+            assert!(SAMPLE.contains(&format!("\n#{key} = ")), "{key}");
             if setting.default.is_some() {
-                assert_eq!(
-                    text(&values, setting.flag).as_deref(),
-                    setting.default,
-                    "{}",
-                    setting.flag
-                );
+                assert_eq!(text(&values, setting.flag).as_deref(), setting.default, "{key}");
             }
         }
     }
@@ -202,11 +191,8 @@ mod tests {
             ("replicas = ['a=x,b=y,', ' c=z',]", "replicas", "a=x,b=y,c=z"),
         ];
         for (file, flag, want) in cases {
-            assert_eq!(
-                text(&parse(file, "f").expect(file), flag).as_deref(),
-                Some(want),
-                "{file}"
-            );
+            let values = parse(file, "f").expect(file);
+            assert_eq!(text(&values, flag).as_deref(), Some(want), "{file}");
         }
     }
 
@@ -222,11 +208,8 @@ mod tests {
             utf16(u16::to_be_bytes),
         ];
         for bytes in cases {
-            assert_eq!(
-                text(&parse(&decode(&bytes), "f").unwrap(), "name").as_deref(),
-                Some("a"),
-                "{bytes:?}"
-            );
+            let values = parse(&decode(&bytes), "f").unwrap();
+            assert_eq!(text(&values, "name").as_deref(), Some("a"), "{bytes:?}");
         }
     }
 
@@ -266,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_cannot_be_read() {
+    fn unreadable_files_are_errors() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         std::fs::File::create(at("huge"))

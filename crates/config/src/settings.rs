@@ -1,113 +1,154 @@
-//! Merges flags, environment and file into the checked settings of a replica. `serve` and `config --check`
-//! share this.
+//! Merges flags, environment variables and the file into the parsed settings of a replica.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::{AutoCompaction, Builder, Coordinator, LeasePolicy, Listed, Profile, SnapshotEvery, TlsFiles};
+use quorate_etcd::LeasePolicy;
+use quorate_etcd::limits::REQUEST_BYTES_CEILING;
+use quorate_replica::{AutoCompaction, Listed, Profile, SnapshotEvery};
+use quorate_tls::ReplicaFiles;
 
-use super::values::Values;
-use super::{compaction, file, log, replicas};
-use crate::exit::{Failure, chain};
-use crate::input::address::{HTTP_PORT, bind_host, http_address};
-use crate::input::environment::Environment;
-use crate::input::value::{self, boolean, duration, is_off, is_second, number};
+use crate::address::{HTTP_PORT, LOOPBACK, bind_host, http_address};
+use crate::environment::Environment;
+use crate::raw::RawSettings;
+use crate::value::{self, boolean, duration, is_off, keyword, number};
+use crate::{compaction, log_filter, replicas, toml_file};
 
 /// The name of a standalone replica. It is not the host name, which changes on laptops and in containers.
 const STANDALONE_NAME: &str = "local";
-const LOOPBACK: &str = "127.0.0.1";
 /// Bounds the list of a StatefulSet; the library checks which sizes can form a cluster.
 const GROUP_SIZE_MAX: u64 = 9;
 /// Longest `session_grace_ms` and `drain_ms`: an hour.
 const MS_MAX: u64 = 3_600_000;
 /// Most entries between snapshots, which a restart has to replay.
-const ENTRIES_MAX: u64 = 10_000_000;
+pub(crate) const ENTRIES_MAX: u64 = 10_000_000;
 /// Largest `max_txn_ops`: other requests wait while a transaction is applied.
 pub(crate) const TXN_OPS_CEILING: u64 = 65_536;
 
-/// The settings of a replica.
+/// The parsed settings of a replica. [`SETTINGS`](crate::SETTINGS) describes each in full.
+///
+/// Parsing opens no file but the configuration file. `quorate::Builder::check` then checks the list of
+/// replicas, the lease policy and the TLS files.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Settings {
-    pub(crate) name: String,
-    pub(crate) replicas: Vec<Listed>,
+pub struct Settings {
+    /// This replica's name.
+    pub name: String,
+    /// The initial members.
+    pub replicas: Vec<Listed>,
     /// No cluster was configured, so this replica is the only one.
-    pub(super) is_standalone: bool,
-    joins: bool,
-    peers_dns: Option<String>,
-    data_dir: PathBuf,
-    bind: Option<String>,
-    http: Option<String>,
-    tls: Option<TlsFiles>,
-    require_login: bool,
-    client_cert_user: bool,
-    open_member_list: bool,
-    token_ttl: Duration,
-    profile: Profile,
-    session_grace: Duration,
-    compaction: Option<AutoCompaction>,
-    kv_quota_bytes: Option<u64>,
-    txn_ops_max: usize,
-    request_bytes_max: usize,
-    watch_progress_interval: Duration,
-    keepalive_interval: Duration,
-    keepalive_timeout: Duration,
-    leases: LeasePolicy,
-    snapshot: SnapshotEvery,
-    drain: Duration,
-    pub(super) log: String,
-    pub(super) log_json: bool,
+    pub is_standalone: bool,
+    /// The replica never forms a new cluster.
+    pub joins: bool,
+    /// The domain of a StatefulSet's headless service.
+    pub peers_dns: Option<String>,
+    /// The directory of the log and the snapshots.
+    pub data_dir: PathBuf,
+    /// The local host of the client, peer and liveness ports.
+    pub bind: Option<String>,
+    /// The address of probes, metrics and the console.
+    pub http: Option<String>,
+    /// TLS for every port except HTTP.
+    pub tls: Option<ReplicaFiles>,
+    /// Authentication also covers the coordinator API.
+    pub require_login: bool,
+    /// A client certificate's common name counts as a login.
+    pub client_cert_user: bool,
+    /// etcd's `MemberList` needs no login.
+    pub open_member_list: bool,
+    /// How long an unused auth token stays valid.
+    pub token_ttl: Duration,
+    /// The election timeouts.
+    pub profile: Profile,
+    /// How long a worker has to resume its session.
+    pub session_grace: Duration,
+    /// How much history of etcd keys is kept; `None` keeps all.
+    pub compaction: Option<AutoCompaction>,
+    /// The memory quota of etcd keys; `None` derives it from the available memory.
+    pub kv_quota_bytes: Option<u64>,
+    /// The most operations in an etcd transaction.
+    pub txn_ops_max: usize,
+    /// The size limit of an etcd write request.
+    pub request_bytes_max: usize,
+    /// The time between progress notifications of an idle watch.
+    pub watch_progress_interval: Duration,
+    /// How long a client may be silent before it is pinged.
+    pub keepalive_interval: Duration,
+    /// How long it then has to respond.
+    pub keepalive_timeout: Duration,
+    /// Early revocation and the maximum TTL of leases.
+    pub leases: LeasePolicy,
+    /// How often snapshots are taken.
+    pub snapshot: SnapshotEvery,
+    /// How long a shutdown waits for requests in flight.
+    pub drain_timeout: Duration,
+    /// The process's log filter.
+    pub log_filter: String,
+    /// The process logs JSON instead of text.
+    pub log_json: bool,
 }
 
 impl Settings {
-    /// Reads and checks everything that can be checked without opening ports or the data directory.
-    pub(crate) fn read(
-        flags: Values,
-        environment: &Environment,
-        path: Option<&Path>,
-    ) -> Result<Self, Failure> {
-        let file = path.map(file::read).transpose().map_err(Failure::Usage)?;
-        let given = flags.or(Values::from_environment(environment));
-        Self::merge(given, file, &host_name())
-            .and_then(Self::checked)
-            .map_err(Failure::Usage)
+    /// Merges `flags`, `environment` and the TOML file at `path`, in that order of precedence.
+    pub fn read(flags: RawSettings, environment: &Environment, path: Option<&Path>) -> Result<Self, String> {
+        let file = path.map(toml_file::read).transpose()?;
+        let overrides = flags.or(RawSettings::from_environment(environment));
+        Self::merge(overrides, file, &host_name())?.checked()
     }
 
-    /// Settings without a cluster. The caller adds the name, the replicas and the local addresses to their
-    /// builder.
-    pub(crate) fn without_cluster(values: Values) -> Result<Self, String> {
-        let standalone = Self::merge(values, None, "")?;
-        Ok(Self {
-            bind: None,
-            ..standalone
-        })
+    /// Parses the text of a TOML file, for a host named `host`.
+    pub fn from_toml(text: &str) -> Result<Self, String> {
+        let file = toml_file::parse(text, "the file")?;
+        Self::merge(RawSettings::default(), Some(file), "host")?.checked()
     }
 
-    pub(crate) fn data_dir(&self) -> &Path {
-        &self.data_dir
+    /// Parses the variables that a pod gets in addition to its name, its cluster and its TLS files. An unknown
+    /// one is an error.
+    pub fn from_pod_variables(environment: &Environment) -> Result<Self, String> {
+        if let Some(unknown) = environment.unknown().into_iter().next() {
+            let hint = unknown.similar.map(|name| format!("; did you mean {name}?"));
+            return Err(format!(
+                "{} is not a setting{}",
+                unknown.name,
+                hint.unwrap_or_default()
+            ));
+        }
+        let mut values = RawSettings::from_environment(environment);
+        values.parse("auth-client-cert-user", boolean)?;
+        // It would need the TLS files.
+        values.remove("auth-client-cert-user");
+        Self::merge(values, None, "host")?.checked()
     }
 
-    pub(super) fn checked(self) -> Result<Self, String> {
+    /// Settings without a cluster. The caller supplies the name, the replicas and the local addresses.
+    pub(crate) fn without_cluster(values: RawSettings) -> Result<Self, String> {
+        let mut settings = Self::merge(values, None, "")?;
+        settings.bind = None;
+        Ok(settings)
+    }
+
+    fn checked(self) -> Result<Self, String> {
         if self.client_cert_user && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none()) {
             return Err(
                 "auth.client_cert_user needs tls_client_ca, which verifies the certificates".to_owned(),
             );
         }
-        self.builder().check().map_err(|error| chain(&error))?;
         Ok(self)
     }
 
-    pub(super) fn merge(given: Values, file: Option<Values>, host: &str) -> Result<Self, String> {
-        let has_list = given.has("replicas") || given.has("peers-dns");
+    fn merge(overrides: RawSettings, file: Option<RawSettings>, host: &str) -> Result<Self, String> {
+        let has_list = overrides.has("replicas") || overrides.has("peers-dns");
         // These suggest a deployment whose list was forgotten, which must not start as a cluster of its own.
-        let expects_cluster =
-            file.is_some() || ["name", "join", "group-size"].iter().any(|flag| given.has(flag));
+        let expects_cluster = file.is_some()
+            || ["name", "join", "group-size"]
+                .iter()
+                .any(|flag| overrides.has(flag));
         let is_standalone = !has_list && !expects_cluster;
         let mut file = file.unwrap_or_default();
         if has_list {
             file.remove("replicas");
             file.remove("peers-dns");
         }
-        let values = given.or(file);
+        let values = overrides.or(file);
 
         let tls = tls(&values)?;
         let mut bind = values.optional("bind", bind_host)?;
@@ -132,8 +173,8 @@ impl Settings {
                 value::millis(text, 0..=MS_MAX).map(Duration::from_millis)
             })
         };
-        let by_revision = values.parse("auto-compaction-mode", |text| {
-            is_second(text, ["periodic", "revision"])
+        let mode = values.parse("auto-compaction-mode", |text| {
+            keyword(text, ["periodic", "revision"])
         })?;
         Ok(Self {
             name,
@@ -155,7 +196,7 @@ impl Settings {
             profile: values.parse("profile", value::profile)?,
             session_grace: millis("session-grace-ms")?,
             compaction: values.parse("auto-compaction-retention", |text| {
-                compaction::parse(text, by_revision)
+                compaction::parse(text, mode == "revision")
             })?,
             // As in etcd, 0 selects the default.
             kv_quota_bytes: Some(values.parse("quota-backend-bytes", value::bytes)?)
@@ -163,7 +204,7 @@ impl Settings {
             txn_ops_max: values.parse("max-txn-ops", |text| number(text, 1..=TXN_OPS_CEILING))? as usize,
             request_bytes_max: values.parse("max-request-bytes", |text| {
                 match usize::try_from(value::bytes(text)?) {
-                    Ok(bytes @ 1..=quorate::REQUEST_BYTES_CEILING) => Ok(bytes),
+                    Ok(bytes @ 1..=REQUEST_BYTES_CEILING) => Ok(bytes),
                     _ => Err("expected a size from 1 byte to 10MiB".to_owned()),
                 }
             })?,
@@ -187,62 +228,24 @@ impl Settings {
                 entries: values.parse("snapshot-every", |text| number(text, 10..=ENTRIES_MAX))?,
                 keep: values.parse("snapshot-keep", |text| number(text, 0..=ENTRIES_MAX))?,
             },
-            drain: millis("drain-ms")?,
-            log: values.parse("log", log::filter)?,
-            log_json: values.parse("log-format", |text| is_second(text, ["text", "json"]))?,
+            drain_timeout: millis("drain-ms")?,
+            log_filter: values.parse("log", log_filter::parse)?,
+            log_json: values.parse("log-format", |text| keyword(text, ["text", "json"]))? == "json",
         })
-    }
-
-    /// The library's builder with these settings.
-    pub(crate) fn builder(&self) -> Builder {
-        let mut builder = Coordinator::builder()
-            .name(&self.name)
-            .replicas(self.replicas.clone())
-            .joins(self.joins)
-            .data_dir(&self.data_dir)
-            .require_login(self.require_login)
-            .client_cert_user(self.client_cert_user)
-            .open_member_list(self.open_member_list)
-            .auth_token_ttl(self.token_ttl)
-            .profile(self.profile)
-            .snapshot(self.snapshot)
-            .session_grace(self.session_grace)
-            .auto_compaction(self.compaction)
-            .kv_quota_bytes(self.kv_quota_bytes)
-            .txn_ops_max(self.txn_ops_max)
-            .max_request_bytes(self.request_bytes_max)
-            .watch_progress_notify_interval(self.watch_progress_interval)
-            .grpc_keepalive(self.keepalive_interval, self.keepalive_timeout)
-            .leases(self.leases)
-            .drain_timeout(self.drain);
-        if let Some(domain) = &self.peers_dns {
-            builder = builder.peers_dns(domain);
-        }
-        if let Some(host) = &self.bind {
-            builder = builder.bind(host);
-        }
-        if let Some(address) = &self.http {
-            builder = builder.http(address);
-        }
-        if let Some(files) = &self.tls {
-            builder = builder.tls(files.clone());
-        }
-        builder
     }
 }
 
 /// The list of replicas, and whether this one only joins.
-fn members(values: &Values, name: &str, tls: bool) -> Result<(Vec<Listed>, bool), String> {
+fn members(values: &RawSettings, name: &str, tls: bool) -> Result<(Vec<Listed>, bool), String> {
     let join = values.parse("join", boolean)?;
     if values.has("replicas") && values.has("peers-dns") {
         return Err("both replicas and peers_dns are set; set only one".to_owned());
     }
     if let Some(listed) = values.optional("replicas", |list| replicas::parse_list(list, Some(tls)))? {
-        return match values.has("group-size") {
-            true => {
-                Err("group_size applies only to peers_dns; remove it, because replicas is set".to_owned())
-            }
-            false => Ok((listed, join)),
+        return if values.has("group-size") {
+            Err("group_size applies only to peers_dns; remove it, because replicas is set".to_owned())
+        } else {
+            Ok((listed, join))
         };
     }
     let size = values.parse("group-size", |text| {
@@ -272,14 +275,14 @@ fn http(text: &str) -> Result<Option<String>, String> {
     }
 }
 
-fn tls(values: &Values) -> Result<Option<TlsFiles>, String> {
+fn tls(values: &RawSettings) -> Result<Option<ReplicaFiles>, String> {
     let client_ca = values.path("tls-client-ca")?;
     match (
         values.path("tls-cert")?,
         values.path("tls-key")?,
         values.path("tls-ca")?,
     ) {
-        (Some(cert), Some(key), Some(ca)) => Ok(Some(TlsFiles {
+        (Some(cert), Some(key), Some(ca)) => Ok(Some(ReplicaFiles {
             cert,
             key,
             ca,
@@ -307,22 +310,24 @@ fn host_name() -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::{Args, FromArgMatches};
-
     use super::*;
 
     const LIST: &str = "--replicas a=x,b=y,c=z";
 
     /// Settings on the host "a" from flags, variables (`NAME=VALUE` among the flags) and a file.
     fn merged(line: &str, file: Option<&str>) -> Result<Settings, String> {
-        let (variables, flags): (Vec<_>, Vec<_>) = line
+        let (variables, arguments): (Vec<_>, Vec<_>) = line
             .split_whitespace()
-            .partition(|word| word.starts_with("QUORATE_"));
+            .partition(|argument| argument.starts_with("QUORATE_"));
         let environment = Environment::new(variables.iter().filter_map(|variable| variable.split_once('=')));
-        let command = Values::augment_args(clap::Command::new("serve").no_binary_name(true));
-        let flags = Values::from_arg_matches(&command.try_get_matches_from(flags).unwrap()).unwrap();
-        let file = file.map(|text| file::parse(text, "f")).transpose()?;
-        Settings::merge(flags.or(Values::from_environment(&environment)), file, "a")
+        let (mut arguments, mut flags) = (arguments.into_iter(), RawSettings::default());
+        while let Some(argument) = arguments.next() {
+            let pair = argument.split_once('=');
+            let (flag, value) = pair.unwrap_or_else(|| (argument, arguments.next().unwrap()));
+            flags.set(&flag[2..], value, flag.to_owned());
+        }
+        let file = file.map(|text| toml_file::parse(text, "f")).transpose()?;
+        Settings::merge(flags.or(RawSettings::from_environment(&environment)), file, "a")?.checked()
     }
 
     fn with_list(line: &str) -> Result<Settings, String> {
@@ -338,11 +343,8 @@ mod tests {
             ("", None, "a"),
         ];
         for (line, file, want) in cases {
-            assert_eq!(
-                merged(&format!("{LIST} {line}"), file).unwrap().name,
-                want,
-                "{line}"
-            );
+            let settings = merged(&format!("{LIST} {line}"), file).unwrap();
+            assert_eq!(settings.name, want, "{line}");
         }
     }
 
@@ -352,7 +354,7 @@ mod tests {
         assert_eq!(settings.profile, Profile::default());
         assert_eq!(settings.leases, LeasePolicy::default());
         assert_eq!(settings.snapshot, SnapshotEvery::default());
-        assert_eq!(settings.txn_ops_max, quorate::TXN_OPS_MAX);
+        assert_eq!(settings.txn_ops_max, quorate_etcd::limits::TXN_OPS_MAX);
         assert_eq!(
             (settings.bind, settings.kv_quota_bytes, settings.compaction),
             (None, None, None)
@@ -366,9 +368,8 @@ mod tests {
             ("--profile LAN", "--profile lan"),
             ("--log-format JSON", "--log-format json"),
             ("--log WARNING", "--log warn"),
-            ("--join", "--join true"),
             ("QUORATE_JOIN=1", "--join true"),
-            ("--require-login", "QUORATE_REQUIRE_LOGIN=yes"),
+            ("--require-login true", "QUORATE_REQUIRE_LOGIN=yes"),
             ("--auth-token-ttl 1h", "--auth-token-ttl 3600"),
             ("--http OFF", "--http off"),
             ("--http false", "--http off"),
@@ -390,7 +391,7 @@ mod tests {
             assert_ne!(want, default, "{canonical}");
             assert_eq!(with_list(ordinary), Ok(want), "{ordinary}");
         }
-        let empty = super::super::table::SETTINGS
+        let empty = crate::table::SETTINGS
             .iter()
             .map(|setting| setting.variable() + "= ");
         assert_eq!(with_list(&empty.collect::<String>()), Ok(default));
@@ -410,7 +411,7 @@ mod tests {
             ("--bind ::1 --http 80", "[::1]:2379", "[::1]", ":80"),
         ];
         for (line, address, bind, http) in cases {
-            let settings = merged(line, None).and_then(Settings::checked).expect(line);
+            let settings = merged(line, None).expect(line);
             let [only] = &settings.replicas[..] else {
                 panic!("{line}: {settings:?}");
             };
@@ -426,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn which_list_counts() {
+    fn the_list_comes_from_one_source() {
         let cases = [
             ("--name q-2 --peers-dns d", None, Ok((3, false))),
             ("--name q-3 --peers-dns d", None, Ok((4, true))),
@@ -439,7 +440,7 @@ mod tests {
             (LIST, Some("peers_dns = 'd'"), Ok((3, false))),
             ("--name q-0", Some("peers_dns = 'd'"), Ok((3, false))),
             ("", Some("replicas = ['a=x,b=y,c=z']"), Ok((3, false))),
-            ("--replicas a=x,b=y --join", None, Ok((2, true))),
+            ("--replicas a=x,b=y --join true", None, Ok((2, true))),
             (
                 "",
                 Some("replicas = ['a=x']\npeers_dns = 'd'"),
@@ -466,13 +467,11 @@ mod tests {
                 None,
                 Err("no replicas are listed"),
             ),
-            ("--join", None, Err("no replicas are listed")),
+            ("--join true", None, Err("no replicas are listed")),
         ];
         for (line, file, want) in cases {
-            match (
-                merged(line, file).map(|settings| (settings.replicas.len(), settings.joins)),
-                want,
-            ) {
+            let got = merged(line, file).map(|settings| (settings.replicas.len(), settings.joins));
+            match (got, want) {
                 (Err(why), Err(want)) => assert!(why.contains(want), "{line} {file:?}: {why}"),
                 (got, want) => assert_eq!(got, want.map_err(str::to_owned), "{line} {file:?}"),
             }
@@ -514,8 +513,6 @@ mod tests {
             ("--max-txn-ops 65537", "", "from 1 to 65536"),
             ("--quota-backend-bytes 18446744073709551615", "", "too large"),
             ("--lease-orphan-grace 1000", "", "expected a duration"),
-            ("--lease-orphan-grace 799ms", "", "lease.orphan_grace"),
-            ("--lease-ttl-max-s 1", "", "lease.ttl_max_s"),
             ("--auto-compaction-mode hourly", "", "choose periodic or revision"),
             (
                 "--tls-cert c",
@@ -526,9 +523,7 @@ mod tests {
             ("--tls-client-ca c", "", "tls_cert, tls_key, tls_ca missing"),
         ];
         for (line, file, want) in cases {
-            let why = merged(&format!("{LIST} {line}"), Some(file))
-                .and_then(Settings::checked)
-                .expect_err(want);
+            let why = merged(&format!("{LIST} {line}"), Some(file)).expect_err(want);
             assert!(
                 why.contains(want) && why.len() < 300 && !why.contains('\n'),
                 "{why}"

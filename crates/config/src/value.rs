@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use fundu::{CustomDurationParser, CustomTimeUnit, TimeUnit};
-use quorate::Profile;
+use quorate_replica::Profile;
+use quorate_types::text::cut;
 
 const TIME_UNITS: [CustomTimeUnit<'static>; 7] = [
     CustomTimeUnit::with_default(TimeUnit::MicroSecond, &["us", "µs"]),
@@ -24,8 +25,13 @@ const TIME_UNITS: [CustomTimeUnit<'static>; 7] = [
 /// Integers below this are exact in an `f64`.
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
+/// Shortens user input for an error message.
+pub(crate) fn excerpt(text: &str) -> String {
+    cut(text, 60)
+}
+
 /// A boolean in any of its usual spellings.
-pub(crate) fn boolean(text: &str) -> Result<bool, String> {
+pub fn boolean(text: &str) -> Result<bool, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
         "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
@@ -41,23 +47,22 @@ pub(crate) fn is_off(text: &str) -> bool {
             .any(|word| text.eq_ignore_ascii_case(word))
 }
 
-/// Parses one of two words, in any letter case. Returns true for the second.
-pub(crate) fn is_second(text: &str, [first, second]: [&str; 2]) -> Result<bool, String> {
-    match text.to_ascii_lowercase() {
-        word if word == first => Ok(false),
-        word if word == second => Ok(true),
-        _ => Err(format!("choose {first} or {second}")),
-    }
+/// One of two lower-case keywords, written in any letter case.
+pub(crate) fn keyword(text: &str, choices: [&'static str; 2]) -> Result<&'static str, String> {
+    let found = choices
+        .into_iter()
+        .find(|choice| text.eq_ignore_ascii_case(choice));
+    found.ok_or_else(|| format!("choose {}", choices.join(" or ")))
 }
 
 /// The name of a timeout profile.
-pub(crate) fn profile(text: &str) -> Result<Profile, String> {
+pub fn profile(text: &str) -> Result<Profile, String> {
     let profile = text.trim().to_ascii_lowercase().parse();
     profile.map_err(|_| "choose lan, zone or region".to_owned())
 }
 
-/// A whole number. `20,000` and `20.000` are not: they mean different numbers in different countries.
-pub(crate) fn whole(text: &str) -> Option<u64> {
+/// A whole number. `20,000` and `20.000` are rejected: they mean different numbers in different countries.
+pub fn whole_number(text: &str) -> Option<u64> {
     let text = text.trim().replace('_', "");
     if let Ok(number) = text.strip_suffix(".0").unwrap_or(&text).parse() {
         return Some(number);
@@ -68,21 +73,16 @@ pub(crate) fn whole(text: &str) -> Option<u64> {
 }
 
 /// A whole number in `range`.
-pub(crate) fn number(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
-    let number = whole(text).filter(|number| range.contains(number));
-    number.ok_or_else(|| {
-        format!(
-            "expected a whole number from {} to {}",
-            range.start(),
-            range.end()
-        )
-    })
+pub fn number(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
+    let (min, max) = (range.start(), range.end());
+    let number = whole_number(text).filter(|number| range.contains(number));
+    number.ok_or_else(|| format!("expected a whole number from {min} to {max}"))
 }
 
 /// A number of bytes, with an optional unit. It fits an `i64`, as etcd's API requires.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
+pub fn bytes(text: &str) -> Result<u64, String> {
     let with_unit = || Some(text.trim().parse::<ByteSize>().ok()?.as_u64());
-    match whole(text).or_else(with_unit) {
+    match whole_number(text).or_else(with_unit) {
         Some(bytes) if i64::try_from(bytes).is_ok() => Ok(bytes),
         Some(_) => Err("the size is too large".to_owned()),
         None => Err("expected a size such as 8GiB, 500MB or 1048576".to_owned()),
@@ -90,8 +90,8 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
 }
 
 /// A duration such as `1.5s` or `1h30m`. A bare number counts in `unit`, and is an error without one.
-pub(crate) fn duration(text: &str, unit: Option<Duration>) -> Result<Duration, String> {
-    if let (Some(count), Some(unit)) = (whole(text), unit) {
+pub fn duration(text: &str, unit: Option<Duration>) -> Result<Duration, String> {
+    if let (Some(count), Some(unit)) = (whole_number(text), unit) {
         let nanos = unit.as_nanos() * u128::from(count);
         return Ok(Duration::from_nanos_u128(nanos.min(Duration::MAX.as_nanos())));
     }
@@ -120,23 +120,20 @@ pub(crate) fn duration(text: &str, unit: Option<Duration>) -> Result<Duration, S
 }
 
 /// A duration in milliseconds, which is also the unit of a bare number.
-pub(crate) fn millis(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
+pub fn millis(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let duration = duration(text, Some(Duration::from_millis(1)))?;
     let is_whole = duration.subsec_nanos() % 1_000_000 == 0;
-    let millis = u64::try_from(duration.as_millis()).ok();
-    millis
-        .filter(|millis| is_whole && range.contains(millis))
-        .ok_or_else(|| {
-            format!(
-                "expected a whole number of milliseconds from {} to {}",
-                range.start(),
-                range.end()
-            )
-        })
+    let (min, max) = (range.start(), range.end());
+    match u64::try_from(duration.as_millis()) {
+        Ok(millis) if is_whole && range.contains(&millis) => Ok(millis),
+        _ => Err(format!(
+            "expected a whole number of milliseconds from {min} to {max}"
+        )),
+    }
 }
 
 /// A duration in seconds, which is also the unit of a bare number.
-pub(crate) fn seconds(text: &str) -> Result<u64, String> {
+pub fn seconds(text: &str) -> Result<u64, String> {
     match duration(text, Some(Duration::from_secs(1)))? {
         duration if duration.subsec_nanos() == 0 => Ok(duration.as_secs()),
         _ => Err("expected a whole number of seconds".to_owned()),
@@ -144,7 +141,7 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Expands a leading `~`, which the shell does not do in files, in variables, or after `--flag=`.
-pub(crate) fn path(path: PathBuf) -> Result<PathBuf, String> {
+pub fn path(path: PathBuf) -> Result<PathBuf, String> {
     expand(path, std::env::home_dir().as_deref())
 }
 
@@ -170,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn booleans() {
+    fn booleans_have_several_spellings() {
         for (words, want) in [
             ("true TRUE True 1 yes on t Y", true),
             ("false FALSE 0 no Off f", false),
@@ -185,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_sizes() {
+    fn numbers_and_sizes_are_parsed() {
         let cases = [
             ("20000", Some(20_000), Some(20_000)),
             (" 20_000\r", Some(20_000), Some(20_000)),
@@ -209,12 +206,12 @@ mod tests {
             ("", None, None),
         ];
         for (text, number, size) in cases {
-            assert_eq!((whole(text), bytes(text).ok()), (number, size), "{text:?}");
+            assert_eq!((whole_number(text), bytes(text).ok()), (number, size), "{text:?}");
         }
     }
 
     #[test]
-    fn durations() {
+    fn durations_are_parsed() {
         let cases = [
             ("800ms", Some(800)),
             ("1500", Some(1_500)),
@@ -249,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn paths() {
+    fn a_leading_tilde_is_expanded() {
         let cases = [
             ("~/data", Some("/home/me/data")),
             ("~", Some("/home/me")),

@@ -1,0 +1,135 @@
+//! `quorate etcd`, and the binary under the name `etcd`: runs one replica with etcd's flags, variables and file.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use quorate::Builder;
+use quorate_config::etcd::{self, CommandLine, Member};
+
+use crate::exit::Failure;
+use crate::output::write;
+use crate::serve;
+
+const AFTER_HELP: &str = "\
+The binary does the same when it is called `etcd`. `quorate etcd --help` lists what each flag means here.
+
+Example:
+  quorate etcd --data-dir data --listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://10.0.0.1:2379";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP, disable_help_flag = true)]
+pub(crate) struct Arguments {
+    /// etcd's flags
+    #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
+    flags: Vec<OsString>,
+}
+
+impl Arguments {
+    /// The process's arguments, if it was started under the name `etcd`.
+    pub(crate) fn of_process() -> Option<Self> {
+        let mut arguments = std::env::args_os();
+        let is_etcd = Path::new(&arguments.next()?).file_name()? == "etcd";
+        is_etcd.then(|| Self {
+            flags: arguments.collect(),
+        })
+    }
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+    let flags = match etcd::parse_command_line(&arguments.flags).map_err(Failure::Usage)? {
+        CommandLine::Help => return write(&etcd::help()),
+        CommandLine::Version => return write(&version()),
+        CommandLine::Start(flags) => flags,
+    };
+    let member = Member::read(flags, &Vec::from_iter(std::env::vars_os())).map_err(Failure::Usage)?;
+    let builder = builder(&member);
+    builder.check().map_err(|error| serve::failure(&error))?;
+    serve::log::start(&member.settings.log_filter, member.settings.log_json)?;
+    for warning in &member.warnings {
+        tracing::warn!("{warning}");
+    }
+    serve::run_replica(builder, None)
+}
+
+fn builder(member: &Member) -> Builder {
+    let cluster = &member.cluster;
+    let mut builder = Builder::from_settings(&member.settings)
+        .name(member.name.as_str())
+        .replicas(cluster.replicas.clone())
+        .joins(cluster.joins)
+        .etcd_membership(true)
+        .listen_peers(cluster.peers.clone())
+        .listen_clients(cluster.https_clients.clone())
+        .listen_clients_without_tls(cluster.http_clients.clone());
+    if !cluster.metrics.is_empty() {
+        builder = builder.listen_http(cluster.metrics.clone());
+    }
+    if let Some(tls) = &member.client_tls {
+        builder = builder.client_tls(tls.clone());
+    }
+    if let Some(files) = &member.peer_tls {
+        builder = builder.peer_tls(files.clone());
+    }
+    builder
+}
+
+/// etcd's four lines, with the release whose API Quorate serves, and then Quorate's own version.
+fn version() -> String {
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    format!(
+        "etcd Version: {}\nGit SHA: {}\nGo Version: none\nGo OS/Arch: {}/{architecture}\nQuorate: {}\n",
+        quorate::ETCD_RELEASE,
+        crate::about::commit(),
+        std::env::consts::OS,
+        env!("CARGO_PKG_VERSION"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The member `a`, if the library accepts its configuration.
+    fn checked(data_dir: &Path, line: &str) -> Option<Member> {
+        let line = format!("--name a --data-dir {} {line}", data_dir.display());
+        let arguments = Vec::from_iter(line.split_whitespace().map(OsString::from));
+        let Ok(CommandLine::Start(flags)) = etcd::parse_command_line(&arguments) else {
+            panic!("{line} does not start a member");
+        };
+        Member::read(flags, &[])
+            .ok()
+            .filter(|member| builder(member).check().is_ok())
+    }
+
+    #[test]
+    fn a_new_member_needs_no_client_urls_of_the_others() {
+        let directory = tempfile::tempdir().unwrap();
+        for line in [
+            "--initial-cluster a=http://h:2380,b=http://h:2381,c=http://h:2382 --listen-client-urls http://0.0.0.0:7",
+            "--initial-cluster c=http://c:1,=http://b:1,a=http://a:1,=http://d:1 --initial-cluster-state existing",
+        ] {
+            checked(directory.path(), line).expect(line);
+        }
+    }
+
+    #[test]
+    fn a_restart_accepts_a_list_that_could_not_form_a_cluster() {
+        let directory = tempfile::tempdir().unwrap();
+        let joins = |line: &str| checked(directory.path(), line).map(|member| member.cluster.joins);
+        let lines = [
+            "--initial-cluster a=http://a:1,b=http://b:1,c=http://c:1,d=http://d:1,e=http://e:1,f=http://f:1",
+            "--initial-cluster a=http://a:1 --initial-cluster-state existing",
+            "--initial-cluster b=http://localhost:2380",
+            "--initial-cluster a=https://a:1",
+            "--initial-cluster a=http://a:1 --initial-advertise-peer-urls http://a:2",
+        ];
+        assert_eq!(lines.map(joins), [None; 5]);
+        assert!(joins(&format!("{} --initial-cluster-state existing", lines[0])).is_some());
+        std::fs::write(directory.path().join("IDENTITY"), "").unwrap();
+        assert_eq!(lines.map(joins), [Some(true); 5]);
+    }
+}

@@ -1,0 +1,138 @@
+//! The settings of `serve`. Flags, environment variables, file keys and the reference page all come from this
+//! table.
+
+/// One setting.
+#[derive(Debug)]
+pub struct Setting {
+    /// The flag, without its leading dashes.
+    pub flag: &'static str,
+    /// The placeholder for its value in help.
+    pub value_name: &'static str,
+    /// The default, which is parsed like a value that the user gave.
+    pub default: Option<&'static str>,
+    /// Its description, without a final period.
+    pub help: &'static str,
+}
+
+impl Setting {
+    /// Its key in the configuration file.
+    pub fn key(&self) -> String {
+        self.flag
+            .replace("lease-", "lease.")
+            .replace("auth-client-", "auth.client-")
+            .replace("auth-open-", "auth.open-")
+            .replace('-', "_")
+    }
+
+    /// Its environment variable.
+    pub fn variable(&self) -> String {
+        format!("QUORATE_{}", self.flag.replace('-', "_").to_ascii_uppercase())
+    }
+}
+
+const fn setting(
+    flag: &'static str,
+    value_name: &'static str,
+    default: Option<&'static str>,
+    help: &'static str,
+) -> Setting {
+    Setting {
+        flag,
+        value_name,
+        default,
+        help,
+    }
+}
+
+/// Every setting, in the order of the help.
+#[rustfmt::skip]
+pub const SETTINGS: &[Setting] = &[
+    setting("name", "NAME", None,
+        "This replica's name in the list of replicas. Defaults to the host name up to the first dot"),
+    setting("replicas", "LIST", None,
+        "All replicas (1, 3 or 5), separated by commas; the same list on each. An entry is \
+         `NAME=HOST`, with ports 2379 (clients), 2380 (peers) and 2382 (liveness), or \
+         `NAME=HOST:CLIENTS/PEERS/LIVENESS`"),
+    setting("peers-dns", "DOMAIN", None,
+        "Instead of a list: the domain of a StatefulSet's headless service. The replica `NAME-1` is \
+         at `NAME-1.DOMAIN`, with the default ports"),
+    setting("group-size", "N", Some("3"),
+        "How many pods of the StatefulSet form the initial cluster: 1, 3 or 5. Pods with higher \
+         ordinals join it"),
+    setting("join", "BOOL", Some("false"),
+        "Only join a running cluster, never form a new one. The list names this replica and members \
+         of that cluster"),
+    setting("data-dir", "DIR", Some("quorate-data"),
+        "Directory for the Raft log and snapshots; created if missing"),
+    setting("bind", "HOST", None,
+        "Local address of the client, peer and liveness ports. Defaults to `0.0.0.0` if this \
+         replica's listed address is IPv4, and otherwise to `::`"),
+    setting("http", "ADDRESS", Some(":9091"),
+        "Address for probes, metrics and the console, or `off`. Without a host, all interfaces"),
+    setting("tls-cert", "FILE", None,
+        "This replica's certificate (PEM). With the key and the CA, it enables TLS on every port \
+         except HTTP. The files are reloaded when they change"),
+    setting("tls-key", "FILE", None,
+        "The private key of the certificate (PEM)"),
+    setting("tls-ca", "FILE", None,
+        "The CA of the replicas' certificates (PEM). Any holder of a certificate from it can act as a \
+         replica"),
+    setting("tls-client-ca", "FILE", None,
+        "Require clients to present a certificate from this CA (PEM)"),
+    setting("require-login", "BOOL", Some("false"),
+        "While etcd authentication is enabled, also require a login for the catalog, workers and the rest \
+         of the coordinator API. Use the same value on all replicas"),
+    setting("auth-client-cert-user", "BOOL", Some("false"),
+        "A request without a token acts as the user that the common name of its client certificate \
+         names. Needs a client CA"),
+    setting("auth-open-member-list", "BOOL", Some("false"),
+        "List the members through the etcd API without a login. Patroni needs this if it uses a password"),
+    setting("auth-token-ttl", "SECONDS", Some("300"),
+        "How long a login token stays valid after its issue or its last use: seconds, or a duration such \
+         as `1h`"),
+    setting("profile", "PROFILE", Some("zone"),
+        "Election timeouts for an unresponsive leader: `lan` (one rack), `zone` (zones of one region) \
+         or `region`"),
+    setting("session-grace-ms", "MS", Some("1000"),
+        "How long a worker has to resume its session after its stream breaks; at most 1h"),
+    setting("auto-compaction-mode", "MODE", Some("periodic"),
+        "How etcd key history is compacted automatically: `periodic` (by age) or `revision` (by \
+         count)"),
+    setting("auto-compaction-retention", "RETENTION", Some("0"),
+        "How much history to keep: hours or a duration such as `10m` in periodic mode, a number of \
+         revisions in revision mode. 0 turns automatic compaction off"),
+    setting("quota-backend-bytes", "SIZE", Some("0"),
+        "Memory limit for etcd keys and their history, such as `8GiB`; puts beyond it are rejected. 0 \
+         means a third of the memory available to the process beyond 256 MiB"),
+    setting("max-txn-ops", "N", Some("128"),
+        "Maximum number of operations in an etcd transaction, up to 65536"),
+    setting("max-request-bytes", "SIZE", Some("1572864"),
+        "Maximum size of an etcd request that writes, such as `4MiB`; at most `10MiB`"),
+    setting("watch-progress-notify-interval", "DURATION", Some("10m"),
+        "How often an idle etcd watch that asks for progress notifications gets one; at least `100ms`"),
+    setting("grpc-keepalive-interval", "DURATION", Some("2h"),
+        "Close the connection of a client that has been silent for this long plus the keepalive timeout; \
+         at least `1s`"),
+    setting("grpc-keepalive-timeout", "DURATION", Some("20s"),
+        "How long a silent client has to respond to a ping after the keepalive interval; at least `1s`"),
+    setting("lease-orphan-grace", "DURATION", Some("off"),
+        "Revoke an etcd lease this long after its holder's connection breaks, unless it is renewed: \
+         `off`, or at least `800ms`. Use the same value on all replicas"),
+    setting("lease-silent-after", "DURATION", Some("10s"),
+        "With an orphan grace: treat a connection as broken when the client has not responded to \
+         pings for this long"),
+    setting("lease-ttl-max-s", "SECONDS", None,
+        "Maximum TTL of an etcd lease; longer requests are granted this TTL. No limit by default"),
+    setting("snapshot-every", "ENTRIES", Some("20000"),
+        "Log entries between snapshots; one is also taken every 64 MiB of log. A large \
+         state waits until the log has grown to its size"),
+    setting("snapshot-keep", "ENTRIES", Some("2000"),
+        "Log entries kept before a snapshot, for followers that lag"),
+    setting("drain-ms", "MS", Some("5000"),
+        "How long a shutdown waits for client requests to finish; at most 1h"),
+    setting("log", "FILTER", Some("info"),
+        "Log level (`error`, `warn`, `info`, `debug`, `trace` or `off`), or a list such as \
+         `info,quorate_replica=debug`"),
+    setting("log-format", "FORMAT", Some("text"),
+        "Log format: `text` or `json`"),
+];

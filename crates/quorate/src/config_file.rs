@@ -1,0 +1,74 @@
+//! Creates a [`Builder`] from `quorate.toml`.
+
+use std::path::Path;
+
+use quorate_config::environment::Environment;
+use quorate_config::{RawSettings, Settings};
+
+use crate::builder::Builder;
+use crate::coordinator::Coordinator;
+
+/// Why a configuration file cannot be used. The message is one line. For an unknown key or an invalid value,
+/// it names the key and its line.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigFileError(String);
+
+impl Builder {
+    /// Reads the TOML file of `quorate serve --config`. Builder methods called afterwards override its values.
+    ///
+    /// - The file must have `replicas` or `peers_dns`. Other keys have the defaults of `quorate serve`: the
+    ///   name is the host name, the data is in `./quorate-data`, and HTTP is served on port 9091.
+    /// - `QUORATE_*` environment variables are not read. A leading `~` in a path is the home directory.
+    /// - `log` and `log_format` concern the process. They must be valid, but have no effect.
+    ///
+    /// # Errors
+    /// If the file cannot be read, is not TOML, or has an unknown key or an invalid value. [`Self::check`] and
+    /// [`Self::start`] check the rest, such as the number of replicas and the TLS files.
+    pub fn from_config_file(path: impl AsRef<Path>) -> Result<Self, ConfigFileError> {
+        let settings = Settings::read(
+            RawSettings::default(),
+            &Environment::default(),
+            Some(path.as_ref()),
+        );
+        Ok(Self::from_settings(&settings.map_err(ConfigFileError)?))
+    }
+
+    /// For the `quorate` binary, which merges the file with flags and variables. Not a stable interface.
+    #[doc(hidden)]
+    pub fn from_settings(settings: &Settings) -> Self {
+        let mut builder = Coordinator::builder()
+            .name(&settings.name)
+            .replicas(settings.replicas.clone())
+            .joins(settings.joins)
+            .data_dir(&settings.data_dir)
+            .require_login(settings.require_login)
+            .client_cert_user(settings.client_cert_user)
+            .open_member_list(settings.open_member_list)
+            .auth_token_ttl(settings.token_ttl)
+            .profile(settings.profile)
+            .snapshot(settings.snapshot)
+            .session_grace(settings.session_grace)
+            .auto_compaction(settings.compaction)
+            .kv_quota_bytes(settings.kv_quota_bytes)
+            .txn_ops_max(settings.txn_ops_max)
+            .max_request_bytes(settings.request_bytes_max)
+            .watch_progress_notify_interval(settings.watch_progress_interval)
+            .grpc_keepalive(settings.keepalive_interval, settings.keepalive_timeout)
+            .leases(settings.leases)
+            .drain_timeout(settings.drain_timeout);
+        if let Some(domain) = &settings.peers_dns {
+            builder = builder.peers_dns(domain);
+        }
+        if let Some(host) = &settings.bind {
+            builder = builder.bind(host);
+        }
+        if let Some(address) = &settings.http {
+            builder = builder.http(address);
+        }
+        if let Some(files) = &settings.tls {
+            builder = builder.tls(files.clone());
+        }
+        builder
+    }
+}
