@@ -4,14 +4,14 @@
 use std::error::Error;
 use std::net::TcpListener;
 
-use quorate::{Coordinator, Listed, MemberName};
+use quorate::{Coordinator, MemberConfig, MemberName};
 use quorate_client::{Client, v1};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let data_dir = std::env::args().nth(1).ok_or("give a data directory")?;
     let [client_address, peer_address, liveness_address] = free_addresses();
-    let replica = Listed {
+    let replica = MemberConfig {
         name: MemberName::new("a")?,
         client_address: client_address.clone(),
         peer_address,

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use quorate::{Listed, MemberName};
+use quorate::{MemberConfig, MemberName};
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
@@ -32,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REFUSAL_LATENCY: Duration = Duration::from_millis(1);
 
 /// The replica `name` on `host`.
-pub(crate) fn listed(name: &str, host: &str) -> Listed {
-    Listed {
+pub(crate) fn listed(name: &str, host: &str) -> MemberConfig {
+    MemberConfig {
         name: MemberName::new(name).expect("a good name"),
         client_address: format!("{host}:2379"),
         peer_address: format!("{host}:{PEER_PORT}"),

@@ -166,7 +166,7 @@ fn table(found: &[Found]) -> String {
         "| bug | what is wrong | found by | seeds | seconds | what was said |\n|---|---|---|---|---|---|\n"
             .to_owned();
     for bug in Bug::ALL {
-        let (name, description) = (bug.name(), bug.says());
+        let (name, description) = (bug.name(), bug.description());
         if let Some(test) = directed_test(*bug) {
             _ = writeln!(table, "| `{name}` | {description} | `{test}` | | | |");
         }

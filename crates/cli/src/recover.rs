@@ -5,7 +5,7 @@ use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
 
 use quorate::recovery::{RecoverError, Recovered, Recovery};
-use quorate::{Listed, MemberName};
+use quorate::{MemberConfig, MemberName};
 use quorate_types::chain;
 use serde::Serialize;
 
@@ -73,10 +73,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 /// The one entry of a list, which must be that of the replica itself.
-fn parse_own_entry(list: &str, name: &MemberName) -> Result<Listed, Failure> {
+fn parse_own_entry(list: &str, name: &MemberName) -> Result<MemberConfig, Failure> {
     let listed =
         quorate_config::parse_list(list, None).map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
-    match <[Listed; 1]>::try_from(listed) {
+    match <[MemberConfig; 1]>::try_from(listed) {
         Ok([listed]) if listed.name == *name => Ok(listed),
         _ => Err(Failure::Usage(format!(
             "--replicas: list {name} alone; the new cluster has one member, and others join it later"

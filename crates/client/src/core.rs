@@ -48,7 +48,7 @@ impl Core {
         self.spawn(async move {
             tokio::select! {
                 () = closed(&mut views) => {}
-                () = tls.keep_fresh() => {}
+                () = tls.reload_forever() => {}
             }
         });
     }

@@ -1,6 +1,6 @@
 //! Parses the list of replicas: `NAME=HOST` or `NAME=HOST:CLIENTS/PEERS/LIVENESS`.
 
-use quorate_replica::Listed;
+use quorate_replica::MemberConfig;
 use quorate_types::MemberName;
 
 use crate::address::{Address, CLIENT_PORT, PEER_PORT, entries};
@@ -12,7 +12,7 @@ const SYNTAX_HINT: &str = "write NAME=HOST or NAME=HOST:CLIENTS/PEERS/LIVENESS";
 
 /// Parses a list of replicas. `tls` says whether TLS is on, if that is known; the scheme of a URL must then
 /// agree with it.
-pub fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<Listed>, String> {
+pub fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<MemberConfig>, String> {
     let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
     let parse = |entry| parse(entry, tls).map_err(|why| format!("in {:?}, {why}", excerpt(entry)));
     entries(&text)?.into_iter().map(parse).collect()
@@ -20,7 +20,11 @@ pub fn parse_list(text: &str, tls: Option<bool>) -> Result<Vec<Listed>, String> 
 
 /// The first `size` pods of the StatefulSet of `member`, and whether `member` joins them because its ordinal
 /// is higher.
-pub(crate) fn of_stateful_set(member: &str, domain: &str, size: u64) -> Result<(Vec<Listed>, bool), String> {
+pub(crate) fn of_stateful_set(
+    member: &str,
+    domain: &str,
+    size: u64,
+) -> Result<(Vec<MemberConfig>, bool), String> {
     let ordinal = |text: &str| {
         text.parse::<u64>()
             .ok()
@@ -41,7 +45,7 @@ pub(crate) fn of_stateful_set(member: &str, domain: &str, size: u64) -> Result<(
     Ok((listed.collect::<Result<_, _>>()?, own >= size))
 }
 
-fn parse(entry: &str, tls: Option<bool>) -> Result<Listed, String> {
+fn parse(entry: &str, tls: Option<bool>) -> Result<MemberConfig, String> {
     let (name, address) = entry
         .split_once('=')
         .ok_or_else(|| format!("the '=' is missing; {SYNTAX_HINT}"))?;
@@ -60,7 +64,7 @@ fn parse(entry: &str, tls: Option<bool>) -> Result<Listed, String> {
     let ports = address.ports.map_or(Ok(PORTS), ports)?;
     let [client_address, peer_address, liveness_address] =
         ports.map(|port| format!("{}:{port}", address.host));
-    Ok(Listed {
+    Ok(MemberConfig {
         name,
         client_address,
         peer_address,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_etcd::LeasePolicy;
 use quorate_etcd::limits::REQUEST_BYTES_CEILING;
-use quorate_replica::{AutoCompaction, Listed, Profile, SnapshotEvery};
+use quorate_replica::{AutoCompaction, MemberConfig, Profile, SnapshotEvery};
 use quorate_tls::ReplicaFiles;
 
 use crate::address::{HTTP_PORT, LOOPBACK, bind_host, http_address};
@@ -34,7 +34,7 @@ pub struct Settings {
     /// This replica's name.
     pub name: String,
     /// The initial members.
-    pub replicas: Vec<Listed>,
+    pub replicas: Vec<MemberConfig>,
     /// No cluster was configured, so this replica is the only one.
     pub is_standalone: bool,
     /// The replica never forms a new cluster.
@@ -236,7 +236,7 @@ impl Settings {
 }
 
 /// The list of replicas, and whether this one only joins.
-fn members(values: &RawSettings, name: &str, tls: bool) -> Result<(Vec<Listed>, bool), String> {
+fn members(values: &RawSettings, name: &str, tls: bool) -> Result<(Vec<MemberConfig>, bool), String> {
     let join = values.parse("join", boolean)?;
     if values.has("replicas") && values.has("peers-dns") {
         return Err("both replicas and peers_dns are set; set only one".to_owned());

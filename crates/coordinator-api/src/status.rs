@@ -150,7 +150,7 @@ pub(crate) fn transfer(error: TransferError, leadership: &Leadership) -> Status 
                 Kind::Malformed(v1::Malformed { field }),
             )
         }
-        TransferError::NobodyElse => {
+        TransferError::NoOtherVoter => {
             let refused = v1::Refused {
                 reason: v1::Reason::NoSuccessor.into(),
                 milvus_code: 0,

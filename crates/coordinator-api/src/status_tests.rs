@@ -452,7 +452,7 @@ fn transfer_errors_map_to_codes_and_outcomes() {
             "not-executed",
         ),
         (
-            TransferError::NobodyElse,
+            TransferError::NoOtherVoter,
             Code::FailedPrecondition,
             "not-executed",
         ),

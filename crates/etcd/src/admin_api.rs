@@ -27,7 +27,7 @@ pub(crate) trait AdminApi: ReplicaApi {
         deadline: Instant,
     ) -> impl Future<Output = Result<Membership, MemberError>> + Send;
 
-    /// Transfers leadership, and waits until another replica is_leader. Returns the new leader.
+    /// Transfers leadership, and waits until another replica leads. Returns the new leader.
     fn transfer_leadership(
         &self,
         to: NodeId,
@@ -64,7 +64,7 @@ pub(crate) struct SnapshotFile {
 
 impl AdminApi for Replica {
     async fn membership(&self) -> Result<Membership, Unavailable> {
-        self.decided_members().await
+        self.committed_members().await
     }
 
     async fn change_members(
@@ -80,7 +80,7 @@ impl AdminApi for Replica {
         to: NodeId,
         deadline: Instant,
     ) -> Result<Option<NodeId>, TransferError> {
-        let leadership = Replica::hand_over(self, Some(to), deadline).await?;
+        let leadership = Replica::transfer_leadership(self, Some(to), deadline).await?;
         Ok(leadership.leader.map(|leader| leader.node))
     }
 

@@ -96,7 +96,7 @@ pub(crate) fn transfer(error: TransferError) -> Status {
     match error {
         TransferError::NotLeader => admin(AdminError::NotLeader),
         TransferError::NotVoter(_) => admin(AdminError::BadTransferee),
-        TransferError::NobodyElse | TransferError::TimedOut => admin(AdminError::TransferTooLong),
+        TransferError::NoOtherVoter | TransferError::TimedOut => admin(AdminError::TransferTooLong),
         TransferError::Busy => too_many_requests(),
         TransferError::Stopped => stopped(),
     }

@@ -191,7 +191,7 @@ fn membership_and_transfer_errors() {
         FailedPrecondition,
         "bad leader transferee",
     );
-    check(transfer(TransferError::NobodyElse), Unknown, too_long);
+    check(transfer(TransferError::NoOtherVoter), Unknown, too_long);
     check(transfer(TransferError::TimedOut), Unknown, too_long);
     check(
         transfer(TransferError::Busy),

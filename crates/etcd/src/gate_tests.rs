@@ -44,7 +44,9 @@ async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (St
     };
     let took = began.elapsed().as_millis();
     let text = result.map_or_else(|status| status.message().to_owned(), |()| "done".to_owned());
-    let is_sent_away = timeout(SECOND, served.connection().sent_away()).await.is_ok();
+    let is_sent_away = timeout(SECOND, served.connection().go_away_requested())
+        .await
+        .is_ok();
     (text, took, has_started, is_sent_away)
 }
 

@@ -4,7 +4,7 @@
 
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_replica::machine::{Command, Image, Outcome, Reply, RequestId};
-use quorate_replica::{KeeperNews, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
+use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leadership, Replica, Unavailable};
 use quorate_types::Revision;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ pub(crate) trait ReplicaApi: Clone + Send + Sync + 'static {
     /// Reports an event on a lease holder's connection to the leader.
     fn report_holder_event(
         &self,
-        event: KeeperNews,
+        event: HolderEvent,
         deadline: Instant,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
 
@@ -155,8 +155,8 @@ impl ReplicaApi for Replica {
         self.renew_kv_lease_by(connection, lease, deadline).await
     }
 
-    async fn report_holder_event(&self, event: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
-        Replica::keeper_news(self, event, deadline).await
+    async fn report_holder_event(&self, event: HolderEvent, deadline: Instant) -> Result<(), Unavailable> {
+        Replica::report_holder_event(self, event, deadline).await
     }
 
     fn count_spared_leases(&self, leases: usize) {

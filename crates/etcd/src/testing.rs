@@ -15,7 +15,7 @@ use quorate_api::etcdserverpb::{
     TxnRequest,
 };
 use quorate_replica::machine::{Command, FEATURE_LEVEL_MAX, Image, Machine, Outcome, RequestId};
-use quorate_replica::{KeeperNews, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
+use quorate_replica::{HolderEvent, KvLeaseTime, KvSpace, Leader, Leadership, Unavailable};
 use quorate_types::{ClusterId, Index, NodeId, Revision, Term};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -151,7 +151,7 @@ struct Inner {
     lagging: Option<Image>,
     is_behind: bool,
     /// The reports about lease holders that the leader has received.
-    holder_events: Vec<KeeperNews>,
+    holder_events: Vec<HolderEvent>,
     spared_leases: usize,
     kv_quota_bytes: u64,
     cluster: admin_api::State,
@@ -296,7 +296,7 @@ impl TestReplica {
     }
 
     /// The reports that the leader has received, and the number of spared leases.
-    pub(crate) fn holder_events(&self) -> (Vec<KeeperNews>, usize) {
+    pub(crate) fn holder_events(&self) -> (Vec<HolderEvent>, usize) {
         self.with(|inner| (inner.holder_events.clone(), inner.spared_leases))
     }
 
@@ -375,7 +375,7 @@ impl ReplicaApi for TestReplica {
         self.time(lease)
     }
 
-    async fn report_holder_event(&self, report: KeeperNews, _: Instant) -> Result<(), Unavailable> {
+    async fn report_holder_event(&self, report: HolderEvent, _: Instant) -> Result<(), Unavailable> {
         self.with(|inner| match &inner.failure {
             Some(unavailable) => Err(unavailable.clone()),
             None => {

@@ -4,7 +4,7 @@
 //! cannot be mistaken for a TLS alert, because the first byte of a server's SETTINGS frame is the high byte
 //! of a length, which is zero.
 //!
-//! Every read error is also recorded in a [`Mishap`]. hyper discards an error that occurs before the first
+//! Every read error is also recorded in a [`LastReadError`]. hyper discards an error that occurs before the first
 //! request is sent, and fails that request with only "connection closed".
 
 use std::io;
@@ -21,9 +21,9 @@ const TLS_ALERT: u8 = 0x15;
 
 /// The last read error of a channel's connections, for use in error messages.
 #[derive(Debug, Clone, Default)]
-pub struct Mishap(Arc<Mutex<Option<String>>>);
+pub struct LastReadError(Arc<Mutex<Option<String>>>);
 
-impl Mishap {
+impl LastReadError {
     /// Appends the recorded error to the `message` of a failed call, unless the message already contains it.
     #[must_use]
     pub fn explain(&self, message: String) -> String {
@@ -42,11 +42,11 @@ impl Mishap {
 pub(crate) struct Diagnosed {
     stream: Stream,
     has_read: bool,
-    mishap: Mishap,
+    mishap: LastReadError,
 }
 
 impl Diagnosed {
-    pub(crate) fn new(stream: Stream, mishap: Mishap) -> Self {
+    pub(crate) fn new(stream: Stream, mishap: LastReadError) -> Self {
         Self {
             stream,
             has_read: false,
@@ -110,7 +110,7 @@ mod tests {
         ];
         for (case, chunks, want) in cases {
             let (near, mut far) = duplex(64);
-            let mishap = Mishap::default();
+            let mishap = LastReadError::default();
             let mut near = Diagnosed::new(Stream::new(near), mishap.clone());
             let reading = async {
                 let mut all = Vec::new();

@@ -100,7 +100,7 @@ impl Connection {
     }
 
     /// Waits for [`Self::go_away`]. Only the server of the connection may call this.
-    pub async fn sent_away(&self) {
+    pub async fn go_away_requested(&self) {
         self.0.go_away.notified().await;
     }
 

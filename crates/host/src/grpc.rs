@@ -12,7 +12,7 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-use crate::answered::{Diagnosed, Mishap};
+use crate::answered::{Diagnosed, LastReadError};
 use crate::keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
 use crate::network::{Listener, Network, Stream};
 
@@ -44,31 +44,35 @@ pub async fn connect(
     endpoint: &Endpoint,
     network: Arc<dyn Network>,
 ) -> Result<Channel, tonic::transport::Error> {
-    let connector = service_fn(move |uri| dial(Arc::clone(&network), uri, Mishap::default()));
+    let connector = service_fn(move |uri| dial(Arc::clone(&network), uri, LastReadError::default()));
     endpoint.connect_with_connector(connector).await
 }
 
 /// A channel that dials through `network` at its first use and again after each loss.
 #[must_use]
 pub fn connect_lazy(endpoint: &Endpoint, network: Arc<dyn Network>) -> Channel {
-    connect_lazy_noting(endpoint, network, &Mishap::default())
+    connect_lazy_recording(endpoint, network, &LastReadError::default())
 }
 
 /// Like [`connect_lazy`], and records connection errors in `mishap`.
 #[must_use]
-pub fn connect_lazy_noting(endpoint: &Endpoint, network: Arc<dyn Network>, mishap: &Mishap) -> Channel {
+pub fn connect_lazy_recording(
+    endpoint: &Endpoint,
+    network: Arc<dyn Network>,
+    mishap: &LastReadError,
+) -> Channel {
     let mishap = mishap.clone();
     let connector = service_fn(move |uri| dial(Arc::clone(&network), uri, mishap.clone()));
     endpoint.connect_with_connector_lazy(connector)
 }
 
-/// Like [`connect_lazy_noting`], for links that may be slow: a ping that waits behind data does not end the
+/// Like [`connect_lazy_recording`], for links that may be slow: a ping that waits behind data does not end the
 /// connection. See [`Monitored`].
 #[must_use]
 pub fn connect_lazy_monitored(
     endpoint: Endpoint,
     network: Arc<dyn Network>,
-    mishap: &Mishap,
+    mishap: &LastReadError,
     ping_after: Duration,
     ping_timeout: Duration,
 ) -> (Channel, Traffic) {
@@ -90,7 +94,7 @@ pub fn connect_lazy_monitored(
     (endpoint.connect_with_connector_lazy(connector), traffic)
 }
 
-async fn dial(network: Arc<dyn Network>, uri: Uri, mishap: Mishap) -> io::Result<TokioIo<Diagnosed>> {
+async fn dial(network: Arc<dyn Network>, uri: Uri, mishap: LastReadError) -> io::Result<TokioIo<Diagnosed>> {
     let stream = dial_uri(&*network, &uri).await?;
     Ok(TokioIo::new(Diagnosed::new(stream, mishap)))
 }

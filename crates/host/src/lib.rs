@@ -23,17 +23,17 @@ mod priority;
 mod socket;
 mod tcp;
 
-pub use answered::Mishap;
+pub use answered::LastReadError;
 pub use certificate::CertificateName;
 pub use clock::{Clock, SystemClock};
 pub use connection::{Connection, Ended, ServedConnection};
 pub use files::open_files_max;
 pub use grpc::{
-    channel_endpoint, connect, connect_lazy, connect_lazy_monitored, connect_lazy_noting, incoming,
+    channel_endpoint, connect, connect_lazy, connect_lazy_monitored, connect_lazy_recording, incoming,
 };
 pub use keepalive::{Monitored, NO_PING_TIMEOUT, Traffic};
 pub use memory::memory_bytes;
 pub use network::{BoxFuture, Io, Listen, Listener, Network, Stream};
-pub use priority::give_way;
+pub use priority::lower_thread_priority;
 pub use socket::Socket;
 pub use tcp::Tcp;

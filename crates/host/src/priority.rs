@@ -15,7 +15,7 @@ const NICE_MAX: i32 = 19;
 ///
 /// # Errors
 /// The kernel's error. The thread then keeps its priority.
-pub fn give_way() -> io::Result<()> {
+pub fn lower_thread_priority() -> io::Result<()> {
     if cfg!(target_os = "linux") {
         let nice = getpriority_process(None)?;
         setpriority_process(None, (nice + NICER_BY).min(NICE_MAX))?;

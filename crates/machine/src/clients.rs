@@ -14,7 +14,7 @@
 //!   is no longer known. For the same reason, the latest [`CLIENTS_MAX`] evicted clients cannot register
 //!   again: their old duplicates would be executed a second time.
 //! - There are at most [`CLIENTS_MAX`] clients, plus a margin until the leader evicts some, and
-//!   [`CLIENT_ANSWERS_MAX`] results for each. The rejection for too many unacknowledged results cannot be
+//!   [`CLIENT_RESULTS_MAX`] results for each. The rejection for too many unacknowledged results cannot be
 //!   cached, and means "not executed so far". The client must retry the same sequence number with a higher
 //!   floor. A client with fewer requests in flight never gets it.
 //!
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use quorate_types::limits::{
-    CLIENT_ANSWERS_MAX, CLIENT_IDLE_MS, CLIENTS_MAX, CLIENTS_OVERSHOOT_MAX, EVICTIONS_PER_COMMAND_MAX,
+    CLIENT_IDLE_MS, CLIENT_RESULTS_MAX, CLIENTS_MAX, CLIENTS_OVERSHOOT_MAX, EVICTIONS_PER_COMMAND_MAX,
 };
 use quorate_types::{ClientId, LogTime};
 
@@ -201,7 +201,7 @@ impl Clients {
             .answers
             .get_min()
             .is_some_and(|(oldest, _)| *oldest < floor);
-        if client.answers.len() >= CLIENT_ANSWERS_MAX && !frees_some {
+        if client.answers.len() >= CLIENT_RESULTS_MAX && !frees_some {
             return Admission::Reject(Refusal::ClientAnswersLimit);
         }
         Admission::Execute
@@ -502,7 +502,7 @@ mod tests {
     #[test]
     fn requests_over_the_result_limit_are_rejected_until_the_floor_rises() {
         let mut log = registered();
-        let max = CLIENT_ANSWERS_MAX as u64;
+        let max = CLIENT_RESULTS_MAX as u64;
         for sequence in 1..=max {
             assert!(ids(&mut log, sequence, 1).is_ok());
         }

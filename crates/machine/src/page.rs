@@ -4,7 +4,7 @@
 //! dropped in between. Tokens are opaque to clients. A token that is corrupt or belongs to another listing is
 //! rejected. Tokens need no signature, because one can only point into the listing that it is used with.
 
-use quorate_types::limits::{NAME_BYTES_MAX, PAGE_LOOKED_AT_MAX, PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
+use quorate_types::limits::{NAME_BYTES_MAX, PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX, PAGE_SCANNED_MAX};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::refusal::{ParameterRule, Refusal, ShapeRule};
@@ -79,7 +79,7 @@ impl PageRequest {
     }
 
     /// Like [`Self::collect`], but skips items that are `None`. The page ends early after
-    /// [`PAGE_LOOKED_AT_MAX`] rows, to bound its cost.
+    /// [`PAGE_SCANNED_MAX`] rows, to bound its cost.
     pub(crate) fn collect_filtered<T>(
         &self,
         mut found: impl Iterator<Item = (Vec<u8>, Option<T>)>,
@@ -87,7 +87,7 @@ impl PageRequest {
         let page_size = self.page_size()?;
         let mut items = Vec::new();
         let mut last = None;
-        for (key, item) in found.by_ref().take(PAGE_LOOKED_AT_MAX) {
+        for (key, item) in found.by_ref().take(PAGE_SCANNED_MAX) {
             items.extend(item);
             last = Some(key);
             if items.len() == page_size {
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn sparse_filtered_page_ends_early() {
         let key = |number: u32| format!("t{number:08}").into_bytes();
-        let rows = 2 * PAGE_LOOKED_AT_MAX as u32 + 5;
+        let rows = 2 * PAGE_SCANNED_MAX as u32 + 5;
         let mut request = PageRequest::default();
         let mut pages = Vec::new();
         loop {

@@ -118,7 +118,7 @@ fn balance_kind(context: &mut Context<'_>, state: &mut PlannerState, kind: WorkK
 #[cfg(test)]
 mod tests {
     use quorate_machine::{Command, QueryCommand, WorkCommand, WorkMove};
-    use quorate_types::limits::MOVED_WORK_STAYS_MS;
+    use quorate_types::limits::MANUAL_MOVE_PIN_MS;
 
     use super::*;
     use crate::fixture::World;
@@ -220,7 +220,7 @@ mod tests {
         }
         assert_eq!(world.settle(), 0);
         assert_eq!(world.spread(WorkKind::DataChannel), "d2:4");
-        world.now_ms += MOVED_WORK_STAYS_MS;
+        world.now_ms += MANUAL_MOVE_PIN_MS;
         world.settle();
         assert_eq!(world.spread(WorkKind::DataChannel), "d1:2 d2:2");
     }

@@ -40,7 +40,7 @@ use quorate_types::LogTime;
 
 use context::Context;
 
-pub use explain::{Explanation, Standing, explain, objection};
+pub use explain::{AssignmentState, Explanation, explain, explain_rejected_move};
 pub use limits::Limits;
 pub use state::PlannerState;
 

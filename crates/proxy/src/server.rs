@@ -101,7 +101,7 @@ impl Proxy {
             let tls =
                 tls.map_err(|error| Error::Tls(format!("--{}: {}", error.file().setting(), error.line())))?;
             network = tls.network(network);
-            background.spawn(tls.keep_fresh());
+            background.spawn(tls.reload_forever());
         }
         let (listener, address) = listen(&settings.listen).await?;
         let metrics = Arc::new(Metrics::default());

@@ -13,13 +13,13 @@ use std::error::Error;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use quorate::{Coordinator, Listed, MemberName};
+use quorate::{Coordinator, MemberConfig, MemberName};
 use tokio::time::sleep;
 
-fn listed() -> Result<Vec<Listed>, Box<dyn Error>> {
+fn listed() -> Result<Vec<MemberConfig>, Box<dyn Error>> {
     let entry = |number: u16| {
         let address = |port: u16| format!("127.0.0.1:{}", 25_000 + 10 * number + port);
-        Ok(Listed {
+        Ok(MemberConfig {
             name: MemberName::new(format!("process-{number}"))?,
             client_address: address(0),
             peer_address: address(1),

@@ -6,13 +6,13 @@
 use std::error::Error;
 use std::time::Duration;
 
-use quorate::{Coordinator, LeaderGuard, Listed, MemberName};
+use quorate::{Coordinator, LeaderGuard, MemberConfig, MemberName};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-fn replica(number: u16) -> Result<Listed, Box<dyn Error>> {
+fn replica(number: u16) -> Result<MemberConfig, Box<dyn Error>> {
     let address = |port: u16| format!("127.0.0.1:{}", 24_000 + 10 * number + port);
-    Ok(Listed {
+    Ok(MemberConfig {
         name: MemberName::new(format!("r{number}"))?,
         client_address: address(0),
         peer_address: address(1),

@@ -9,7 +9,9 @@ use std::time::Duration;
 use quorate_etcd::limits::TOKEN_TTL;
 use quorate_etcd::{LeasePolicy, TokenChecker};
 use quorate_host::{BoxFuture, Clock, Network, SystemClock, Tcp, memory_bytes};
-use quorate_replica::{AutoCompaction, Listed, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
+use quorate_replica::{
+    AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
+};
 use quorate_server::{Environment, Keepalive, Lifecycle, Options, Server};
 use quorate_store::{DiskOptions, DiskStore, Store};
 use quorate_tls::{ClientPortSettings, ReplicaFiles};
@@ -32,7 +34,7 @@ const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 #[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder {
     name: Option<String>,
-    replicas: Vec<Listed>,
+    replicas: Vec<MemberConfig>,
     joins: bool,
     etcd_membership: bool,
     peers_dns: Option<String>,
@@ -96,7 +98,7 @@ impl Builder {
 
     /// Sets the initial members of the cluster: one, three or five. Every replica needs the same list.
     /// Required.
-    pub fn replicas(mut self, replicas: impl IntoIterator<Item = Listed>) -> Self {
+    pub fn replicas(mut self, replicas: impl IntoIterator<Item = MemberConfig>) -> Self {
         self.replicas = replicas.into_iter().collect();
         self
     }
@@ -396,7 +398,7 @@ impl Builder {
             config,
             store,
             listeners,
-            Surroundings {
+            NetworkAndClock {
                 network: replicas,
                 clock: Arc::clone(&self.clock),
             },
@@ -435,7 +437,7 @@ impl Builder {
         tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
         let mut tasks = JoinSet::new();
         tasks.spawn(auth::log_warnings(replica.clone()));
-        tls.keep_fresh(&mut tasks);
+        tls.reload_forever(&mut tasks);
         Ok(Coordinator::new(replica, server, entry, http_address, tasks))
     }
 
@@ -483,7 +485,7 @@ fn default_quota(memory_bytes: u64) -> u64 {
 }
 
 /// Returns this replica's entry in the list of replicas.
-fn entry(config: &ReplicaConfig) -> Listed {
+fn entry(config: &ReplicaConfig) -> MemberConfig {
     let entry = config.listed.iter().find(|listed| listed.name == config.name);
     entry.expect("a checked list names the replica itself").clone()
 }
@@ -494,8 +496,8 @@ mod tests {
 
     use super::*;
 
-    fn listed(name: &str, port: u16) -> Listed {
-        Listed {
+    fn listed(name: &str, port: u16) -> MemberConfig {
+        MemberConfig {
             name: MemberName::new(name).expect("a good name"),
             client_address: format!("{name}:{port}"),
             peer_address: format!("{name}:{}", port + 1),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
-use quorate_replica::{Fault, Leadership, Listed, Replica};
+use quorate_replica::{Fault, Leadership, MemberConfig, Replica};
 use quorate_server::Server;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -18,7 +18,7 @@ use crate::builder::Builder;
 pub struct Coordinator {
     replica: Replica,
     server: Server,
-    entry: Listed,
+    entry: MemberConfig,
     http_address: Option<String>,
     /// Background tasks that stop with the replica.
     tasks: JoinSet<()>,
@@ -38,7 +38,7 @@ impl Coordinator {
     pub(crate) fn new(
         replica: Replica,
         server: Server,
-        entry: Listed,
+        entry: MemberConfig,
         http_address: Option<String>,
         tasks: JoinSet<()>,
     ) -> Self {
@@ -58,7 +58,7 @@ impl Coordinator {
 
     /// Returns this replica's entry in the list of replicas.
     #[must_use]
-    pub fn listed(&self) -> &Listed {
+    pub fn listed(&self) -> &MemberConfig {
         &self.entry
     }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use quorate_replica::{Listed, ReplicaConfig};
+use quorate_replica::{MemberConfig, ReplicaConfig};
 use quorate_store::OpenError;
 
 use crate::listen::port;
@@ -51,7 +51,7 @@ pub(crate) fn reject(directory: &Path, config: &ReplicaConfig) -> Result<(), Ope
 
 /// Formats the replica for `--replicas`. That form has only one host, so it uses the client host: a single
 /// replica has no peers.
-fn list_entry(listed: &Listed) -> String {
+fn list_entry(listed: &MemberConfig) -> String {
     let (peers, liveness) = (port(&listed.peer_address), port(&listed.liveness_address));
     quoted(&format!(
         "{}={}/{peers}/{liveness}",

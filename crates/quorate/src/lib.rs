@@ -9,10 +9,10 @@
 //! and the `tracing` subscriber. It should also wait for [`Coordinator::fault`] and exit when a fault occurs.
 //!
 //! ```no_run
-//! use quorate::{Coordinator, Listed, MemberName};
+//! use quorate::{Coordinator, MemberConfig, MemberName};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let replica = |name: &str| Listed {
+//! let replica = |name: &str| MemberConfig {
 //!     name: MemberName::new(name).expect("a valid name"),
 //!     client_address: format!("{name}.quorate:2379"),
 //!     peer_address: format!("{name}.quorate:2380"),
@@ -36,6 +36,7 @@ mod auth;
 mod builder;
 mod config_file;
 mod coordinator;
+mod deprecated;
 mod error;
 mod etcd_directory;
 mod leading;
@@ -45,6 +46,7 @@ mod tls;
 pub use builder::Builder;
 pub use config_file::ConfigFileError;
 pub use coordinator::Coordinator;
+pub use deprecated::*;
 pub use error::StartError;
 pub use leading::{LeaderGuard, NotLeading};
 
@@ -68,9 +70,9 @@ pub use quorate_etcd::limits::{REQUEST_BYTES_CEILING, TXN_OPS_MAX};
 pub use quorate_etcd::{ETCD_RELEASE, LeasePolicy, LeasePolicyError};
 pub use quorate_host::{Clock, Network, SystemClock, Tcp};
 pub use quorate_replica::{
-    AutoCompaction, ChangeReason, ConfigError, Fault, Leader, LeaderChange, Leadership, Listed, MemberChange,
-    MemberError, Profile, Readiness, Relocation, Replica, Role, SnapshotEvery, Status, Unavailable,
-    UnknownProfile,
+    AutoCompaction, ChangeReason, ConfigError, Fault, Leader, LeaderChange, Leadership, MemberChange,
+    MemberConfig, MemberError, Profile, Readiness, Relocation, Replica, Role, SnapshotEvery, Status,
+    Unavailable, UnknownProfile,
 };
 #[doc(hidden)]
 pub use quorate_server::cluster_status;

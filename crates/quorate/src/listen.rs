@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, incoming};
-use quorate_replica::{Listed, Listeners};
+use quorate_replica::{Listeners, MemberConfig};
 use quorate_types::{Member, MemberName};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -53,7 +53,7 @@ pub(crate) async fn listen(
     network: &dyn Network,
     tls: &Tls,
     addresses: &Addresses,
-    entry: &Listed,
+    entry: &MemberConfig,
 ) -> Result<Bound, StartError> {
     let bind = addresses.bind.as_deref().map(bracketed);
     let any = match &bind {
@@ -218,7 +218,7 @@ impl Listen for Merged {
 
 /// Whether all addresses of `entry` are known to be reachable over IPv4. A name may not resolve yet: a new
 /// pod's does not.
-async fn is_ipv4(network: &dyn Network, entry: &Listed) -> bool {
+async fn is_ipv4(network: &dyn Network, entry: &MemberConfig) -> bool {
     for address in [
         &entry.liveness_address,
         &entry.peer_address,
@@ -317,7 +317,7 @@ mod tests {
             ("v6", Some("::1"), true, "[::1]", "[::]"),
         ];
         for (listed, bind, has_ipv6, host, http) in cases {
-            let entry = Listed {
+            let entry = MemberConfig {
                 name: MemberName::new("a").unwrap(),
                 liveness_address: format!("{listed}:1"),
                 peer_address: format!("{listed}:2"),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_etcd::Scheme;
 use quorate_host::{Listener, Network};
-use quorate_replica::Listed;
+use quorate_replica::MemberConfig;
 use quorate_tls::{ClientPortSettings, ClientPortTls, ReplicaFiles, ReplicaTls, TlsError};
 use tokio::task::JoinSet;
 
@@ -32,7 +32,7 @@ impl TlsSettings {
         }
     }
 
-    pub(crate) fn load(&self, entry: &Listed) -> Result<Tls, TlsError> {
+    pub(crate) fn load(&self, entry: &MemberConfig) -> Result<Tls, TlsError> {
         let is_for_peers_only = self.is_for_peers_only || self.clients.is_some();
         let mut addresses = vec![entry.peer_address.as_str(), entry.liveness_address.as_str()];
         if !is_for_peers_only {
@@ -80,12 +80,12 @@ impl Tls {
     }
 
     /// Starts the tasks that reload the files.
-    pub(crate) fn keep_fresh(self, tasks: &mut JoinSet<()>) {
+    pub(crate) fn reload_forever(self, tasks: &mut JoinSet<()>) {
         if let Some(tls) = self.replica {
-            tasks.spawn(tls.keep_fresh());
+            tasks.spawn(tls.reload_forever());
         }
         if let Some(tls) = self.clients {
-            tasks.spawn(tls.keep_fresh());
+            tasks.spawn(tls.reload_forever());
         }
     }
 }

@@ -42,12 +42,12 @@ pub use backup::{
     Backup, BackupContents, BackupError, LoadedBackup, Restored, SealedBackup, inspect, restore,
 };
 pub use base::config::{
-    AutoCompaction, ConfigError, Listed, Listeners, ReplicaConfig, SnapshotEvery, Surroundings,
+    AutoCompaction, ConfigError, Listeners, MemberConfig, NetworkAndClock, ReplicaConfig, SnapshotEvery,
 };
-pub use base::decided::Decided;
 pub use base::fault::Fault;
 pub use base::leadership::{ChangeReason, Contact, Leader, LeaderChange, Leadership, Role, Step};
 pub use base::profile::{Profile, Timing, UnknownProfile};
+pub use base::proposal_result::ProposalResult;
 pub use base::unavailable::Unavailable;
 pub use consensus::failover::detector::Detector;
 pub use consensus::failover::transfer::TransferError;
@@ -57,9 +57,9 @@ pub use recover::{RecoverError, Recovered, Recovery};
 pub use replica::handle::{Replica, Stale};
 pub use replica::reports::NoReport;
 pub use replica::status::{PeerStatus, Readiness, Status};
-pub use requests::forward::request_ids::{Number as OpenRequest, RequestIds};
+pub use requests::forward::request_ids::{OpenRequest, RequestIds};
 pub use services::leases::fenced::fenced_lease_id;
-pub use services::leases::request::{KeeperNews, KeeperNewsKind, KvLeaseTime};
+pub use services::leases::request::{HolderEvent, HolderEventKind, KvLeaseTime};
 pub use services::leases::sessions::{Grant, Sessions};
 pub use services::roles::Roles;
 pub use services::timestamps::{ClockApart, NoTimestamps};

@@ -25,7 +25,7 @@ use quorate_store::{
 use quorate_types::{ClusterId, Index, Member, MemberName, Position, Term};
 
 use crate::backup::durable;
-use crate::base::config::Listed;
+use crate::base::config::MemberConfig;
 
 /// A surviving replica's data directory, locked and ready to be recovered into a new cluster of one.
 #[derive(Debug)]
@@ -147,14 +147,14 @@ impl Recovery {
     ///
     /// # Errors
     /// [`RecoverError`] if the addresses are unknown or the new data cannot be written.
-    pub async fn run(self, listed: Option<&Listed>) -> Result<Recovered, RecoverError> {
+    pub async fn run(self, listed: Option<&MemberConfig>) -> Result<Recovered, RecoverError> {
         self.run_with(listed, &[]).await
     }
 
     /// Like [`Self::run`]; the new cluster applies `commands` first.
     async fn run_with(
         self,
-        listed: Option<&Listed>,
+        listed: Option<&MemberConfig>,
         commands: &[Command],
     ) -> Result<Recovered, RecoverError> {
         let state = self.log();
@@ -227,7 +227,7 @@ pub(crate) fn applied_members(history: &[MembershipFact], snapshot: Option<&Snap
 /// The only member, with the addresses in `listed`, or else its old ones.
 fn member(
     identity: &Identity,
-    listed: Option<&Listed>,
+    listed: Option<&MemberConfig>,
     known: Option<Member>,
 ) -> Result<Member, RecoverError> {
     let known = known.unwrap_or_default();
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn the_member_has_the_listed_addresses_or_its_old_ones() {
-        let listed = Listed {
+        let listed = MemberConfig {
             name: MemberName::new("b").expect("a good name"),
             peer_address: "new:1".to_owned(),
             liveness_address: "new:2".to_owned(),

@@ -294,7 +294,7 @@ impl Connections {
     ) -> Option<(C::Output, bool)> {
         let (client, old_enough) = (served.connection(), sleep(GOAWAY_AGE_MIN));
         let sent_away = async {
-            client.sent_away().await;
+            client.go_away_requested().await;
             old_enough.await;
         };
         tokio::select! {

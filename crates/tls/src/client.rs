@@ -63,9 +63,9 @@ impl ClientTls {
         Arc::new(TlsNetwork::new(inner, config, None))
     }
 
-    /// Reloads the files every [`LOOK_EVERY`](crate::LOOK_EVERY). Never returns; drop the future to stop it.
-    pub async fn keep_fresh(self) {
-        self.0.keep_fresh().await;
+    /// Reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL). Never returns; drop the future to stop it.
+    pub async fn reload_forever(self) {
+        self.0.reload_forever().await;
     }
 }
 

@@ -103,9 +103,9 @@ impl ClientPortTls {
         Arc::clone(&self.0.current().server)
     }
 
-    /// Reads the files again every [`LOOK_EVERY`](crate::LOOK_EVERY). Never returns.
-    pub async fn keep_fresh(self) {
-        self.0.keep_fresh().await;
+    /// Reads the files again every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL). Never returns.
+    pub async fn reload_forever(self) {
+        self.0.reload_forever().await;
     }
 }
 

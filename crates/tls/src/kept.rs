@@ -1,8 +1,8 @@
 //! Reloads the TLS configuration when its files change.
 //!
-//! New connections use a change within [`LOOK_EVERY`]. Invalid files change nothing, and are logged once.
+//! New connections use a change within [`RELOAD_INTERVAL`]. Invalid files change nothing, and are logged once.
 //! Changes are detected by content, not by modification time, so symbolic links into a directory that is
-//! swapped (a mounted secret) work like other files. The owner must run [`Reloader::keep_fresh`].
+//! swapped (a mounted secret) work like other files. The owner must run [`Reloader::reload_forever`].
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +17,7 @@ use crate::error::{File, TlsError};
 use crate::pem::Content;
 
 /// The interval at which the files are checked for changes.
-pub const LOOK_EVERY: Duration = Duration::from_secs(3);
+pub const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 /// A certificate that expires within this many days causes one warning per day.
 const WARN_DAYS: i64 = 30;
 const DAY_S: i64 = 86_400;
@@ -85,14 +85,14 @@ impl<M: Reloadable> Reloader<M> {
     }
 
     /// Logs the certificate in use, and then reloads the files periodically until the future is dropped.
-    pub(crate) async fn keep_fresh(self: Arc<Self>) {
+    pub(crate) async fn reload_forever(self: Arc<Self>) {
         log_event(Event::Loaded(self.current().certificate().cloned()));
         loop {
             let this = Arc::clone(&self);
             // A file system can hang, which must not block the runtime's threads.
             let reloaded = tokio::task::spawn_blocking(move || this.reload(UnixTime::now())).await;
             reloaded.unwrap_or_default().into_iter().for_each(log_event);
-            sleep(LOOK_EVERY).await;
+            sleep(RELOAD_INTERVAL).await;
         }
     }
 

@@ -31,6 +31,6 @@ mod verifier;
 pub use client::{ClientFiles, ClientTls};
 pub use client_port::{ClientPortSettings, ClientPortTls};
 pub use error::{File, TlsError};
-pub use kept::LOOK_EVERY;
+pub use kept::RELOAD_INTERVAL;
 pub use replica::{ReplicaFiles, ReplicaTls};
 pub use self_signed::https_network;

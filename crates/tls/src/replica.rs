@@ -112,10 +112,10 @@ impl ReplicaTls {
         )
     }
 
-    /// Logs the certificate in use, then reloads the files every [`LOOK_EVERY`](crate::LOOK_EVERY) and warns
+    /// Logs the certificate in use, then reloads the files every [`RELOAD_INTERVAL`](crate::RELOAD_INTERVAL) and warns
     /// when the certificate is about to expire. Never returns; drop the future to stop it.
-    pub async fn keep_fresh(self) {
-        self.0.keep_fresh().await;
+    pub async fn reload_forever(self) {
+        self.0.reload_forever().await;
     }
 }
 

@@ -347,7 +347,7 @@ async fn new_connections_use_new_files_and_old_ones_live_on() {
         client_ca: None,
     };
     let tls = ReplicaTls::load(&files, ["127.0.0.1:1"]).unwrap();
-    let _reload_task = AbortOnDropHandle::new(tokio::spawn(tls.clone().keep_fresh()));
+    let _reload_task = AbortOnDropHandle::new(tokio::spawn(tls.clone().reload_forever()));
     let (address, _failures) = echo(tls.clients(listen(&Tcp).await));
     let clients = clusters.each_ref().map(|cluster| cluster.client(false));
     ping(&*clients[0], &address).await.unwrap();

@@ -27,7 +27,7 @@ pub const PROPOSALS_IN_FLIGHT_MAX: usize = 16_384;
 /// Bytes of proposals in flight at one replica; more are rejected as overloaded.
 pub const PROPOSAL_BYTES_IN_FLIGHT_MAX: usize = 64 * 1024 * 1024;
 /// Client ids that one replica uses for the request ids of the writes that it forwards. Each supports almost
-/// [`CLIENT_ANSWERS_MAX`] writes in flight.
+/// [`CLIENT_RESULTS_MAX`] writes in flight.
 pub const FORWARDING_CLIENTS_MAX: usize = 16;
 /// Reads that wait for one barrier at one replica; more are rejected as overloaded.
 pub const READS_WAITING_MAX: usize = 65_536;
@@ -47,21 +47,21 @@ pub const CLIENTS_OVERSHOOT_MAX: usize = 1_024;
 /// Clients that one command may evict.
 pub const EVICTIONS_PER_COMMAND_MAX: usize = 256;
 /// Results that are cached for one client above the floor that it has acknowledged.
-pub const CLIENT_ANSWERS_MAX: usize = 1_024;
+pub const CLIENT_RESULTS_MAX: usize = 1_024;
 /// A client that has not written for this long may be evicted, milliseconds of log time.
 pub const CLIENT_IDLE_MS: u64 = 3_600_000;
 
 /// Sessions of workers.
 pub const SESSIONS_MAX: usize = 131_072;
 /// The limit on sessions before feature level 5.
-pub const SESSIONS_BEFORE_WORK_MAX: usize = 65_536;
+pub const SESSIONS_BEFORE_LEVEL_5_MAX: usize = 65_536;
 /// Shortest time to live of a session, milliseconds.
 pub const SESSION_TTL_MS_MIN: u64 = 1_000;
 /// Longest time to live of a session, milliseconds: one day.
 pub const SESSION_TTL_MS_MAX: u64 = 86_400_000;
 /// How long workers wait before the first of them resumes its session at a new leader, so that other requests
 /// are served first, in milliseconds. The wait is shorter when there are few sessions.
-pub const OTHERS_FIRST_MS_MAX: u64 = 50;
+pub const SESSION_RESUME_DELAY_MS_MAX: u64 = 50;
 /// Longest name, zone, resource group or unit of capacity of a worker, bytes.
 pub const WORKER_TEXT_BYTES_MAX: usize = 255;
 /// Units of capacity that a worker may name.
@@ -69,7 +69,7 @@ pub const WORKER_CAPACITIES_MAX: usize = 64;
 /// Leases of etcd's clients.
 pub const KV_LEASES_MAX: usize = 1_048_576;
 /// Lease renewals and queries that wait at one replica; more are rejected as overloaded.
-pub const LEASE_QUESTIONS_MAX: usize = 65_536;
+pub const LEASE_REQUESTS_MAX: usize = 65_536;
 /// Longest TTL of an etcd lease, in seconds, as in etcd.
 pub const KV_LEASE_TTL_S_MAX: u64 = 9_000_000_000;
 /// Longest name of an etcd user or role, in bytes. The token in every request's headers contains the user
@@ -110,14 +110,14 @@ pub const ROLE_PREEMPT_AFTER_MS_MAX: u64 = 86_400_000;
 /// Assignments that one command reclaims from a departed worker. This bounds the time to apply the command.
 pub const RECLAIMED_PER_COMMAND_MAX: usize = 512;
 /// Objects that one step of a background job processes.
-pub const CHORE_STEP_MAX: usize = 256;
+pub const JOB_STEP_OBJECTS_MAX: usize = 256;
 /// Worker reports in one message, which becomes one log entry.
 pub const REPORTS_PER_MESSAGE_MAX: usize = 512;
 /// Longest stored failure reason of an assignment, in bytes.
 pub const FAILURE_BYTES_MAX: usize = 255;
 /// How long the balancer leaves a manually moved assignment in place, in milliseconds of log time. That is
 /// long enough to fix the cause, and the operator need not remember to release the assignment.
-pub const MOVED_WORK_STAYS_MS: u64 = 3_600_000;
+pub const MANUAL_MOVE_PIN_MS: u64 = 3_600_000;
 /// Query replicas of one loaded collection.
 pub const QUERY_REPLICAS_MAX: usize = 16;
 /// The limit on both the old segments that a query replica serves until their replacements are loaded, and
@@ -182,7 +182,7 @@ pub const TIMESTAMPS_PER_REQUEST_MAX: u32 = 1 << 18;
 /// Rows in one page of a listing.
 pub const PAGE_ROWS_MAX: u32 = 1_000;
 /// Rows that one page of a filtered listing scans. The page then ends, even if it is shorter than requested.
-pub const PAGE_LOOKED_AT_MAX: usize = 1_000;
+pub const PAGE_SCANNED_MAX: usize = 1_000;
 /// Rows in one page of a listing by default.
 pub const PAGE_ROWS_DEFAULT: u32 = 100;
 

@@ -65,7 +65,7 @@ macro_rules! bugs {
 
             /// A one-line description of the bug.
             #[must_use]
-            pub fn says(self) -> &'static str {
+            pub fn description(self) -> &'static str {
                 match self {
                     $(Self::$bug => $description,)*
                 }

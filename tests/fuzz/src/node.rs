@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 use http::uri::PathAndQuery;
 use prost_reflect::DescriptorPool;
 use quorate::{
-    Clock, Coordinator, Listed, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, chain,
+    Clock, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, chain,
 };
 use quorate_host::{channel_endpoint, connect_lazy, entropy};
 use tokio::time::{Instant, timeout};
@@ -113,7 +113,7 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
 
 async fn start(network: &Arc<dyn Network>) -> Coordinator {
     let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).expect("an empty disk");
-    let me = Listed {
+    let me = MemberConfig {
         name: MemberName::new("a").expect("a name"),
         client_address: CLIENTS.to_owned(),
         peer_address: PEERS.to_owned(),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Coordinator, Listed, MemoryDisk, MemoryLatency, MemoryStore, Profile};
+use quorate::{Coordinator, MemberConfig, MemoryDisk, MemoryLatency, MemoryStore, Profile};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
@@ -68,7 +68,7 @@ impl Faults {
         let is_clone = self.victims.spares_leaders;
         let originals: Vec<_> = self.victims.hosts.iter().map(|victim| victim.name).collect();
         let hosts = if is_clone { &originals[..] } else { &HOSTS[..] };
-        let list: Vec<Listed> = originals
+        let list: Vec<MemberConfig> = originals
             .iter()
             .zip(hosts)
             .map(|(name, host)| listed(name, host))

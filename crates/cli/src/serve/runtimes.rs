@@ -42,7 +42,7 @@ fn builder(threads: &str) -> Builder {
 }
 
 fn lower_priority() {
-    if let Err(error) = quorate_host::give_way() {
+    if let Err(error) = quorate_host::lower_thread_priority() {
         tracing::debug!(%error, "cannot lower the priority of the client threads");
     }
 }

@@ -36,7 +36,7 @@ use prost::bytes::Bytes;
 use quorate_api::v1;
 use quorate_host::entropy;
 use quorate_types::ClientId;
-use quorate_types::limits::CLIENT_ANSWERS_MAX;
+use quorate_types::limits::CLIENT_RESULTS_MAX;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 use tonic::Response;
@@ -113,7 +113,7 @@ impl Registered {
     fn new(client: ClientId, results_max: u32) -> Self {
         let cached_results = usize::try_from(results_max)
             .unwrap_or(usize::MAX)
-            .min(CLIENT_ANSWERS_MAX);
+            .min(CLIENT_RESULTS_MAX);
         Self {
             client,
             sequences: Mutex::new(SequenceTracker::new()),

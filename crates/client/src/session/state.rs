@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_types::limits::{OTHERS_FIRST_MS_MAX, SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN};
+use quorate_types::limits::{SESSION_RESUME_DELAY_MS_MAX, SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN};
 use tokio::time::Instant;
 
 /// The state of a session. See [`crate::Session`] for what a worker may do in each state.
@@ -146,7 +146,7 @@ fn clamp_ttl(ttl: Duration) -> Duration {
 /// requests. `fraction` in `[0, 1)` is the jitter.
 pub(super) fn failover_delay(within: Duration, fraction: f64) -> Duration {
     let within = within.min(FAILOVER_DELAY_MAX);
-    let earliest = (within / 2).min(Duration::from_millis(OTHERS_FIRST_MS_MAX));
+    let earliest = (within / 2).min(Duration::from_millis(SESSION_RESUME_DELAY_MS_MAX));
     earliest + (within - earliest).mul_f64(fraction)
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::v1;
-use quorate_host::{Mishap, Network, channel_endpoint, connect_lazy_monitored, entropy};
+use quorate_host::{LastReadError, Network, channel_endpoint, connect_lazy_monitored, entropy};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -73,7 +73,7 @@ async fn watch_replica(
         Ok(endpoint) => endpoint,
         Err(error) => return format!("is not a valid address ({error})"),
     };
-    let connection_error = Mishap::default();
+    let connection_error = LastReadError::default();
     let (channel, traffic) = connect_lazy_monitored(
         endpoint,
         Arc::clone(network),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use quorate_replica::Listed;
+use quorate_replica::MemberConfig;
 use quorate_types::MemberName;
 
 use super::flags::Flags;
@@ -33,7 +33,7 @@ struct Url {
 #[derive(Debug)]
 pub struct Cluster {
     /// The initial members. Only this member's entry has a client address.
-    pub replicas: Vec<Listed>,
+    pub replicas: Vec<MemberConfig>,
     /// The member never forms a new cluster.
     pub joins: bool,
     /// Where it accepts peers.
@@ -264,7 +264,7 @@ impl Cluster {
                     peer.address()
                 ));
             }
-            replicas.push(Listed {
+            replicas.push(MemberConfig {
                 name: member.clone(),
                 peer_address: peer.address(),
                 liveness_address: peer.address(),

@@ -38,7 +38,7 @@ fn effect(member: Member) -> String {
 }
 
 fn replicas(member: &Member) -> Vec<String> {
-    let describe = |listed: &quorate_replica::Listed| {
+    let describe = |listed: &quorate_replica::MemberConfig| {
         assert_eq!(listed.liveness_address, listed.peer_address);
         format!(
             "{} {} {}",

@@ -4,7 +4,7 @@ use quorate_api::v1;
 use quorate_replica::machine::{
     Assignment, CollectionId, Image, Refusal, Work, WorkKind, WorkLoad, WorkerId, WorkerState,
 };
-use quorate_replica::planner::{Explanation, Standing, explain};
+use quorate_replica::planner::{AssignmentState, Explanation, explain};
 use quorate_types::{Epoch, LogTime};
 
 use super::assignment::{kind, work};
@@ -42,14 +42,14 @@ pub(crate) fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssign
 /// Converts the planner's explanation of a work item's placement.
 pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explanation {
     use v1::explanation::Standing as ProtoStanding;
-    let standing = match explanation.standing {
-        Standing::Absent => ProtoStanding::Absent,
-        Standing::Free => ProtoStanding::Free,
-        Standing::Resting => ProtoStanding::Resting,
-        Standing::Given => ProtoStanding::Given,
-        Standing::Held => ProtoStanding::Held,
-        Standing::Moving => ProtoStanding::Moving,
-        Standing::Leaving => ProtoStanding::Leaving,
+    let standing = match explanation.state {
+        AssignmentState::Absent => ProtoStanding::Absent,
+        AssignmentState::Unassigned => ProtoStanding::Free,
+        AssignmentState::AwaitingRetry => ProtoStanding::Resting,
+        AssignmentState::Assigned => ProtoStanding::Given,
+        AssignmentState::Held => ProtoStanding::Held,
+        AssignmentState::Moving => ProtoStanding::Moving,
+        AssignmentState::Retiring => ProtoStanding::Leaving,
     };
     let name = |worker: Option<WorkerId>| {
         let session = image.worker(worker?)?.session?;

@@ -71,11 +71,11 @@ impl Write for v1::RegisterRequest {
     }
 
     fn response(reply: Reply) -> Option<Self::Response> {
-        use quorate_types::limits::{CLIENT_ANSWERS_MAX, CLIENT_IDLE_MS};
+        use quorate_types::limits::{CLIENT_IDLE_MS, CLIENT_RESULTS_MAX};
         let Reply::ClientRegistered = reply else {
             return None;
         };
-        let answers_max = u32::try_from(CLIENT_ANSWERS_MAX).unwrap_or(u32::MAX);
+        let answers_max = u32::try_from(CLIENT_RESULTS_MAX).unwrap_or(u32::MAX);
         Some(v1::RegisterResponse {
             answers_max,
             idle_ms: CLIENT_IDLE_MS,

@@ -123,7 +123,7 @@ impl v1::cluster_server::Cluster for Cluster {
         // Node 0 lets the leader choose its successor.
         let to = Some(NodeId(request.get_ref().to)).filter(|node| node.0 != 0);
         self.context.check_leader()?;
-        let now = self.context.replica().hand_over(to, deadline).await;
+        let now = self.context.replica().transfer_leadership(to, deadline).await;
         let now = now.map_err(|error| status::transfer(error, &self.context.leadership()))?;
         let leader = status::leader(&now);
         Ok(Response::new(v1::TransferLeadershipResponse { leader }))

@@ -7,7 +7,7 @@ use quorate_api::v1;
 use quorate_replica::machine::{
     Command, Image, LeaseId, Refusal, Reply, Work, WorkCommand, WorkMove, WorkReply, WorkerId,
 };
-use quorate_replica::planner::{explain, objection};
+use quorate_replica::planner::{explain, explain_rejected_move};
 use quorate_types::LogTime;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -86,7 +86,7 @@ impl v1::workers_server::Workers for Workers {
         let now = self.now(&image)?;
         let mut explained = explain(&image, now, &[work]);
         let mut explained = explanation(&image, explained.remove(0));
-        if !moved && let Some(objection) = objection(&image, now, work, to) {
+        if !moved && let Some(objection) = explain_rejected_move(&image, now, work, to) {
             explained.sentences.insert(0, objection);
         }
         Ok(Response::new(v1::MoveWorkResponse {

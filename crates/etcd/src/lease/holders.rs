@@ -36,7 +36,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use quorate_host::{Connection, Ended};
-use quorate_replica::{KeeperNews, KeeperNewsKind, Leadership};
+use quorate_replica::{HolderEvent, HolderEventKind, Leadership};
 use quorate_types::{NodeId, Term};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -213,7 +213,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
                     connection: lost.connection,
                     host: lost.host,
                     at: lost.at,
-                    what: KeeperNewsKind::Broke(lease),
+                    what: HolderEventKind::Disconnected(lease),
                 };
                 for lease in &lost.leases {
                     // If the outbox is full, the lease expires by TTL.
@@ -252,7 +252,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
     }
 
     async fn send_report(&self, id: u64, report: Report) -> (u64, bool) {
-        let report = KeeperNews {
+        let report = HolderEvent {
             connection: report.connection,
             host: report.host,
             at: self.inner.started + report.at,
@@ -274,7 +274,7 @@ impl<R: ReplicaApi> HolderTracker<R> {
                 connection,
                 host: 0,
                 at,
-                what: KeeperNewsKind::Kept(lease),
+                what: HolderEventKind::Renewed(lease),
             };
             if !outbox.put(report, now) {
                 break;
@@ -385,7 +385,7 @@ impl<R: ReplicaApi> TrackedStream<R> {
             connection: self.connection.id(),
             host: self.connection.host(),
             at,
-            what: KeeperNewsKind::Back,
+            what: HolderEventKind::Reconnected,
         };
         // If the outbox is full, the report is lost and the client must renew within the grace period.
         self.tracker.state().outbox.put(report, at);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use quorate_api::etcdserverpb::LeaseKeepAliveRequest;
 use quorate_host::{Ended, ServedConnection};
-use quorate_replica::KeeperNewsKind;
+use quorate_replica::HolderEventKind;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -75,14 +75,17 @@ impl Fixture {
     }
 
     /// The kinds of the reports that the leader has received.
-    fn reported(&self) -> Vec<KeeperNewsKind> {
+    fn reported(&self) -> Vec<HolderEventKind> {
         let (reports, _) = self.replica.holder_events();
         reports.into_iter().map(|report| report.what).collect()
     }
 }
 
-fn broke(leases: &[i64]) -> Vec<KeeperNewsKind> {
-    leases.iter().map(|lease| KeeperNewsKind::Broke(*lease)).collect()
+fn broke(leases: &[i64]) -> Vec<HolderEventKind> {
+    leases
+        .iter()
+        .map(|lease| HolderEventKind::Disconnected(*lease))
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -212,7 +215,7 @@ async fn a_new_stream_without_requests_is_reported_as_a_reconnect() {
     assert_eq!(fixture.reported(), []);
     sleep(ms(10)).await;
     let (reports, _) = fixture.replica.holder_events();
-    assert_eq!(fixture.reported(), [KeeperNewsKind::Back]);
+    assert_eq!(fixture.reported(), [HolderEventKind::Reconnected]);
     assert_eq!(
         (reports[0].host, reports[0].at),
         (served.connection().host(), opened)
@@ -239,13 +242,16 @@ async fn a_new_leader_is_sent_the_bindings_and_recent_breaks() {
     let mut kinds = fixture.reported();
     kinds.drain(..1);
     kinds.sort_by_key(|kind| format!("{kind:?}"));
-    assert_eq!(kinds, [KeeperNewsKind::Broke(7), KeeperNewsKind::Kept(8)]);
+    assert_eq!(
+        kinds,
+        [HolderEventKind::Disconnected(7), HolderEventKind::Renewed(8)]
+    );
     // After its grace period, a break is no longer resent.
     sleep(ms(3_000)).await;
     fixture.replica.start_next_term();
     sleep(ms(10)).await;
     let kinds = fixture.reported();
-    assert_eq!(kinds[3..], [KeeperNewsKind::Kept(8)]);
+    assert_eq!(kinds[3..], [HolderEventKind::Renewed(8)]);
 }
 
 #[tokio::test(start_paused = true)]

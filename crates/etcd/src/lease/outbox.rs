@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_replica::KeeperNewsKind;
+use quorate_replica::HolderEventKind;
 
 use crate::limits::HOLDER_EVENTS_MAX;
 
@@ -28,7 +28,7 @@ pub(super) struct Report {
     pub(super) host: u64,
     /// When it happened.
     pub(super) at: Duration,
-    pub(super) what: KeeperNewsKind,
+    pub(super) what: HolderEventKind,
 }
 
 /// The reports that are pending, in flight, or kept for a new leader.
@@ -103,7 +103,7 @@ impl Outbox {
         };
         // A binding is reported only once, because the next leader is sent the bindings that exist by then.
         let is_done = is_delivered && item.state == (SendState::InFlight { is_stale: false });
-        if is_done && matches!(item.report.what, KeeperNewsKind::Kept(_)) {
+        if is_done && matches!(item.report.what, HolderEventKind::Renewed(_)) {
             self.items.remove(&id);
             return;
         }
@@ -121,7 +121,7 @@ impl Outbox {
     /// Marks the reports for resending to a new leader. Drops those of bindings, which the caller adds again.
     pub(super) fn on_leader_change(&mut self) {
         self.items
-            .retain(|_, item| !matches!(item.report.what, KeeperNewsKind::Kept(_)));
+            .retain(|_, item| !matches!(item.report.what, HolderEventKind::Renewed(_)));
         for item in self.items.values_mut() {
             item.state = match item.state {
                 SendState::InFlight { .. } => SendState::InFlight { is_stale: true },
@@ -133,7 +133,7 @@ impl Outbox {
     /// Withdraws all reports of broken connections.
     pub(super) fn withdraw_breaks(&mut self) {
         self.items
-            .retain(|_, item| !matches!(item.report.what, KeeperNewsKind::Broke(_)));
+            .retain(|_, item| !matches!(item.report.what, HolderEventKind::Disconnected(_)));
     }
 
     /// Drops the reports that are out of date.
@@ -141,9 +141,9 @@ impl Outbox {
         let (grace, retention) = (self.grace, self.retention);
         self.items.retain(|_, item| {
             let expires_at = |delivered_at: Duration| match item.report.what {
-                KeeperNewsKind::Kept(_) => delivered_at,
-                KeeperNewsKind::Broke(_) => delivered_at + grace + DECIDED_AFTER,
-                KeeperNewsKind::Back => item.report.at + retention,
+                HolderEventKind::Renewed(_) => delivered_at,
+                HolderEventKind::Disconnected(_) => delivered_at + grace + DECIDED_AFTER,
+                HolderEventKind::Reconnected => item.report.at + retention,
             };
             match item.state {
                 SendState::Delivered(delivered_at) => now < expires_at(delivered_at),
@@ -175,15 +175,15 @@ mod tests {
 
     const GRACE: Duration = Duration::from_secs(1);
     const RETENTION: Duration = Duration::from_secs(16);
-    const BROKE: KeeperNewsKind = KeeperNewsKind::Broke(7);
-    const KEPT: KeeperNewsKind = KeeperNewsKind::Kept(7);
-    const BACK: KeeperNewsKind = KeeperNewsKind::Back;
+    const BROKE: HolderEventKind = HolderEventKind::Disconnected(7);
+    const KEPT: HolderEventKind = HolderEventKind::Renewed(7);
+    const BACK: HolderEventKind = HolderEventKind::Reconnected;
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
-    fn outbox(what: KeeperNewsKind, due: u64) -> Outbox {
+    fn outbox(what: HolderEventKind, due: u64) -> Outbox {
         let mut outbox = Outbox::new(GRACE, RETENTION);
         let report = Report {
             connection: 1,

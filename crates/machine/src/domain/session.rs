@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_format::v1;
 use quorate_types::limits::{
-    SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_BEFORE_WORK_MAX, SESSIONS_MAX, WORKER_CAPACITIES_MAX,
+    SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_BEFORE_LEVEL_5_MAX, SESSIONS_MAX, WORKER_CAPACITIES_MAX,
     WORKER_TEXT_BYTES_MAX,
 };
 use quorate_types::{Epoch, LogTime, check_address};
@@ -163,7 +163,7 @@ pub(crate) fn open(txn: &mut Txn<'_>, command: &OpenSession) -> Result<Reply, Re
     }
     let replaced = BY_WORKER.get(txn, (worker.kind, &worker.name));
     let sessions_max = if txn.head.feature_level < feature::WORK {
-        SESSIONS_BEFORE_WORK_MAX
+        SESSIONS_BEFORE_LEVEL_5_MAX
     } else {
         SESSIONS_MAX
     };

@@ -15,7 +15,7 @@ mod milvus;
 mod parameter;
 
 use quorate_types::limits::{
-    ALIASES_PER_COLLECTION_MAX, BINLOGS_PER_SEGMENT_MAX, CLIENT_ANSWERS_MAX, CLIENTS_MAX, COLLECTIONS_MAX,
+    ALIASES_PER_COLLECTION_MAX, BINLOGS_PER_SEGMENT_MAX, CLIENT_RESULTS_MAX, CLIENTS_MAX, COLLECTIONS_MAX,
     DATABASES_MAX, GENERAL_CAPACITY_MAX, KV_LEASES_MAX, NAME_BYTES_MAX, PARTITIONS_PER_COLLECTION_MAX,
     RESOURCE_GROUPS_MAX, SESSIONS_MAX, TRANSFERRED_NODES_MAX,
 };
@@ -141,7 +141,7 @@ pub enum Refusal {
     )]
     RequestForgotten { sequence: u64, floor: u64 },
     #[error(
-        "the client has {CLIENT_ANSWERS_MAX} unacknowledged results, which is the limit; nothing was \
+        "the client has {CLIENT_RESULTS_MAX} unacknowledged results, which is the limit; nothing was \
          executed: raise the floor and send the request again"
     )]
     ClientAnswersLimit,

@@ -4,7 +4,7 @@
 //! or the worker has left or is draining. A worker never serves two replicas of a collection, because its
 //! failure would affect both.
 
-use quorate_types::limits::{MOVED_WORK_STAYS_MS, RECLAIMED_PER_COMMAND_MAX};
+use quorate_types::limits::{MANUAL_MOVE_PIN_MS, RECLAIMED_PER_COMMAND_MAX};
 use quorate_types::{Epoch, LogTime};
 
 use super::row::{ASSIGNMENTS, WORKS};
@@ -27,7 +27,7 @@ pub(crate) fn assign(txn: &mut Txn<'_>, moves: &[WorkMove]) -> WorkReply {
 
 /// Applies a move that an operator requested, and pins it for a while so that the balancer does not undo it.
 pub(crate) fn move_manually(txn: &mut Txn<'_>, planned: &WorkMove) -> WorkReply {
-    let stays_until = LogTime(txn.log_time.0.saturating_add(MOVED_WORK_STAYS_MS));
+    let stays_until = LogTime(txn.log_time.0.saturating_add(MANUAL_MOVE_PIN_MS));
     let done = u32::from(apply_move(txn, planned, stays_until).is_some());
     let refused = 1 - done;
     WorkReply::Assigned { done, refused }

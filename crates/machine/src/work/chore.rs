@@ -5,7 +5,7 @@
 //! job, with [`begin`]. The leader proposes the steps.
 
 use quorate_format::v1;
-use quorate_types::limits::CHORE_STEP_MAX;
+use quorate_types::limits::JOB_STEP_OBJECTS_MAX;
 
 use crate::codes::codes;
 use crate::domain::{data, index, query, session};
@@ -115,7 +115,7 @@ pub(crate) fn step(txn: &mut Txn<'_>, chore: Chore) -> bool {
     let Some(After(mut after)) = CHORES.get(txn, chore.key()) else {
         return true;
     };
-    for _ in 0..CHORE_STEP_MAX {
+    for _ in 0..JOB_STEP_OBJECTS_MAX {
         let next = match chore.kind {
             ChoreKind::AdoptCollections => data::adopt_next(txn, after),
             ChoreKind::AdoptSessions => session::adopt_next(txn, after),

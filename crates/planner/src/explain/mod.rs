@@ -20,21 +20,21 @@ use phrases::{name, no_eligible_worker, seconds};
 
 /// The state of an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum AssignmentState {
     /// The assignment does not exist. The sentences say why, and what would change that.
     Absent,
     /// It is waiting for a worker.
-    Free,
+    Unassigned,
     /// It failed, and is waiting for its retry delay to pass.
-    Resting,
+    AwaitingRetry,
     /// It is assigned to a worker that does not hold it yet.
-    Given,
+    Assigned,
     /// A worker holds it.
     Held,
     /// It is moving from one worker to another.
     Moving,
     /// It is no longer needed, but a worker has not released it yet.
-    Leaving,
+    Retiring,
 }
 
 /// The state of one assignment, and the reasons for it.
@@ -43,7 +43,7 @@ pub struct Explanation {
     /// The assignment.
     pub work: Work,
     /// Its state.
-    pub standing: Standing,
+    pub state: AssignmentState,
     /// The worker that it is assigned to.
     pub holder: Option<WorkerId>,
     /// The worker that takes over.
@@ -66,7 +66,7 @@ pub fn explain(image: &Image, now: LogTime, works: &[Work]) -> Vec<Explanation> 
 /// Explains why the state machine would reject moving an assignment to a worker, if that worker is the
 /// reason.
 #[must_use]
-pub fn objection(image: &Image, now: LogTime, work: Work, to: WorkerId) -> Option<String> {
+pub fn explain_rejected_move(image: &Image, now: LogTime, work: Work, to: WorkerId) -> Option<String> {
     let (mut state, limits) = (PlannerState::default(), Limits::default());
     let context = Context::new(image, now, &mut state, &limits);
     let Some(index) = context.pool.find(to) else {
@@ -102,17 +102,20 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
     let Some(holding) = context.image.holding(work) else {
         return Explanation {
             work,
-            standing: Standing::Absent,
+            state: AssignmentState::Absent,
             holder: None,
             next: None,
             sentences: absent::absent(context, work),
         };
     };
-    let (standing, mut sentences) = match holding.holder {
-        _ if holding.retired => (Standing::Leaving, leaving(context, &holding)),
+    let (state, mut sentences) = match holding.holder {
+        _ if holding.retired => (AssignmentState::Retiring, leaving(context, &holding)),
         None => free(context, work, &holding),
         Some(holder) => match holding.next.filter(|_| context.pool.find(holder).is_some()) {
-            Some(next) => (Standing::Moving, moving(context, work, &holding, (holder, next))),
+            Some(next) => (
+                AssignmentState::Moving,
+                moving(context, work, &holding, (holder, next)),
+            ),
             None => assigned(context, work, &holding, holder),
         },
     };
@@ -126,7 +129,7 @@ fn explain_one(context: &mut Context<'_>, work: Work) -> Explanation {
     }
     Explanation {
         work,
-        standing,
+        state,
         holder: holding.holder,
         next: holding.next,
         sentences: sentences
@@ -150,7 +153,7 @@ fn leaving(context: &Context<'_>, holding: &Holding) -> Vec<String> {
     )]
 }
 
-fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (Standing, Vec<String>) {
+fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (AssignmentState, Vec<String>) {
     // A segment's rows may still be served, by its shard leader.
     let unheld = match work.kind() {
         WorkKind::QuerySegment => "No query node has loaded the segment",
@@ -161,7 +164,7 @@ fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (Standing, 
     if holding.free_at > context.now {
         let left_ms = holding.free_at.0 - context.now.0;
         let sentence = format!("{unheld}; it will be retried in {}.", seconds(left_ms));
-        return (Standing::Resting, vec![sentence]);
+        return (AssignmentState::AwaitingRetry, vec![sentence]);
     }
     let next = match context.choose(work, holding.failures) {
         Some(index) => format!(
@@ -170,7 +173,7 @@ fn free(context: &mut Context<'_>, work: Work, holding: &Holding) -> (Standing, 
         ),
         None => no_eligible_worker(&obstacles(context, work, None), work.kind().worker()),
     };
-    (Standing::Free, vec![format!("{unheld}."), next])
+    (AssignmentState::Unassigned, vec![format!("{unheld}."), next])
 }
 
 /// Explains why each worker of the right kind, other than `except`, cannot take an assignment.
@@ -217,11 +220,11 @@ fn assigned(
     work: Work,
     holding: &Holding,
     holder: WorkerId,
-) -> (Standing, Vec<String>) {
+) -> (AssignmentState, Vec<String>) {
     let worker = name(context, holder);
     let Some(index) = context.pool.find(holder) else {
         let gone = format!("It was assigned to {worker}; it will be reassigned.");
-        return (Standing::Given, vec![gone]);
+        return (AssignmentState::Assigned, vec![gone]);
     };
     let session = context.image.worker(holder).and_then(|worker| worker.session);
     let epoch = session.and_then(|session| context.image.session(session));
@@ -238,8 +241,12 @@ fn assigned(
         sentences.push(format!("{former} held it before and has not released it yet."));
     }
     sentences.push(why_it_stays(context, work, holding, index));
-    let standing = if is_held { Standing::Held } else { Standing::Given };
-    (standing, sentences)
+    let state = if is_held {
+        AssignmentState::Held
+    } else {
+        AssignmentState::Assigned
+    };
+    (state, sentences)
 }
 
 fn held(worker: &str, assignment: Assignment, epoch: Epoch) -> String {

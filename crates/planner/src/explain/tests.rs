@@ -9,7 +9,7 @@ use crate::fixture::World;
 
 fn explanation(world: &World, work: Work) -> String {
     let explained = explain(&world.image(), world.now(), &[work]).remove(0);
-    format!("{:?}: {}", explained.standing, explained.sentences.join(" "))
+    format!("{:?}: {}", explained.state, explained.sentences.join(" "))
 }
 
 /// Returns a world with these workers and a collection of one shard, that shard's data channel, and the query
@@ -41,16 +41,16 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
     };
     check(
         &mut |_| (),
-        "Free: No worker holds this assignment. It is waiting for a data node, and none is available.",
+        "Unassigned: No worker holds this assignment. It is waiting for a data node, and none is available.",
     );
     check(
         &mut |world| world.join("d1", "", &[]),
-        "Free: No worker holds this assignment. It is queued for placement; data node d1 would get it \
+        "Unassigned: No worker holds this assignment. It is queued for placement; data node d1 would get it \
          now.",
     );
     check(
         &mut |world| assert_eq!(world.run(), 1),
-        "Given: It is assigned to data node d1, which has not confirmed it yet. It stays there: no \
+        "Assigned: It is assigned to data node d1, which has not confirmed it yet. It stays there: no \
          eligible worker has a load low enough to justify a move.",
     );
     check(
@@ -60,7 +60,7 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
     );
     check(
         &mut |world| world.join("d1", "", &[]),
-        "Given: Data node d1 held it before restarting and has not confirmed it again yet. It stays \
+        "Assigned: Data node d1 held it before restarting and has not confirmed it again yet. It stays \
          there: no eligible worker has a load low enough to justify a move.",
     );
     check(
@@ -83,7 +83,7 @@ fn a_channel_is_explained_at_each_stage_of_its_life() {
     let gone = world.ids["d1"];
     assert_eq!(
         explanation(&world, work),
-        format!("Given: It was assigned to worker {gone}, which is gone; it will be reassigned.")
+        format!("Assigned: It was assigned to worker {gone}, which is gone; it will be reassigned.")
     );
 }
 
@@ -101,12 +101,12 @@ fn a_replica_without_an_eligible_worker_is_explained() {
     assert_eq!(
         explanation(&world, waiting),
         format!(
-            "Free: No worker holds this assignment. It is waiting for a query node that can take it: q1 \
+            "Unassigned: No worker holds this assignment. It is waiting for a query node that can take it: q1 \
              serves replica {replica} of the collection, and a worker can serve only one replica."
         )
     );
     assert_eq!(
-        objection(&world.image(), world.now(), waiting, world.ids["q1"]),
+        explain_rejected_move(&world.image(), world.now(), waiting, world.ids["q1"]),
         Some(format!(
             "q1 serves replica {replica} of the collection, and a worker can serve only one replica."
         ))
@@ -178,7 +178,7 @@ fn a_failure_is_explained_with_its_error() {
     fail(&mut world, "d1", work);
     assert_eq!(
         explanation(&world, work),
-        "Resting: No worker holds this assignment; it will be retried in 0.2 s. It failed once; last \
+        "AwaitingRetry: No worker holds this assignment; it will be retried in 0.2 s. It failed once; last \
          error: \"no room\"."
     );
 }

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate::{
-    Builder, Coordinator, Listed, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, Tcp, TlsFiles,
+    Builder, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, Tcp,
+    TlsFiles,
 };
 use quorate_api::v1;
 use quorate_client::Client;
@@ -32,8 +33,8 @@ impl Reserved {
         address
     }
 
-    pub(crate) async fn listed(&self, name: &str) -> Listed {
-        Listed {
+    pub(crate) async fn listed(&self, name: &str) -> MemberConfig {
+        MemberConfig {
             name: MemberName::new(name).unwrap(),
             client_address: self.address().await,
             peer_address: self.address().await,
@@ -64,7 +65,7 @@ impl Network for Reserved {
 
 /// A cluster whose replicas use in-memory stores.
 pub(crate) struct Cluster {
-    pub(crate) listed: Vec<Listed>,
+    pub(crate) listed: Vec<MemberConfig>,
     pub(crate) disks: Vec<MemoryDisk>,
     network: Arc<Reserved>,
     tls: Option<TlsFiles>,
@@ -244,7 +245,7 @@ impl Cluster {
         let node = quorate_types::NodeId(self.node(to));
         self.at(from)
             .replica()
-            .hand_over(Some(node), deadline)
+            .transfer_leadership(Some(node), deadline)
             .await
             .unwrap();
         self.leader().await

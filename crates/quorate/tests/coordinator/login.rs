@@ -224,7 +224,7 @@ async fn a_fresh_token_works_everywhere_when_one_clock_is_ahead() {
             cluster
                 .at(from)
                 .replica()
-                .hand_over(to, Instant::now() + LONG)
+                .transfer_leadership(to, Instant::now() + LONG)
                 .await
                 .unwrap();
             cluster.leader().await;

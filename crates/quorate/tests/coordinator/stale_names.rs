@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::pending;
-use quorate::{Coordinator, Listed, MemoryDisk, MemoryLatency, MemoryStore};
+use quorate::{Coordinator, MemberConfig, MemoryDisk, MemoryLatency, MemoryStore};
 use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Network, Stream, Tcp};
 use tokio::time::timeout;
@@ -37,9 +37,9 @@ impl Network for Names {
     }
 }
 
-fn by_name(listed: &Listed) -> Listed {
+fn by_name(listed: &MemberConfig) -> MemberConfig {
     let named = |address: &str| address.replace("127.0.0.1", "localhost");
-    Listed {
+    MemberConfig {
         name: listed.name.clone(),
         client_address: named(&listed.client_address),
         peer_address: named(&listed.peer_address),

@@ -256,7 +256,7 @@ async fn a_crashed_leader_is_replaced_on_evidence_and_comes_back() {
         cluster
             .at(from)
             .replica()
-            .hand_over(Some(node), deadline)
+            .transfer_leadership(Some(node), deadline)
             .await
             .unwrap();
     }

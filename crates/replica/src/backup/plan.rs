@@ -9,7 +9,7 @@ use quorate_types::{ClusterId, Incarnation, Member, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::file::BackupContents;
-use crate::base::config::Listed;
+use crate::base::config::MemberConfig;
 
 /// The id and members of the cluster that a restore creates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(super) struct Plan {
 }
 
 /// Plans a cluster of `listed`, in the order of names.
-pub(super) fn plan(backup: &BackupContents, listed: &[Listed], token: &str) -> Plan {
+pub(super) fn plan(backup: &BackupContents, listed: &[MemberConfig], token: &str) -> Plan {
     let mut hash = Hash::of("a restored cluster");
     hash.part(&backup.cluster.to_bytes())
         .part(&backup.digest.to_be_bytes())
@@ -32,7 +32,7 @@ pub(super) fn plan(backup: &BackupContents, listed: &[Listed], token: &str) -> P
             .part(one.client_address.as_bytes());
     }
     let cluster = ClusterId(hash.0.digest128());
-    let member = |(node, one): (u64, &Listed)| {
+    let member = |(node, one): (u64, &MemberConfig)| {
         let mut hash = Hash::of("a restored directory");
         hash.part(&cluster.to_bytes()).part(&node.to_be_bytes());
         let member = Member {
@@ -99,8 +99,8 @@ mod tests {
         }
     }
 
-    fn listed(names: &[&str]) -> Vec<Listed> {
-        let one = |name: &&str| Listed {
+    fn listed(names: &[&str]) -> Vec<MemberConfig> {
+        let one = |name: &&str| MemberConfig {
             name: MemberName::new(*name).expect("a good name"),
             peer_address: format!("{name}:1"),
             liveness_address: format!("{name}:2"),

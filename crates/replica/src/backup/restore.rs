@@ -22,7 +22,7 @@ use super::error::BackupError;
 use super::file::BackupContents;
 use super::loaded::LoadedBackup;
 use super::plan::{Plan, plan};
-use crate::base::config::{Listed, ReplicaConfig, SnapshotEvery};
+use crate::base::config::{MemberConfig, ReplicaConfig, SnapshotEvery};
 use crate::base::profile::Profile;
 
 /// The result of a restore.
@@ -47,7 +47,7 @@ pub async fn restore(
     path: &Path,
     data_dir: &Path,
     name: &MemberName,
-    listed: &[Listed],
+    listed: &[MemberConfig],
     token: &str,
 ) -> Result<Restored, BackupError> {
     checked(name, listed)?;
@@ -64,7 +64,7 @@ impl LoadedBackup {
         &self,
         data_dir: &Path,
         name: &MemberName,
-        listed: &[Listed],
+        listed: &[MemberConfig],
         token: &str,
     ) -> Result<Restored, BackupError> {
         let plan = plan(self.contents(), &checked(name, listed)?, token);
@@ -91,7 +91,7 @@ impl LoadedBackup {
 }
 
 /// Validates and sorts the list, as a starting replica does.
-fn checked(name: &MemberName, listed: &[Listed]) -> Result<Vec<Listed>, BackupError> {
+fn checked(name: &MemberName, listed: &[MemberConfig]) -> Result<Vec<MemberConfig>, BackupError> {
     let config = ReplicaConfig {
         etcd_membership: false,
         peers_dns: None,

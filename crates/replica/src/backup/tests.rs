@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use super::save::CHUNK_BYTES;
 use super::*;
-use crate::base::config::Listed;
+use crate::base::config::MemberConfig;
 use crate::consensus::snapshot_meta as meta;
 
 fn at(index: u64) -> Position {
@@ -74,8 +74,8 @@ fn inspected(bytes: &[u8]) -> Result<BackupContents, String> {
     inspect(&path).map_err(|error| chain(&error))
 }
 
-fn listed(names: &[&str]) -> Vec<Listed> {
-    let one = |name: &&str| Listed {
+fn listed(names: &[&str]) -> Vec<MemberConfig> {
+    let one = |name: &&str| MemberConfig {
         name: MemberName::new(*name).unwrap(),
         peer_address: format!("{name}:1"),
         liveness_address: format!("{name}:2"),

@@ -17,7 +17,7 @@ pub struct ReplicaConfig {
     pub name: MemberName,
     /// The replicas that form the cluster: one, three or five. Each must have the same list, in any order. A
     /// replica that joins a running cluster lists itself and some of the members.
-    pub listed: Vec<Listed>,
+    pub listed: Vec<MemberConfig>,
     /// Never form a cluster, only join one. The list may then have any length.
     pub joins: bool,
     /// Follow etcd's rules for members: join only after being added, publish a changed name or client
@@ -84,7 +84,7 @@ pub enum AutoCompaction {
 
 /// One entry in the configured list of replicas.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Listed {
+pub struct MemberConfig {
     /// The replica's name.
     pub name: MemberName,
     /// `host:port` at which other replicas reach it for Raft traffic.
@@ -108,7 +108,7 @@ pub struct Listeners {
 
 /// The network and clock of the host, real or simulated.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct NetworkAndClock {
     /// Opens outgoing connections.
     pub network: Arc<dyn Network>,
     /// The wall clock.
@@ -210,8 +210,8 @@ mod tests {
         MemberName::new(name).expect("a good name")
     }
 
-    fn listed(replica: &str) -> Listed {
-        Listed {
+    fn listed(replica: &str) -> MemberConfig {
+        MemberConfig {
             name: name(replica),
             peer_address: format!("{replica}:2380"),
             liveness_address: format!("{replica}:2382"),

@@ -13,8 +13,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-use super::decided::Decided;
 use super::leadership::ChangeReason;
+use super::proposal_result::ProposalResult;
 use super::unavailable::Unavailable;
 
 /// The counters of one replica.
@@ -225,10 +225,10 @@ impl Metrics {
             .inc();
     }
 
-    pub(crate) fn proposed(&self, took: Duration, outcome: &Result<Decided, Unavailable>) {
+    pub(crate) fn proposed(&self, took: Duration, outcome: &Result<ProposalResult, Unavailable>) {
         let result = match outcome {
-            Ok(Decided { outcome: Ok(_), .. }) => "accepted",
-            Ok(Decided { outcome: Err(_), .. }) => "refused",
+            Ok(ProposalResult { outcome: Ok(_), .. }) => "accepted",
+            Ok(ProposalResult { outcome: Err(_), .. }) => "refused",
             Err(Unavailable::NotLeader { .. }) => "not_leader",
             Err(Unavailable::OutcomeUnknown) => "outcome_unknown",
             Err(Unavailable::Overloaded { .. } | Unavailable::TooLarge { .. }) => "limited",

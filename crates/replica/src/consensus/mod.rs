@@ -19,6 +19,6 @@ pub(crate) mod transport;
 pub(crate) use handle::{Consensus, MembershipEdit, QuorumAck, Unconfirmed};
 #[cfg(test)]
 pub(crate) use raft::state_machine::meta as snapshot_meta;
-pub(crate) use raft::types::Applied;
+pub(crate) use raft::types::EntryResult;
 pub(crate) use raft::workarounds::submit::{Results, Submitted};
 pub(crate) use start::Setup;

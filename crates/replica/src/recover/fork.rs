@@ -12,7 +12,7 @@ use quorate_types::limits::GROUP_SIZES;
 use quorate_types::{ClusterId, Member, MemberName};
 
 use super::{RecoverError, Recovery};
-use crate::base::config::{ConfigError, Listed};
+use crate::base::config::{ConfigError, MemberConfig};
 
 /// The result of a fork on one data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Recovery {
     ///
     /// # Errors
     /// [`ForkError`] if the arguments do not fit the directory, or the directory cannot be written.
-    pub async fn fork(self, listed: &[Listed], source: &MemberName) -> Result<Forked, ForkError> {
+    pub async fn fork(self, listed: &[MemberConfig], source: &MemberName) -> Result<Forked, ForkError> {
         let own = check(&self.identity.name, listed, source, &self.members)?;
         if own.name != *source {
             return Ok(self.set_aside().await?);
@@ -93,10 +93,10 @@ impl Recovery {
 /// Checks the arguments against the copied cluster's `members`, and returns the list's entry for `name`.
 fn check<'a>(
     name: &MemberName,
-    listed: &'a [Listed],
+    listed: &'a [MemberConfig],
     source: &MemberName,
     members: &[Member],
-) -> Result<&'a Listed, ForkError> {
+) -> Result<&'a MemberConfig, ForkError> {
     if !GROUP_SIZES.contains(&listed.len()) {
         return Err(ConfigError::GroupSize(listed.len()).into());
     }

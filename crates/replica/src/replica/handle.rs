@@ -24,11 +24,11 @@ use super::peer_server::report::Reporter;
 use super::peer_server::service::PeerService;
 use super::shared::Shared;
 use super::start::Start;
-use crate::base::config::{Listeners, ReplicaConfig, Surroundings};
-use crate::base::decided::Decided;
+use crate::base::config::{Listeners, NetworkAndClock, ReplicaConfig};
 use crate::base::fault::{Fault, Faults};
 use crate::base::leadership::{Contact, Leadership};
 use crate::base::metrics::Metrics;
+use crate::base::proposal_result::ProposalResult;
 use crate::base::tasks::TaskGroup;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::failover::transfer::TransferError;
@@ -37,7 +37,7 @@ use crate::consensus::liveness::listener;
 use crate::consensus::liveness::peer_table::PeerTable;
 use crate::consensus::membership::{MemberChange, MemberError};
 use crate::requests::read_index::contact::LeaderContact;
-use crate::services::leases::request::{KeeperNews, KvLeaseTime, LeaseAction, LeaseRequest};
+use crate::services::leases::request::{HolderEvent, KvLeaseTime, LeaseAction, LeaseRequest};
 use crate::services::leases::sessions::Sessions;
 use crate::services::members::forward::no_leader;
 use crate::services::roles::Roles;
@@ -75,7 +75,7 @@ impl Replica {
         config: ReplicaConfig,
         store: Arc<dyn Store>,
         listeners: Listeners,
-        surroundings: Surroundings,
+        surroundings: NetworkAndClock,
     ) -> BoxFuture<'static, Self> {
         // The body of a public `async fn` is compiled in each crate that awaits it, and this one reaches all
         // of Raft.
@@ -86,7 +86,7 @@ impl Replica {
         config: ReplicaConfig,
         store: Arc<dyn Store>,
         listeners: Listeners,
-        mut surroundings: Surroundings,
+        mut surroundings: NetworkAndClock,
     ) -> Self {
         let facts = store.facts();
         let boot = BootId(entropy::random_u128());
@@ -173,7 +173,7 @@ impl Replica {
         command: &Command,
         request: Option<RequestId>,
         deadline: Instant,
-    ) -> Result<Decided, Unavailable> {
+    ) -> Result<ProposalResult, Unavailable> {
         let proposer = &self.group()?.proposer;
         let entry = command.encode(proposer.now_ms(), request);
         // The log takes more, but only for etcd requests under a raised `max_request_bytes`.
@@ -288,7 +288,7 @@ impl Replica {
     }
 
     /// Like [`Self::renew_kv_lease`], but records which client connection renewed the lease. `connection` is
-    /// a random id that is unique to the connection, or 0 if unknown. [`Self::keeper_news`] uses the same id.
+    /// a random id that is unique to the connection, or 0 if unknown. [`Self::report_holder_event`] uses the same id.
     ///
     /// # Errors
     /// [`Unavailable`]. It is safe to retry.
@@ -312,7 +312,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`Unavailable`]. It is safe to retry.
-    pub async fn keeper_news(&self, news: KeeperNews, deadline: Instant) -> Result<(), Unavailable> {
+    pub async fn report_holder_event(&self, news: HolderEvent, deadline: Instant) -> Result<(), Unavailable> {
         let request = news.into_request();
         self.group()?.leases.ask(request, deadline).await?;
         Ok(())
@@ -505,13 +505,13 @@ impl Replica {
     ///
     /// # Errors
     /// [`TransferError`] if the transfer cannot start or does not finish before `deadline`.
-    pub async fn hand_over(
+    pub async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
         deadline: Instant,
     ) -> Result<Leadership, TransferError> {
         let group = self.group().map_err(|_| TransferError::NotLeader)?;
-        group.consensus.transfers.hand_over(to, deadline).await
+        group.consensus.transfers.transfer_leadership(to, deadline).await
     }
 
     /// Changes the membership in one joint-consensus change on the leader, and waits until it is committed.
@@ -544,7 +544,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`Unavailable`] if the replica is not part of a cluster yet, or has stopped.
-    pub async fn decided_members(&self) -> Result<Vec<(Member, bool)>, Unavailable> {
+    pub async fn committed_members(&self) -> Result<Vec<(Member, bool)>, Unavailable> {
         let members = self.group()?.consensus.committed_members().await;
         members.ok_or(Unavailable::Stopped)
     }
@@ -608,7 +608,7 @@ impl Replica {
         let deadline = Instant::now() + HAND_OVER_TIMEOUT;
         // Once more if the successor is lost as well and leadership comes back.
         while self.inner.leadership.borrow().is_me && Instant::now() < deadline {
-            match self.hand_over(None, deadline).await {
+            match self.transfer_leadership(None, deadline).await {
                 Ok(successor) => {
                     if let Some(group) = self.inner.formation.group() {
                         let _ = timeout(
@@ -619,7 +619,7 @@ impl Replica {
                     }
                     tokio::time::sleep(LINGER_AFTER_TRANSFER).await;
                 }
-                Err(TransferError::NobodyElse) => {
+                Err(TransferError::NoOtherVoter) => {
                     return tracing::info!(
                         "no other voter can be reached; stopping without a leadership transfer"
                     );

@@ -3,6 +3,7 @@
 mod assemble;
 mod auth;
 mod backups;
+mod deprecated;
 mod formation;
 mod group;
 pub(crate) mod handle;

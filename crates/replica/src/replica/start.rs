@@ -14,7 +14,7 @@ use super::formation::copy_gate::CopyGate;
 use super::formation::decide::Placement;
 use super::formation::first_entry::{begin_log, first_candidate};
 use super::shared::Shared;
-use crate::base::config::Surroundings;
+use crate::base::config::NetworkAndClock;
 use crate::base::fault::Fault;
 use crate::consensus::Setup;
 use crate::consensus::liveness::Identity;
@@ -24,7 +24,7 @@ use crate::state::applied::AppliedState;
 /// The background task that makes a replica a member.
 pub(crate) struct Start {
     pub(crate) inner: Arc<Shared>,
-    pub(crate) surroundings: Surroundings,
+    pub(crate) surroundings: NetworkAndClock,
     pub(crate) boot: BootId,
     pub(crate) identity: watch::Sender<Option<Identity>>,
 }
@@ -101,7 +101,7 @@ impl Start {
         let applied_state = AppliedState::new(Machine::genesis())
             .with_kv_quota(inner.config.kv_quota_bytes)
             .with_counters(inner.metrics.applies());
-        let Surroundings { network, clock } = &self.surroundings;
+        let NetworkAndClock { network, clock } = &self.surroundings;
         let setup = Setup {
             identity,
             incarnation: placement.directory.incarnation,

@@ -23,11 +23,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::AdmissionControl;
 use super::batcher::{self, Batches, WRITE_BATCHES_IN_FLIGHT_MAX, batch_queue};
-use crate::base::decided::Decided;
 use crate::base::leadership::Leadership;
 use crate::base::metrics::Metrics;
+use crate::base::proposal_result::ProposalResult;
 use crate::base::unavailable::Unavailable;
-use crate::consensus::{Applied, Consensus, QuorumAck, Results, Submitted};
+use crate::consensus::{Consensus, EntryResult, QuorumAck, Results, Submitted};
 
 /// The text of the error when a proposal is rejected for overload.
 const IN_FLIGHT: &str = "too many proposals in flight";
@@ -50,11 +50,11 @@ pub(crate) struct Proposer {
 struct Queued {
     entry: Bytes,
     deadline: Instant,
-    outcome: oneshot::Sender<Result<Applied, Unavailable>>,
+    outcome: oneshot::Sender<Result<EntryResult, Unavailable>>,
 }
 
 impl Queued {
-    fn respond(self, outcome: Result<Applied, Unavailable>) {
+    fn respond(self, outcome: Result<EntryResult, Unavailable>) {
         // The caller may have given up. That does not change the outcome.
         let _ = self.outcome.send(outcome);
     }
@@ -110,7 +110,7 @@ impl Proposer {
         command: &Command,
         request: Option<RequestId>,
         deadline: Instant,
-    ) -> Result<Decided, Unavailable> {
+    ) -> Result<ProposalResult, Unavailable> {
         self.propose_entry(command.encode(self.clock.unix_ms(), request), deadline)
             .await
     }
@@ -120,14 +120,14 @@ impl Proposer {
         &self,
         entry: Bytes,
         deadline: Instant,
-    ) -> Result<Decided, Unavailable> {
+    ) -> Result<ProposalResult, Unavailable> {
         let started = Instant::now();
         let decided = self.enqueue(entry, deadline).await;
         self.metrics.proposed(started.elapsed(), &decided);
         decided
     }
 
-    async fn enqueue(&self, entry: Bytes, deadline: Instant) -> Result<Decided, Unavailable> {
+    async fn enqueue(&self, entry: Bytes, deadline: Instant) -> Result<ProposalResult, Unavailable> {
         let _permit = self.admission.admit(entry.len())?;
         let (outcome, decided) = oneshot::channel();
         self.queue.join(Queued {
@@ -147,7 +147,7 @@ impl Proposer {
             Ok(_) = isolated.wait_for(|isolated| *isolated) => return Err(Unavailable::OutcomeUnknown),
         };
         let outcome = applied.outcome.expect("the entry of a command has an outcome");
-        Ok(Decided {
+        Ok(ProposalResult {
             outcome,
             revision: applied.revision,
             index: applied.index,

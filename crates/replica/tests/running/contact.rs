@@ -143,7 +143,10 @@ fn replicas_stay_ready_under_writes_and_after_a_transfer() {
         let replicas = paused::cluster(&network, &[Profile::Zone; 3]).await;
         for leader in [1, 2] {
             let (_, node) = replicas[leader].identity().unwrap();
-            replicas[leader - 1].hand_over(Some(node), soon()).await.unwrap();
+            replicas[leader - 1]
+                .transfer_leadership(Some(node), soon())
+                .await
+                .unwrap();
             sleep(Duration::from_millis(10)).await;
             // For longer than a check of the leader is valid.
             for _ in 0..80 {

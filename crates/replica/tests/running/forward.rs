@@ -196,7 +196,7 @@ async fn writes_at_every_replica_survive_planned_changes_of_the_leader() {
         writers.wait_for(round * 300).await;
         let leader = group.leader().await;
         // It may have lost the leadership between the two lines. The next round transfers again.
-        let _ = group.replica(leader).hand_over(None, soon()).await;
+        let _ = group.replica(leader).transfer_leadership(None, soon()).await;
     }
     let (firsts, writes) = writers.finish().await;
     assert_once(firsts, writes);

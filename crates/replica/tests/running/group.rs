@@ -303,7 +303,11 @@ async fn leadership_is_handed_over_on_request() {
         }
     };
     timeout(TIMEOUT, linked).await.expect("the replicas link");
-    let new = group.replica(leader).hand_over(None, soon()).await.unwrap();
+    let new = group
+        .replica(leader)
+        .transfer_leadership(None, soon())
+        .await
+        .unwrap();
     assert_ne!(
         new.leader.unwrap().client_address,
         group.listed[leader].client_address

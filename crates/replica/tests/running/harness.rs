@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use quorate_host::{BoxFuture, Clock, Listener, Network, Stream, SystemClock, Tcp};
 use quorate_replica::machine::{Command, CreateDatabase};
-use quorate_replica::{Listed, Listeners, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
+use quorate_replica::{
+    Listeners, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
+};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, SnapshotId, Store};
 use quorate_types::MemberName;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,7 +30,7 @@ pub(crate) struct Node {
 }
 
 pub(crate) struct Group {
-    pub(crate) listed: Vec<Listed>,
+    pub(crate) listed: Vec<MemberConfig>,
     host: Host,
     /// The number of replicas that form the cluster. Later ones join.
     founders: usize,
@@ -113,8 +115,8 @@ impl Host {
         }
     }
 
-    fn replica(&mut self, index: usize) -> Listed {
-        Listed {
+    fn replica(&mut self, index: usize) -> MemberConfig {
+        MemberConfig {
             name: MemberName::new(format!("r{index}")).unwrap(),
             peer_address: self.address(),
             liveness_address: self.address(),
@@ -217,7 +219,7 @@ impl Group {
                     inbox.write(inbox.offset(), piece.to_vec().into()).await.unwrap();
                 }
             }
-            let surroundings = Surroundings {
+            let surroundings = NetworkAndClock {
                 network: Arc::new(network),
                 clock: Arc::new(clock),
             };

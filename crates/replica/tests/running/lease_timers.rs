@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replica::machine::{Command, Worker, WorkerKind};
-use quorate_replica::{KeeperNews, KeeperNewsKind, Profile, Replica};
+use quorate_replica::{HolderEvent, HolderEventKind, Profile, Replica};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{soon, until};
@@ -59,7 +59,10 @@ impl Cluster {
     async fn transfer(&self, among: usize) {
         let leader = self.leader().await;
         let (_, next) = self.replicas[(leader + 1) % among].identity().unwrap();
-        self.replicas[leader].hand_over(Some(next), soon()).await.unwrap();
+        self.replicas[leader]
+            .transfer_leadership(Some(next), soon())
+            .await
+            .unwrap();
     }
 
     /// Cuts the leader off until another is elected, as a false suspicion would.
@@ -161,13 +164,16 @@ fn an_orphan_is_not_extended() {
         cluster.cut_off(0);
         // The new leader has seen no renewal, so it would extend the lease for the silent replica.
         sleep(Duration::from_secs(6)).await;
-        let broke = KeeperNews {
+        let broke = HolderEvent {
             connection: CONNECTION,
             host: 0,
             at: Instant::now(),
-            what: KeeperNewsKind::Broke(LEASE),
+            what: HolderEventKind::Disconnected(LEASE),
         };
-        cluster.replicas[1].keeper_news(broke, soon()).await.unwrap();
+        cluster.replicas[1]
+            .report_holder_event(broke, soon())
+            .await
+            .unwrap();
         assert_expires("orphan", 1..=1, async || cluster.has_lease().await, async || {}).await;
     });
 }

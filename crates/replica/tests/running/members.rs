@@ -100,7 +100,7 @@ async fn a_change_through_a_follower_reaches_every_replica() {
     assert_eq!(again, members);
     for index in 0..4 {
         group.replica(index).read_anywhere(soon()).await.unwrap();
-        let known = group.replica(index).decided_members().await.unwrap();
+        let known = group.replica(index).committed_members().await.unwrap();
         assert_eq!(known, members, "at {index}");
     }
 
@@ -182,7 +182,7 @@ async fn without_a_majority_a_change_fails_at_its_deadline() {
         Instant::now() >= deadline,
         "it must wait for a leader until the deadline"
     );
-    let known = replica.decided_members().await.unwrap();
+    let known = replica.committed_members().await.unwrap();
     assert_eq!(known.len(), 3, "nothing was decided");
 }
 
@@ -232,7 +232,7 @@ async fn a_member_added_before_it_starts_survives_a_leader_change() {
     timeout(TIMEOUT, completed)
         .await
         .expect("no member stays pending");
-    let members = replica.decided_members().await.unwrap();
+    let members = replica.committed_members().await.unwrap();
     assert!(ids(&members, true).contains(&reserved[0]), "{members:?}");
     assert_eq!(ids(&members, false), BTreeSet::from([reserved[1]]));
 }

@@ -33,7 +33,7 @@ fn writes_held_during_an_election_keep_their_order() {
         // The candidate does not receive its votes yet.
         network.hold(|flow| flow.caller == NEW && flow.is_response);
         let (_, node) = new.identity().unwrap();
-        tokio::spawn(async move { old.hand_over(Some(node), soon()).await });
+        tokio::spawn(async move { old.transfer_leadership(Some(node), soon()).await });
         let leadership = new.leadership();
         until("an election", || {
             leadership.borrow().leader.is_none().then_some(())

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::{SystemClock, entropy};
-use quorate_replica::{Listed, Listeners, Profile, Replica, ReplicaConfig, SnapshotEvery, Surroundings};
+use quorate_replica::{
+    Listeners, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
+};
 use quorate_store::{MemoryDisk, MemoryLatency, MemoryStore, Store};
 use quorate_types::MemberName;
 use tokio::time::sleep;
@@ -64,15 +66,18 @@ async fn elect_first(replicas: Vec<Replica>) -> Vec<Replica> {
     sleep(Duration::from_secs(3)).await;
     if first != 0 {
         let (_, node) = replicas[0].identity().unwrap();
-        replicas[first].hand_over(Some(node), soon()).await.unwrap();
+        replicas[first]
+            .transfer_leadership(Some(node), soon())
+            .await
+            .unwrap();
     }
     sleep(Duration::from_secs(1)).await;
     replicas
 }
 
-fn listed(index: usize) -> Listed {
+fn listed(index: usize) -> MemberConfig {
     let address = |port: u16| format!("127.0.0.{}:{port}", index + 1);
-    Listed {
+    MemberConfig {
         name: MemberName::new(format!("r{index}")).unwrap(),
         client_address: address(2379),
         peer_address: address(2380),
@@ -122,7 +127,7 @@ async fn start_with_grace(
         config.checked().unwrap(),
         store,
         listeners,
-        Surroundings { network, clock },
+        NetworkAndClock { network, clock },
     )
     .await
 }

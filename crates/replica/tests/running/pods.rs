@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use quorate_host::{BoxFuture, Listen, Listener, Network, Stream, SystemClock};
 use quorate_replica::{
-    Listed, Listeners, MemberChange, Profile, Readiness, Replica, ReplicaConfig, SnapshotEvery, Surroundings,
+    Listeners, MemberChange, MemberConfig, NetworkAndClock, Profile, Readiness, Replica, ReplicaConfig,
+    SnapshotEvery,
 };
 use quorate_store::MemoryDisk;
 use quorate_types::MemberName;
@@ -105,7 +106,7 @@ impl Pods {
     /// The configuration of a pod in the Service `domain`.
     pub(crate) fn config(&self, ordinal: usize, list: &[usize], joins: bool, domain: &str) -> ReplicaConfig {
         let host = |ordinal: usize| format!("q-{ordinal}.{domain}");
-        let listed = |ordinal: usize| Listed {
+        let listed = |ordinal: usize| MemberConfig {
             name: MemberName::new(format!("q-{ordinal}")).unwrap(),
             client_address: format!("{}:2379", host(ordinal)),
             peer_address: format!("{}:2380", host(ordinal)),
@@ -138,7 +139,7 @@ impl Pods {
         };
         let store = store(self.disks.entry(slot).or_default());
         let clock = Arc::new(SystemClock);
-        let surroundings = Surroundings { network, clock };
+        let surroundings = NetworkAndClock { network, clock };
         let replica = Replica::start(config.checked().unwrap(), store, listeners, surroundings).await;
         self.replicas.insert(slot, replica);
     }

@@ -126,7 +126,10 @@ fn leadership_is_transferred_while_all_disks_are_slow() {
         let cluster = Cluster::start(3).await;
         let term = cluster.term();
         cluster.slow_down_all();
-        cluster.replicas[0].hand_over(None, soon()).await.unwrap();
+        cluster.replicas[0]
+            .transfer_leadership(None, soon())
+            .await
+            .unwrap();
         cluster.write(0, "after").await;
         assert_eq!(cluster.term(), term + 1);
     });

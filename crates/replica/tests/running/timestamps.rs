@@ -116,7 +116,7 @@ async fn timestamps_increase_across_crashes_and_transfers_for_all_clients() {
         let leader = group.leader().await;
         if round % 3 == 2 {
             // A failed one changes nothing.
-            let _ = group.replica(leader).hand_over(None, soon()).await;
+            let _ = group.replica(leader).transfer_leadership(None, soon()).await;
             more().await;
             continue;
         }

@@ -138,7 +138,7 @@ impl Files {
 /// The files thread's main loop. It runs at a low priority, because a snapshot of a large state takes
 /// seconds.
 pub(super) fn run(mut files_state: FilesState, mut jobs: mpsc::Receiver<Option<Job>>, intake: &Intake) {
-    if let Err(error) = quorate_host::give_way() {
+    if let Err(error) = quorate_host::lower_thread_priority() {
         tracing::debug!(%error, "could not lower the priority of the snapshot thread");
     }
     while let Some(Some(job)) = jobs.blocking_recv() {

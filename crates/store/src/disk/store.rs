@@ -98,7 +98,7 @@ impl DiskStore {
 type Opened = Result<(DiskStore, JoinHandle<()>), OpenError>;
 
 /// Starts the files thread, passes the store to the caller of `open`, and then runs as the log thread.
-fn serve(booted: Booted, hand_over: impl FnOnce(Opened) -> bool) {
+fn serve(booted: Booted, send_opened: impl FnOnce(Opened) -> bool) {
     let Booted {
         lock,
         view,
@@ -120,7 +120,7 @@ fn serve(booted: Booted, hand_over: impl FnOnce(Opened) -> bool) {
             drop(files_guards);
         });
     let handed_over = match spawned {
-        Ok(thread) => hand_over(Ok((
+        Ok(thread) => send_opened(Ok((
             DiskStore {
                 intake: Arc::clone(&intake),
                 files,
@@ -132,7 +132,7 @@ fn serve(booted: Booted, hand_over: impl FnOnce(Opened) -> bool) {
         ))),
         Err(error) => {
             let error = OpenError::io("starting a thread for", Path::new("the store"), error);
-            hand_over(Err(error));
+            send_opened(Err(error));
             false
         }
     };

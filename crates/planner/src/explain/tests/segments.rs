@@ -95,7 +95,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
     );
     check(
         &|world| world.save(collection, segment, SegmentState::Flushed, 5_000),
-        "Free: No query node has loaded the segment. Meanwhile its shard leader, query node q1, serves \
+        "Unassigned: No query node has loaded the segment. Meanwhile its shard leader, query node q1, serves \
          its rows. It is queued for placement; query node q1 would get it now.",
     );
     check(
@@ -103,7 +103,7 @@ fn a_segment_is_explained_at_each_stage_of_its_life() {
             world.run();
         },
         &format!(
-            "Given: It is assigned to query node q1, which has not confirmed it yet. Meanwhile its shard \
+            "Assigned: It is assigned to query node q1, which has not confirmed it yet. Meanwhile its shard \
              leader, query node q1, serves its rows. {stays}"
         ),
     );
@@ -146,7 +146,7 @@ fn a_segment_flushed_before_its_collection_was_loaded_is_explained() {
     world.settle();
     assert_eq!(
         segment_explanation(&world, segment),
-        "Free: No query node has loaded the segment. Meanwhile searches miss its rows. It is waiting for \
+        "Unassigned: No query node has loaded the segment. Meanwhile searches miss its rows. It is waiting for \
          a query node, and none is available."
     );
 }
@@ -179,7 +179,7 @@ fn the_input_and_output_of_a_compaction_are_explained() {
     )));
     assert_eq!(
         segment_explanation(&world, output),
-        "Free: No query node has loaded the segment. Meanwhile the segments that it was compacted from \
+        "Unassigned: No query node has loaded the segment. Meanwhile the segments that it was compacted from \
          are served. It is queued for placement; query node q1 would get it now."
     );
     assert_eq!(

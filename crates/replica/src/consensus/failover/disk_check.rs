@@ -67,7 +67,7 @@ impl DiskCheck {
             stall.as_millis()
         );
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        if let Err(error) = self.transfers.hand_over(None, deadline).await {
+        if let Err(error) = self.transfers.transfer_leadership(None, deadline).await {
             tracing::error!(%error, "could not transfer leadership away from a stalled disk");
         }
     }

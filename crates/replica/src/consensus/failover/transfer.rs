@@ -40,7 +40,7 @@ pub enum TransferError {
     NotVoter(NodeId),
     /// No other voter can be reached.
     #[error("no other voter can be reached; start the other replicas first")]
-    NobodyElse,
+    NoOtherVoter,
     /// The deadline passed. The transfer continues in the background.
     #[error(
         "no replica took over before the deadline; the transfer continues, check it with `quorate leader \
@@ -66,7 +66,7 @@ pub(crate) struct Transfers(mpsc::Sender<Request>);
 
 impl Transfers {
     /// Transfers leadership to `to`, or to the most up-to-date voter, and waits until another replica leads.
-    pub(crate) async fn hand_over(
+    pub(crate) async fn transfer_leadership(
         &self,
         to: Option<NodeId>,
         deadline: Instant,
@@ -128,7 +128,7 @@ impl TransferTask {
                 () = stop.cancelled() => return,
             };
             let outcome = tokio::select! {
-                outcome = self.hand_over(request.to) => outcome,
+                outcome = self.transfer_leadership(request.to) => outcome,
                 () = stop.cancelled() => Err(TransferError::Stopped),
             };
             // The caller may have stopped waiting. That does not undo the transfer.
@@ -136,7 +136,7 @@ impl TransferTask {
         }
     }
 
-    async fn hand_over(&mut self, to: Option<NodeId>) -> Result<Leadership, TransferError> {
+    async fn transfer_leadership(&mut self, to: Option<NodeId>) -> Result<Leadership, TransferError> {
         let vote = current_vote(&self.raft)
             .await
             .map_err(|_| TransferError::Stopped)?;
@@ -154,7 +154,7 @@ impl TransferTask {
             }
             Some(to) if self.voters().contains(&to) => to,
             Some(to) => return Err(TransferError::NotVoter(to)),
-            None => *self.candidates().first().ok_or(TransferError::NobodyElse)?,
+            None => *self.candidates().first().ok_or(TransferError::NoOtherVoter)?,
         };
         tracing::info!(
             to = %name_of(&self.raft, first),
@@ -176,7 +176,7 @@ impl TransferTask {
             } else if *self.stopping.borrow() {
                 // The whole cluster is stopping. In any other case keep trying, because openraft cannot
                 // cancel a transfer.
-                return Err(TransferError::NobodyElse);
+                return Err(TransferError::NoOtherVoter);
             }
             if attempts == 1 {
                 tracing::warn!(

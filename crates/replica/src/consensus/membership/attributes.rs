@@ -6,10 +6,10 @@ use quorate_types::Member;
 
 use super::MemberError;
 use super::plan::View;
-use crate::base::config::Listed;
+use crate::base::config::MemberConfig;
 
 /// The entry that a replica with this configuration should have in place of `stored`.
-pub(crate) fn wanted(stored: &Member, configured: &Listed, etcd_membership: bool) -> Member {
+pub(crate) fn wanted(stored: &Member, configured: &MemberConfig, etcd_membership: bool) -> Member {
     let mut wanted = stored.clone();
     wanted.name.clone_from(&configured.name);
     if etcd_membership {
@@ -72,7 +72,7 @@ mod tests {
         ];
         for (stored, configured, etcd_membership, want) in cases {
             let configured = member(1, configured);
-            let configured = Listed {
+            let configured = MemberConfig {
                 name: configured.name,
                 peer_address: configured.peer_address,
                 liveness_address: configured.liveness_address,

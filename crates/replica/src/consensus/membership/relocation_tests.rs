@@ -88,7 +88,7 @@ fn new_addresses_are_derived_and_checked() {
 
 #[test]
 fn a_majority_must_respond_at_the_new_addresses() {
-    let (write, hand_over) = (Some(Step::Write), Some(Step::HandOver));
+    let (write, transfer) = (Some(Step::Write), Some(Step::HandOver));
     let cases: [(&str, &[u64], u64, &[u64], Option<Step>); 9] = [
         ("it is there", &[1, 2, 3], 2, &[1, 2, 3], write),
         ("it is not there yet", &[1, 2, 3], 2, &[1, 3], write),
@@ -96,7 +96,7 @@ fn a_majority_must_respond_at_the_new_addresses() {
         ("it is there, another is not", &[1, 2, 3], 2, &[1, 2], write),
         ("a learner", &[1, 2, 3], 4, &[1, 2], write),
         ("the leader, which is there", &[1, 2, 3], 1, &[1, 2], write),
-        ("the leader, which is not", &[1, 2, 3], 1, &[2, 3], hand_over),
+        ("the leader, which is not", &[1, 2, 3], 1, &[2, 3], transfer),
         ("the only one, which is there", &[1], 1, &[1], write),
         ("the only one, which is not", &[1], 1, &[], None),
     ];

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::config::PART_BYTES;
 use super::membership;
 use super::snapshot_policy::SinceSnapshot;
-use super::types::{self, Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use super::types::{self, Entry, EntryResult, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::base::fault::{Fault, Faults};
 use crate::consensus::term::{LeaderTerm, Succession};
 use crate::state::applied::{AppliedState, blocking};
@@ -92,7 +92,7 @@ impl StateMachine {
         io::Error::other(text)
     }
 
-    async fn apply_entry(&mut self, entry: Entry) -> Result<Applied, io::Error> {
+    async fn apply_entry(&mut self, entry: Entry) -> Result<EntryResult, io::Error> {
         let index = Index(entry.log_id.index);
         let fault = |cause| Fault::Machine { index, cause };
         self.since_snapshot.entries += 1;
@@ -140,7 +140,7 @@ impl StateMachine {
         };
         self.applied = Some(entry.log_id);
         self.digests.note(index, || self.applied_state.machine().digest());
-        Ok(Applied {
+        Ok(EntryResult {
             outcome,
             revision: self.applied_state.machine().revision(),
             index,
@@ -154,7 +154,7 @@ impl StateMachine {
     }
 
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
-        let mut responses: Vec<(ApplyResponder<TypeConfig>, Applied)> = Vec::with_capacity(batch.len());
+        let mut responses: Vec<(ApplyResponder<TypeConfig>, EntryResult)> = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
             let began = Instant::now();
             let applied = self.apply_entry(entry).await?;

@@ -27,7 +27,7 @@ impl fmt::Display for CommandBytes {
 
 /// The result of applying an entry.
 #[derive(Debug, Clone)]
-pub(crate) struct Applied {
+pub(crate) struct EntryResult {
     /// The state machine's result, or `None` for an entry without a command.
     pub(crate) outcome: Option<Outcome>,
     /// The metadata's revision after the entry.
@@ -41,7 +41,7 @@ openraft::declare_raft_types!(
     /// two candidates of one term do not split the vote.
     pub(crate) TypeConfig:
         D = CommandBytes,
-        R = Applied,
+        R = EntryResult,
         NodeId = NodeId,
         Node = Member,
         AsyncRuntime = Runtime,

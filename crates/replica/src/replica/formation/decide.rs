@@ -7,7 +7,7 @@ use quorate_store::Identity as Directory;
 use quorate_types::{ClusterId, Incarnation, Member, MemberName, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::base::config::Listed;
+use crate::base::config::MemberConfig;
 use crate::base::fault::Fault;
 use crate::consensus::transport::identify::PeerIdentity;
 
@@ -32,7 +32,7 @@ pub(super) fn own_directory(name: &MemberName, directory: Directory) -> Result<D
 pub(super) fn may_rename(
     name: &MemberName,
     directory: &Directory,
-    listed: &[Listed],
+    listed: &[MemberConfig],
     members: &[Member],
 ) -> bool {
     let is_renamed = |member: &Member| member.node == directory.node && member.name == *name;
@@ -72,7 +72,7 @@ pub(super) struct Me<'a> {
 /// Decides from the peers' responses. `missing` describes the peers that did not respond.
 pub(super) fn decide(
     me: &Me<'_>,
-    listed: &[Listed],
+    listed: &[MemberConfig],
     responses: &BTreeMap<MemberName, PeerIdentity>,
     missing: &[String],
 ) -> Decision {
@@ -245,12 +245,12 @@ fn cluster_id(members: &BTreeMap<NodeId, Member>) -> ClusterId {
     ClusterId(hash.digest128())
 }
 
-pub(super) fn names(listed: &[Listed]) -> Vec<String> {
+pub(super) fn names(listed: &[MemberConfig]) -> Vec<String> {
     listed.iter().map(|listed| listed.name.to_string()).collect()
 }
 
 /// Converts a list entry to a member.
-pub(super) fn member(node: NodeId, listed: &Listed, incarnation: Incarnation) -> Member {
+pub(super) fn member(node: NodeId, listed: &MemberConfig, incarnation: Incarnation) -> Member {
     Member {
         node,
         name: listed.name.clone(),

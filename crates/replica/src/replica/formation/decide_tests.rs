@@ -8,8 +8,8 @@ fn name(name: &str) -> MemberName {
     MemberName::new(name).expect("a good name")
 }
 
-fn listed(replicas: &[&str]) -> Vec<Listed> {
-    let one = |replica: &&str| Listed {
+fn listed(replicas: &[&str]) -> Vec<MemberConfig> {
+    let one = |replica: &&str| MemberConfig {
         name: name(replica),
         peer_address: format!("{replica}:1"),
         liveness_address: format!("{replica}:2"),

@@ -34,7 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataMap;
 
 use super::group::Group;
-use crate::base::config::{Listed, ReplicaConfig};
+use crate::base::config::{MemberConfig, ReplicaConfig};
 use crate::base::fault::Fault;
 use crate::consensus::liveness::Identity;
 use crate::consensus::liveness::listener::OnEarlyDial;
@@ -68,7 +68,7 @@ pub(crate) struct Formation {
     name: MemberName,
     incarnation: Incarnation,
     boot: BootId,
-    listed: Vec<Listed>,
+    listed: Vec<MemberConfig>,
     /// It never forms a cluster.
     joins: bool,
     etcd_membership: bool,
@@ -378,12 +378,12 @@ impl Formation {
         (responses, missing)
     }
 
-    pub(crate) fn own(&self) -> &Listed {
+    pub(crate) fn own(&self) -> &MemberConfig {
         let own = self.listed.iter().find(|listed| listed.name == self.name);
         own.expect("a checked list names the replica itself")
     }
 
-    fn others(&self) -> impl Iterator<Item = &Listed> {
+    fn others(&self) -> impl Iterator<Item = &MemberConfig> {
         self.listed.iter().filter(|peer| peer.name != self.name)
     }
 

@@ -35,7 +35,7 @@ use crate::base::leadership::Leadership;
 use crate::base::unavailable::Unavailable;
 use crate::consensus::transport::peers::Peers;
 use crate::state::applied::AppliedState;
-use request_ids::{Number, RequestIds};
+use request_ids::{OpenRequest, RequestIds};
 use retry::{Attempt, Next, next_step};
 use writes::{ForwardedWrites, ForwardedWritesTask};
 
@@ -157,7 +157,7 @@ impl Forwarder {
         let taken = self.request_ids.take();
         let entry = self.encode(
             command,
-            Some(taken.as_ref().map_or(LARGEST_REQUEST_ID, Number::request)),
+            Some(taken.as_ref().map_or(LARGEST_REQUEST_ID, OpenRequest::request)),
         );
         // Admit it before any wait, because the command already occupies memory.
         let _permit = self.admission.admit(entry.len())?;
@@ -231,7 +231,7 @@ impl Forwarder {
             let entry = encoded.take().unwrap_or_else(|| self.encode(command, request));
             let attempt = if is_me {
                 match self.proposer.propose_entry(entry, deadline).await {
-                    Ok(decided) => Attempt::Decided {
+                    Ok(decided) => Attempt::Applied {
                         index: decided.index,
                         outcome: Some(decided.outcome),
                     },
@@ -276,7 +276,7 @@ impl Forwarder {
     }
 
     /// Takes a request id, registering another client first if necessary.
-    async fn next_request_id(&self, deadline: Instant) -> Result<Number, Unavailable> {
+    async fn next_request_id(&self, deadline: Instant) -> Result<OpenRequest, Unavailable> {
         let timed_out = || deadline_error(false, &self.leadership.borrow());
         loop {
             if let Some(id) = self.request_ids.take() {

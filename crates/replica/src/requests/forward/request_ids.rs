@@ -27,18 +27,18 @@ struct Registered {
 
 /// The request id of one write in flight. Dropping it releases the id.
 #[derive(Debug)]
-pub struct Number {
+pub struct OpenRequest {
     registered: Arc<Registered>,
     sequence: u64,
 }
 
 impl RequestIds {
     /// Takes a request id from the first client that has capacity.
-    pub fn take(&self) -> Option<Number> {
+    pub fn take(&self) -> Option<OpenRequest> {
         let registered = lock(&self.registered);
         registered.iter().find_map(|registered| {
             let sequence = lock(&registered.sequences).take()?;
-            Some(Number {
+            Some(OpenRequest {
                 registered: Arc::clone(registered),
                 sequence,
             })
@@ -59,12 +59,12 @@ impl RequestIds {
     }
 
     /// Removes the client of `number`, because the state machine has evicted it.
-    pub fn forgotten(&self, number: &Number) {
+    pub fn forgotten(&self, number: &OpenRequest) {
         lock(&self.registered).retain(|known| !Arc::ptr_eq(known, &number.registered));
     }
 }
 
-impl Number {
+impl OpenRequest {
     /// The request id to send now, with the client's current floor.
     pub fn request(&self) -> RequestId {
         RequestId {
@@ -75,7 +75,7 @@ impl Number {
     }
 }
 
-impl Drop for Number {
+impl Drop for OpenRequest {
     fn drop(&mut self) {
         lock(&self.registered.sequences).settle(self.sequence);
     }
@@ -90,7 +90,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    fn all(ids: &RequestIds) -> Vec<Number> {
+    fn all(ids: &RequestIds) -> Vec<OpenRequest> {
         std::iter::from_fn(|| ids.take()).collect()
     }
 

@@ -13,7 +13,7 @@ use crate::base::unavailable::Unavailable;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Attempt {
     /// The write was applied. `outcome` is `None` if it was too large to send.
-    Decided { index: Index, outcome: Option<Outcome> },
+    Applied { index: Index, outcome: Option<Outcome> },
     /// The attempt failed with this error.
     Failed(Unavailable),
     /// The write may have been sent, but no response arrived.
@@ -37,7 +37,7 @@ pub(crate) enum Next {
 /// and updated: it is true once any attempt may have been executed without a response.
 pub(crate) fn next_step(attempt: Attempt, request: Option<&RequestId>, maybe_executed: &mut bool) -> Next {
     match attempt {
-        Attempt::Decided { index, outcome } => match (&outcome, request) {
+        Attempt::Applied { index, outcome } => match (&outcome, request) {
             (Some(Err(refusal)), Some(request)) => match id_rejection(refusal, request) {
                 IdRejection::Unrelated => Next::Respond { index, outcome },
                 IdRejection::Evicted if *maybe_executed => Next::GiveUp(Unavailable::OutcomeUnknown),
@@ -96,7 +96,7 @@ mod tests {
     };
 
     fn decided(outcome: Outcome) -> Attempt {
-        Attempt::Decided {
+        Attempt::Applied {
             index: Index(7),
             outcome: Some(outcome),
         }

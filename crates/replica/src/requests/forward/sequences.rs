@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_types::limits::CLIENT_ANSWERS_MAX;
+use quorate_types::limits::CLIENT_RESULTS_MAX;
 
 /// The limit on the distance from the floor to the newest number. The distance matters, not the count of open
 /// numbers, because a result stays cached until the floor has passed it.
-const SPAN_MAX: u64 = CLIENT_ANSWERS_MAX as u64 - 1;
+const SPAN_MAX: u64 = CLIENT_RESULTS_MAX as u64 - 1;
 
 /// One client's sequence numbers.
 #[derive(Debug)]

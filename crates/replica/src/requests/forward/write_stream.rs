@@ -139,7 +139,7 @@ impl WriteStream {
                 continue;
             };
             queued.respond(match result {
-                Ok(Proposed { index, outcome }) => Attempt::Decided { index, outcome },
+                Ok(Proposed { index, outcome }) => Attempt::Applied { index, outcome },
                 Err(unavailable) => Attempt::Failed(unavailable),
             });
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_store::Store;
-use quorate_types::limits::LEASE_QUESTIONS_MAX;
+use quorate_types::limits::LEASE_REQUESTS_MAX;
 use quorate_types::{Member, NodeId};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -71,10 +71,10 @@ impl ForwardedLeases {
         members: watch::Receiver<Vec<Member>>,
         leadership: watch::Receiver<Leadership>,
     ) -> (Self, ForwardedLeasesTask) {
-        let (waiting, batch_queue) = batch_queue(LEASE_QUESTIONS_MAX, OVERLOADED);
+        let (waiting, batch_queue) = batch_queue(LEASE_REQUESTS_MAX, OVERLOADED);
         let leases = Self {
             waiting,
-            permits: Arc::new(Semaphore::new(LEASE_QUESTIONS_MAX)),
+            permits: Arc::new(Semaphore::new(LEASE_REQUESTS_MAX)),
             leadership: leadership.clone(),
         };
         let task = ForwardedLeasesTask {

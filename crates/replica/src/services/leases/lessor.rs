@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use quorate_host::entropy;
 use quorate_machine::{Command, Image, KvGrant, KvLease, KvLeaseNews, KvLeases, Lease, LeaseId, Resource};
-use quorate_types::limits::OTHERS_FIRST_MS_MAX;
+use quorate_types::limits::SESSION_RESUME_DELAY_MS_MAX;
 use quorate_types::{NodeId, Revision, Term};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -61,7 +61,7 @@ const RESUMED_PER_S: u64 = 5_000;
 /// The time within which this many sessions should resume after a leader change.
 pub(crate) fn resume_within(sessions: u64) -> Duration {
     let returning_ms = sessions * 1_000 / RESUMED_PER_S;
-    Duration::from_millis(returning_ms.min(OTHERS_FIRST_MS_MAX) + returning_ms)
+    Duration::from_millis(returning_ms.min(SESSION_RESUME_DELAY_MS_MAX) + returning_ms)
 }
 
 /// The lease timers, which run while this replica leads. Shared with the session streams.

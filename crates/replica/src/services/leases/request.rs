@@ -29,9 +29,9 @@ pub(crate) enum LeaseAction {
 }
 
 /// A replica's report to the leader about the connection of a lease holder. See
-/// [`crate::Replica::keeper_news`].
+/// [`crate::Replica::report_holder_event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeeperNews {
+pub struct HolderEvent {
     /// A random id of the client's connection; never 0.
     pub connection: u64,
     /// A number that identifies the client's host; 0 if unknown.
@@ -39,23 +39,23 @@ pub struct KeeperNews {
     /// When it happened.
     pub at: Instant,
     /// What happened.
-    pub what: KeeperNewsKind,
+    pub what: HolderEventKind,
 }
 
 /// An event on the connection of a lease holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeeperNewsKind {
+pub enum HolderEventKind {
     /// The connection renewed this lease earlier. Reported again to a new leader.
-    Kept(i64),
+    Renewed(i64),
     /// The connection that renewed this lease broke. The leader revokes the lease unless the holder returns
     /// within the grace period.
-    Broke(i64),
+    Disconnected(i64),
     /// The client opened a keepalive stream and sent nothing on it. It may hold any lease that was renewed
     /// from the same host before.
-    Back,
+    Reconnected,
 }
 
-impl KeeperNews {
+impl HolderEvent {
     pub(crate) fn into_request(self) -> LeaseRequest {
         let Self {
             connection,
@@ -64,9 +64,9 @@ impl KeeperNews {
             what,
         } = self;
         let (lease, action) = match what {
-            KeeperNewsKind::Kept(lease) => (lease, LeaseAction::Kept { at }),
-            KeeperNewsKind::Broke(lease) => (lease, LeaseAction::Broke { at, host }),
-            KeeperNewsKind::Back => (0, LeaseAction::Back { at, host }),
+            HolderEventKind::Renewed(lease) => (lease, LeaseAction::Kept { at }),
+            HolderEventKind::Disconnected(lease) => (lease, LeaseAction::Broke { at, host }),
+            HolderEventKind::Reconnected => (0, LeaseAction::Back { at, host }),
         };
         LeaseRequest {
             lease,

@@ -167,7 +167,7 @@ impl MemberManagerTask {
                     self.write(MembershipEdit::AddVoterIds(BTreeSet::from([to])))
                         .await?;
                 }
-                Err(self.hand_over(Some(to)).await)
+                Err(self.transfer_leadership(Some(to)).await)
             }
             Step::Change {
                 voters,
@@ -227,7 +227,7 @@ impl MemberManagerTask {
         if !self.etcd_membership || view.members.len() > 1 {
             let responding = relocation::responding(&view, &member, &self.consensus.peers.network()).await;
             if relocation::step(&view, member.node, &responding)? == relocation::Step::HandOver {
-                return Err(self.hand_over(None).await);
+                return Err(self.transfer_leadership(None).await);
             }
         }
         let nodes = BTreeMap::from([(member.node, member.clone())]);
@@ -269,9 +269,9 @@ impl MemberManagerTask {
     }
 
     /// Transfers leadership. Returns the error for the caller, which then retries at the new leader.
-    async fn hand_over(&self, to: Option<NodeId>) -> MemberError {
+    async fn transfer_leadership(&self, to: Option<NodeId>) -> MemberError {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
-        match self.consensus.transfers.hand_over(to, deadline).await {
+        match self.consensus.transfers.transfer_leadership(to, deadline).await {
             Ok(_) => MemberError::NotLeader,
             Err(error) => {
                 tracing::warn!(%error, "could not transfer leadership, which must happen before this leader is removed or \

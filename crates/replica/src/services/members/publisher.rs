@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use super::manager::MemberManager;
-use crate::base::config::Listed;
+use crate::base::config::MemberConfig;
 use crate::base::leadership::Leadership;
 use crate::consensus::Consensus;
 use crate::consensus::membership::{MemberError, attributes, member_messages};
@@ -22,7 +22,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The task that publishes this replica's name and addresses.
 pub(crate) struct Publisher {
-    pub(crate) configured: Listed,
+    pub(crate) configured: MemberConfig,
     pub(crate) etcd_membership: bool,
     pub(crate) boot: BootId,
     pub(crate) local: MemberManager,

@@ -1,6 +1,6 @@
 //! Tests of build tasks, their results and their failures.
 
-use quorate_types::limits::{CHORE_STEP_MAX, INDEX_FAILURES_MAX, INDEX_FILES_MAX};
+use quorate_types::limits::{INDEX_FAILURES_MAX, INDEX_FILES_MAX, JOB_STEP_OBJECTS_MAX};
 
 use super::*;
 use crate::DropCollection;
@@ -109,7 +109,9 @@ fn build_that_kills_its_workers_is_abandoned() {
 #[test]
 fn backlog_of_a_new_index_is_scheduled_in_steps_and_after_new_segments() {
     let mut scenario = Scenario::new();
-    let old: Vec<_> = (0..=CHORE_STEP_MAX).map(|_| scenario.flush(5_000)).collect();
+    let old: Vec<_> = (0..=JOB_STEP_OBJECTS_MAX)
+        .map(|_| scenario.flush(5_000))
+        .collect();
     let created = scenario.log.apply(&create_index("", |_| ()));
     let Ok(Reply::Index(IndexReply::Created { id: index })) = created else {
         panic!("{created:?}");

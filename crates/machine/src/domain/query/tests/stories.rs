@@ -20,7 +20,7 @@ use crate::work::{WorkCommand, WorkKind};
 #[test]
 fn segment_flushed_during_a_load_is_served_exactly_once() {
     let mut scenario = Scenario::begin(&[("q1", ""), ("q2", ""), ("q3", "")]);
-    let count = quorate_types::limits::CHORE_STEP_MAX as u64 + 10;
+    let count = quorate_types::limits::JOB_STEP_OBJECTS_MAX as u64 + 10;
     for _ in 0..count {
         scenario.flushed("_default", 1);
     }

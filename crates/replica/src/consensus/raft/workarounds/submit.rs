@@ -12,14 +12,14 @@ use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
 use crate::consensus::raft::instance::Raft;
-use crate::consensus::raft::types::{Applied, CommandBytes, TypeConfig};
+use crate::consensus::raft::types::{CommandBytes, EntryResult, TypeConfig};
 
 /// Results that are passed on in one go.
 const RESULTS_MAX: usize = 1_024;
 
 /// The results of a batch, in order, and grouped as they become ready. `None` is an unknown outcome: Raft has
 /// stopped, or another leader has replaced the entry and may have had it, too.
-pub(crate) type Results = BoxStream<'static, Vec<Option<Applied>>>;
+pub(crate) type Results = BoxStream<'static, Vec<Option<EntryResult>>>;
 
 /// What Raft did with a batch. It appends or rejects a batch as a whole.
 pub(crate) enum Submitted {

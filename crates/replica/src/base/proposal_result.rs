@@ -5,7 +5,7 @@ use quorate_types::{Index, Revision};
 
 /// A proposal that was committed and applied.
 #[derive(Debug, Clone)]
-pub struct Decided {
+pub struct ProposalResult {
     /// The state machine's result.
     pub outcome: Outcome,
     /// The metadata revision after the command.
