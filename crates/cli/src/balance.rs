@@ -7,7 +7,6 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::time::utc;
 
-/// Arguments of `quorate balance`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]

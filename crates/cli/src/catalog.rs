@@ -18,7 +18,6 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::Output;
 
-/// Arguments of `quorate catalog`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -30,11 +29,11 @@ pub(crate) struct Catalog {
     #[command(flatten)]
     connection: Connection,
     #[command(subcommand)]
-    what: What,
+    command: Command,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum What {
+enum Command {
     /// Manage databases, which group collections
     #[command(subcommand)]
     Database(database::Command),
@@ -49,50 +48,12 @@ enum What {
     Alias(alias::Command),
 }
 
-/// Where a collection is looked for.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct InDatabase {
-    /// Database name
-    #[arg(long = "database", value_name = "NAME", default_value = "default")]
-    pub(crate) database: String,
-}
-
-/// Runs one command.
 pub(crate) async fn run(catalog: Catalog) -> Result<(), Failure> {
-    let run = async |client: &Client, output: &Output| match catalog.what {
-        What::Database(command) => database::run(command, client, output).await,
-        What::Collection(command) => collection::run(command, client, output).await,
-        What::Partition(command) => partition::run(command, client, output).await,
-        What::Alias(command) => alias::run(command, client, output).await,
+    let run = async |client: &Client, output: &Output| match catalog.command {
+        Command::Database(command) => database::run(command, client, output).await,
+        Command::Collection(command) => collection::run(command, client, output).await,
+        Command::Partition(command) => partition::run(command, client, output).await,
+        Command::Alias(command) => alias::run(command, client, output).await,
     };
     catalog.connection.run(run).await
-}
-
-/// The JSON output of a write that has no result.
-#[derive(serde::Serialize)]
-pub(crate) struct Done {}
-
-/// The JSON output of a drop.
-#[derive(serde::Serialize)]
-pub(crate) struct Dropped {
-    pub(crate) existed: bool,
-}
-
-impl Dropped {
-    pub(crate) fn show(&self, what: &str, name: &str) -> String {
-        let name = crate::output::text::plain(name);
-        if self.existed {
-            format!("{what} {name} was dropped\n")
-        } else {
-            format!("{what} {name} does not exist\n")
-        }
-    }
-}
-
-/// The line `{what} {name} {rest}`, with control characters escaped.
-pub(crate) fn sentence(what: &str, name: &str, rest: &str) -> String {
-    format!(
-        "{}\n",
-        crate::output::text::plain(&format!("{what} {name} {rest}"))
-    )
 }

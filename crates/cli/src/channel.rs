@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use crate::connect::Connection;
 use crate::exit::Failure;
+use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, pairs, right};
 use crate::output::time::utc;
 use crate::output::{Listed, Output, enum_name, tabled};
 use crate::segment::view::Segment;
-use crate::segment::{Of, OfSome};
+use crate::selector::{CollectionFlag, OptionalCollectionFlag};
 
-/// Arguments of `quorate channel`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,7 +31,7 @@ enum Command {
     #[command(after_help = "Example: quorate channel list --collection books --output json")]
     List {
         #[command(flatten)]
-        of: OfSome,
+        selector: OptionalCollectionFlag,
     },
     /// Show a channel and its unflushed segments
     #[command(after_help = "Example: quorate channel describe 0 --collection books")]
@@ -39,28 +39,28 @@ enum Command {
         /// Shard number, starting at 0
         shard: u32,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
 }
 
-/// A channel, as JSON.
-#[derive(Debug, Serialize)]
-struct View {
-    collection_id: u64,
-    shard: u32,
-    channel: String,
-    state: String,
-    worker_id: u64,
-    worker: String,
-    worker_address: String,
-    /// `null` if the channel is consumed from its beginning.
-    checkpoint: Option<Checkpoint>,
-}
+json_view! {
+    /// A channel, as JSON.
+    struct View from channel: v1::Channel {
+        collection_id: u64,
+        shard: u32,
+        channel: String = channel.name.clone(),
+        state: String = enum_name::channel_state(channel.state),
+        worker_id: u64,
+        worker: String = channel.worker_name.clone(),
+        worker_address: String,
+        /// `null` if the channel is consumed from its beginning.
+        checkpoint: Option<Checkpoint> = channel.checkpoint.as_ref().map(Checkpoint::of),
+    }
 
-#[derive(Debug, Serialize)]
-struct Checkpoint {
-    timestamp: u64,
-    moved_at_ms: u64,
+    struct Checkpoint from checkpoint: v1::Checkpoint {
+        timestamp: u64,
+        moved_at_ms: u64,
+    }
 }
 
 /// A channel with its segments, as JSON.
@@ -71,20 +71,19 @@ struct Described {
     open_segments: Vec<Segment>,
 }
 
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let run = async |client: &Client, output: &Output| match arguments.command {
-        Command::List { of } => {
-            let rows = client.data().list_channels_all(of.id(client).await?);
+        Command::List { selector } => {
+            let rows = client.data().list_channels_all(selector.id(client).await?);
             output.listing(rows, View::of).await
         }
-        Command::Describe { shard, of } => {
+        Command::Describe { shard, selector } => {
             let page = v1::Page {
                 rows: 1,
                 token: String::new(),
             };
             let request = v1::GetRecoveryInfoRequest {
-                collection_id: of.id(client).await?,
+                collection_id: selector.id(client).await?,
                 shard,
                 page: Some(page),
             };
@@ -100,23 +99,6 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 }
 
 impl View {
-    fn of(channel: &v1::Channel) -> Self {
-        let checkpoint = channel.checkpoint.as_ref();
-        Self {
-            collection_id: channel.collection_id,
-            shard: channel.shard,
-            channel: channel.name.clone(),
-            state: enum_name::channel_state(channel.state),
-            worker_id: channel.worker_id,
-            worker: channel.worker_name.clone(),
-            worker_address: channel.worker_address.clone(),
-            checkpoint: checkpoint.map(|checkpoint| Checkpoint {
-                timestamp: checkpoint.timestamp,
-                moved_at_ms: checkpoint.moved_at_ms,
-            }),
-        }
-    }
-
     fn checkpoint_moved_at(&self) -> String {
         let checkpoint = self.checkpoint.as_ref();
         checkpoint.map_or_else(|| "never".to_owned(), |checkpoint| utc(checkpoint.moved_at_ms))
@@ -124,25 +106,14 @@ impl View {
 }
 
 impl Listed for View {
-    const COLUMNS: &'static [Column] = &[
-        left("CHANNEL"),
-        right("COLLECTION"),
-        right("SHARD"),
-        left("STATE"),
-        left("WORKER"),
-        left("CHECKPOINT MOVED"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("CHANNEL"), |row| row.channel.clone()),
+        (right("COLLECTION"), |row| row.collection_id.to_string()),
+        (right("SHARD"), |row| row.shard.to_string()),
+        (left("STATE"), |row| row.state.clone()),
+        (left("WORKER"), |row| row.worker.clone()),
+        (left("CHECKPOINT MOVED"), |row| row.checkpoint_moved_at()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.channel.clone(),
-            self.collection_id.to_string(),
-            self.shard.to_string(),
-            self.state.clone(),
-            self.worker.clone(),
-            self.checkpoint_moved_at(),
-        ]
-    }
 }
 
 impl Described {

@@ -141,11 +141,10 @@ impl Connection {
 pub(crate) fn seed_addresses(seeds: &[Endpoints], has_tls: bool) -> Result<Vec<String>, Failure> {
     let seeds = seeds.iter().flatten();
     if let Some(Endpoint { address, .. }) = seeds.clone().find(|seed| seed.tls == Some(!has_tls)) {
-        return Err(Failure::Usage(match has_tls {
-            false => format!("https://{address} needs TLS; give the CA of its certificate with --tls-ca"),
-            true => {
-                format!("http://{address} has no TLS, but --tls-ca or QUORATE_TLS_CA is set; write https://")
-            }
+        return Err(Failure::Usage(if has_tls {
+            format!("http://{address} has no TLS, but --tls-ca or QUORATE_TLS_CA is set; write https://")
+        } else {
+            format!("https://{address} needs TLS; give the CA of its certificate with --tls-ca")
         }));
     }
     Ok(seeds.map(|seed| seed.address.clone()).collect())

@@ -45,7 +45,6 @@ pub(crate) struct Arguments {
     output: Format,
 }
 
-/// Runs the command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let parse_name = |name: &str| MemberName::new(name).map_err(|error| Failure::Usage(error.to_string()));
     let (name, source) = (parse_name(&arguments.name)?, parse_name(&arguments.from)?);

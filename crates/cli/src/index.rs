@@ -6,15 +6,14 @@
 pub(crate) mod view;
 
 use quorate_client::{Client, v1};
-use serde::Serialize;
 
 use crate::catalog::property::{self, Property, to_map};
-use crate::catalog::{Done, Dropped, InDatabase, sentence};
 use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::Output;
+use crate::selector::CollectionFlag;
+use crate::write_result::{print_created, print_done, print_dropped};
 
-/// Arguments of `quorate index`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -38,7 +37,7 @@ enum Command {
         /// Index name
         name: String,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
         /// A parameter to set; repeatable
         #[arg(long, value_name = "KEY=VALUE", value_parser = property::parse)]
         set: Vec<Property>,
@@ -52,7 +51,7 @@ enum Command {
         /// Index name
         name: String,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
     /// Show one index
     #[command(after_help = "Example: quorate index describe vec --collection books")]
@@ -60,13 +59,13 @@ enum Command {
         /// Index name
         name: String,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
     /// List the indexes of a collection
     #[command(after_help = "Example: quorate index list --collection books --output json")]
     List {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
     /// Show the build progress of indexes
     #[command(after_help = "Example: quorate index progress vec --collection books --segments")]
@@ -75,21 +74,11 @@ enum Command {
         #[arg(required_if_eq("segments", "true"))]
         name: Option<String>,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
         /// Show the progress of each segment
         #[arg(long)]
         segments: bool,
     },
-}
-
-/// Whose indexes.
-#[derive(Debug, clap::Args)]
-struct Of {
-    /// The collection, by name or alias
-    #[arg(long, value_name = "NAME")]
-    collection: String,
-    #[command(flatten)]
-    within: InDatabase,
 }
 
 #[derive(Debug, clap::Args)]
@@ -106,7 +95,7 @@ Examples:
   quorate index create --collection books --field title --type Trie")]
 struct Create {
     #[command(flatten)]
-    of: Of,
+    selector: CollectionFlag,
     /// Field to index
     #[arg(long, value_name = "NAME")]
     field: String,
@@ -124,12 +113,6 @@ struct Create {
     params: Vec<Property>,
 }
 
-#[derive(Serialize)]
-struct Created {
-    index_id: u64,
-}
-
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let command = arguments.command;
     let run = async |client: &Client, output: &Output| run_with(command, client, output).await;
@@ -140,11 +123,11 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
     let indexes = client.indexes();
     match command {
         Command::Create(create) => {
-            let of_field = create.field.clone();
+            let field = create.field.clone();
             let request = v1::CreateIndexRequest {
                 request: None,
-                database: create.of.within.database,
-                collection: create.of.collection,
+                database: create.selector.database,
+                collection: create.selector.collection,
                 field: create.field,
                 name: create.name,
                 index_type: create.index_type,
@@ -152,65 +135,58 @@ async fn run_with(command: Command, client: &Client, output: &Output) -> Result<
                 params: to_map("--param", create.params)?,
             };
             let index_id = indexes.create_index(request).await?.index_id;
-            output.result(&Created { index_id }, || {
-                sentence(
-                    "the index on field",
-                    &of_field,
-                    &format!("was created with id {index_id}"),
-                )
-            })
+            print_created(output, "the index on field", &field, "index_id", index_id)
         }
         Command::Alter {
             name,
-            of,
+            selector,
             set,
             remove,
         } => {
             let request = v1::AlterIndexRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 name: name.clone(),
                 set: to_map("--set", set)?,
                 remove,
                 ..Default::default()
             };
             indexes.alter_index(request).await?;
-            output.result(&Done {}, || sentence("index", &name, "was altered"))
+            print_done(output, "index", &name, "was altered")
         }
-        Command::Drop { name, of } => {
+        Command::Drop { name, selector } => {
             let request = v1::DropIndexRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 name: name.clone(),
                 ..Default::default()
             };
             let existed = indexes.drop_index(request).await?.existed;
-            let dropped = Dropped { existed };
-            output.result(&dropped, || dropped.show("index", &name))
+            print_dropped(output, "index", &name, existed)
         }
-        Command::Describe { name, of } => {
+        Command::Describe { name, selector } => {
             let request = v1::DescribeIndexRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 name,
             };
             let index = indexes.describe_index(request).await?.index.unwrap_or_default();
             output.result(&view::Index::of(&index), || view::describe(&index))
         }
-        Command::List { of } => {
-            let rows = indexes.list_indexes_all(&of.within.database, &of.collection);
+        Command::List { selector } => {
+            let rows = indexes.list_indexes_all(&selector.database, &selector.collection);
             output.listing(rows, view::Index::of).await
         }
         Command::Progress {
             name: Some(name),
-            of,
+            selector,
             segments: true,
         } => {
-            let rows = indexes.segment_states_all(&of.within.database, &of.collection, &name);
-            output.listing(rows, view::Segment::of).await
+            let rows = indexes.segment_states_all(&selector.database, &selector.collection, &name);
+            output.listing(rows, view::SegmentBuild::of).await
         }
-        Command::Progress { name, of, .. } => {
-            let (database, collection) = (of.within.database, of.collection);
+        Command::Progress { name, selector, .. } => {
+            let (database, collection) = (selector.database, selector.collection);
             let all = match name {
                 Some(name) => {
                     let request = v1::GetIndexBuildProgressRequest {

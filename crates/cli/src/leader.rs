@@ -12,7 +12,6 @@ use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::text::plain;
 
-/// Arguments of `quorate leader`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -46,7 +45,6 @@ struct View {
     term: u64,
 }
 
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let leader = match arguments.command {

@@ -22,6 +22,7 @@ mod load;
 mod loaded;
 mod member;
 mod output;
+mod placement;
 mod proxy;
 mod recover;
 #[cfg(test)]
@@ -30,16 +31,17 @@ mod resource_group;
 mod role;
 mod run;
 mod segment;
+mod selector;
 mod serve;
 mod sessions;
 mod signals;
+mod simulated_workers;
 mod snapshot;
 mod status;
 mod usage;
 mod watch;
-mod worker;
 mod workers;
-mod works;
+mod write_result;
 
 use std::process::ExitCode;
 
@@ -113,13 +115,13 @@ enum Command {
     /// Show worker sessions
     Sessions(sessions::Arguments),
     /// Run simulated workers
-    Worker(worker::Arguments),
+    Worker(simulated_workers::Arguments),
     /// Show workers and their assignments, or drain a worker
     Workers(workers::Arguments),
     /// Explain where channels, segments and index tasks are placed, or why they are waiting
-    Explain(works::Explain),
+    Explain(placement::Explain),
     /// Move a channel, a segment or an index task to another worker
-    Move(works::Move),
+    Move(placement::Move),
     /// Stream changes as they happen
     Watch(watch::Arguments),
     /// Save, inspect and restore backups, or export them for etcd
@@ -232,10 +234,10 @@ fn run(subcommand: Command, environment: &Environment) -> Result<(), Failure> {
         Command::Channel(arguments) => connect::block_on(channel::run(arguments)),
         Command::Index(arguments) => connect::block_on(index::run(arguments)),
         Command::Sessions(arguments) => connect::block_on(sessions::run(arguments)),
-        Command::Worker(arguments) => connect::block_on(worker::run(arguments)),
+        Command::Worker(arguments) => connect::block_on(simulated_workers::run(arguments)),
         Command::Workers(arguments) => connect::block_on(workers::run(arguments)),
-        Command::Explain(arguments) => connect::block_on(works::explain(arguments)),
-        Command::Move(arguments) => connect::block_on(works::r#move(arguments)),
+        Command::Explain(arguments) => connect::block_on(placement::explain(arguments)),
+        Command::Move(arguments) => connect::block_on(placement::r#move(arguments)),
         Command::Snapshot(arguments) => connect::block_on(snapshot::run(arguments)),
         Command::Recover(arguments) => connect::block_on(recover::run(arguments)),
         Command::Fork(arguments) => connect::block_on(fork::run(arguments)),

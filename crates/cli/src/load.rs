@@ -6,18 +6,19 @@ use std::time::{Duration, Instant};
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
-use serde::Serialize;
+use serde_json::json;
 
-use crate::catalog::{InDatabase, sentence};
 use crate::connect::Connection;
 use crate::exit::Failure;
+use crate::selector::InDatabase;
+use crate::write_result::sentence;
 
 /// How often `--wait` checks the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What is loaded or released.
+/// The collection or the partitions to load or release.
 #[derive(Debug, clap::Args)]
-struct What {
+struct Target {
     /// The collection, by name or alias
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     collection: String,
@@ -28,7 +29,6 @@ struct What {
     partitions: Vec<String>,
 }
 
-/// Arguments of `quorate load`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -38,7 +38,7 @@ pub(crate) struct Load {
     #[command(flatten)]
     connection: Connection,
     #[command(flatten)]
-    what: What,
+    target: Target,
     /// Number of collection replicas [default: unchanged if loaded; otherwise one per resource group, or one]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
@@ -51,40 +51,28 @@ pub(crate) struct Load {
     wait: bool,
 }
 
-/// Arguments of `quorate release`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example: quorate release books --partition y2024 --partition y2025")]
 pub(crate) struct Release {
     #[command(flatten)]
     connection: Connection,
     #[command(flatten)]
-    what: What,
+    target: Target,
 }
 
-#[derive(Serialize)]
-struct Loaded {
-    replicas: u32,
-}
-
-#[derive(Serialize)]
-struct Released {
-    existed: bool,
-}
-
-/// Runs `quorate load`.
 pub(crate) async fn load(arguments: Load) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let output = arguments.connection.output();
     let started_at = Instant::now();
-    let name = arguments.what.collection.clone();
+    let name = arguments.target.collection.clone();
     let mut loaded = request_load(&client, &arguments).await;
     if arguments.wait && loaded.is_ok() {
         let deadline = started_at + arguments.connection.deadline();
-        loaded = wait(&client, &arguments.what, deadline).await.and(loaded);
+        loaded = wait(&client, &arguments.target, deadline).await.and(loaded);
     }
     client.close().await;
     let replicas = loaded?;
-    output.result(&Loaded { replicas }, || {
+    output.result(&json!({ "replicas": replicas }), || {
         let done = if arguments.wait { "is" } else { "is being" };
         let copies = if replicas == 1 { "replica" } else { "replicas" };
         sentence(
@@ -97,11 +85,11 @@ pub(crate) async fn load(arguments: Load) -> Result<(), Failure> {
 
 /// Requests the load, and returns the number of collection replicas.
 async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure> {
-    let What {
+    let Target {
         collection,
         within,
         partitions,
-    } = &arguments.what;
+    } = &arguments.target;
     let replicas = arguments.replicas.unwrap_or(0);
     let query = client.query();
     if partitions.is_empty() {
@@ -125,11 +113,11 @@ async fn request_load(client: &Client, arguments: &Load) -> Result<u32, Failure>
     Ok(query.load_partitions(request).await?.replicas)
 }
 
-async fn wait(client: &Client, what: &What, deadline: Instant) -> Result<(), Failure> {
+async fn wait(client: &Client, target: &Target, deadline: Instant) -> Result<(), Failure> {
     let request = v1::GetLoadStateRequest {
-        database: what.within.database.clone(),
-        collection: what.collection.clone(),
-        partitions: what.partitions.clone(),
+        database: target.within.database.clone(),
+        collection: target.collection.clone(),
+        partitions: target.partitions.clone(),
     };
     loop {
         let response = client.query().get_load_state(request.clone()).await?;
@@ -140,36 +128,38 @@ async fn wait(client: &Client, what: &What, deadline: Instant) -> Result<(), Fai
         if Instant::now() + POLL_INTERVAL > deadline {
             return Err(Failure::Failed(format!(
                 "timed out with {} % loaded; loading continues: see `quorate loaded state {}`",
-                progress.percent, what.collection
+                progress.percent, target.collection
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Runs `quorate release`.
 pub(crate) async fn release(arguments: Release) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
-    let name = arguments.what.collection.clone();
-    let released = request_release(&client, arguments.what).await;
+    let name = arguments.target.collection.clone();
+    let released = request_release(&client, arguments.target).await;
     client.close().await;
     let existed = released?;
-    arguments.connection.output().result(&Released { existed }, || {
-        let done = if existed {
-            "is being released"
-        } else {
-            "was not loaded"
-        };
-        sentence("collection", &name, done)
-    })
+    arguments
+        .connection
+        .output()
+        .result(&json!({ "existed": existed }), || {
+            let done = if existed {
+                "is being released"
+            } else {
+                "was not loaded"
+            };
+            sentence("collection", &name, done)
+        })
 }
 
-async fn request_release(client: &Client, what: What) -> Result<bool, Failure> {
-    let What {
+async fn request_release(client: &Client, target: Target) -> Result<bool, Failure> {
+    let Target {
         collection,
         within: InDatabase { database },
         partitions,
-    } = what;
+    } = target;
     let query = client.query();
     if partitions.is_empty() {
         let request = v1::ReleaseCollectionRequest {

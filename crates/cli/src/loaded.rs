@@ -5,17 +5,15 @@
 
 mod view;
 
-use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
 
-use crate::catalog::InDatabase;
 use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::Output;
+use crate::selector::{CollectionArgument, InDatabase};
 
 pub(crate) use view::{Leadership, Load, Node};
 
-/// Arguments of `quorate loaded`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -38,7 +36,7 @@ enum Command {
     )]
     State {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionArgument,
         /// Only this partition; repeatable
         #[arg(long = "partition", value_name = "NAME")]
         partitions: Vec<String>,
@@ -47,42 +45,31 @@ enum Command {
     #[command(after_help = "Example: quorate loaded partitions books")]
     Partitions {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionArgument,
     },
     /// List the replicas of a collection and their query nodes
     #[command(after_help = "Example: quorate loaded replicas books")]
     Replicas {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionArgument,
     },
     /// List the shard leaders, which receive search requests
     #[command(after_help = "Example: quorate loaded leaders books")]
     Leaders {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionArgument,
     },
     /// List the segments of a collection replica and their query nodes
     #[command(after_help = "Example: quorate loaded segments books --replica 41")]
     Segments {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionArgument,
         /// Replica id, as shown by `quorate loaded replicas`
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
         replica: u64,
     },
 }
 
-/// A collection.
-#[derive(Debug, clap::Args)]
-struct Of {
-    /// The collection, by name or alias
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    collection: String,
-    #[command(flatten)]
-    within: InDatabase,
-}
-
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let command = arguments.command;
     let run = async |client: &Client, output: &Output| show(command, client, output).await;
@@ -99,51 +86,51 @@ async fn show(command: Command, client: &Client, output: &Output) -> Result<(), 
             });
             output.listing(rows, view::Collection::of).await
         }
-        Command::State { of, partitions } => {
+        Command::State { selector, partitions } => {
             let response = query
                 .get_load_state(v1::GetLoadStateRequest {
-                    database: of.within.database,
-                    collection: of.collection,
+                    database: selector.database,
+                    collection: selector.collection,
                     partitions,
                 })
                 .await?;
-            let progress = view::Progress::of(response.progress.as_ref());
+            let progress = view::Progress::of(&response.progress.unwrap_or_default());
             output.result(&progress, || progress.show())
         }
-        Command::Partitions { of } => {
+        Command::Partitions { selector } => {
             let rows = query.show_load_partitions_all(v1::ShowLoadPartitionsRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 page: None,
             });
             output.listing(rows, view::Partition::of).await
         }
-        Command::Replicas { of } => {
+        Command::Replicas { selector } => {
             let request = v1::GetReplicasRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
             };
             let response = query.get_replicas(request).await?;
             let rows: Vec<_> = response.replicas.iter().map(view::Replica::of).collect();
             output.rows(&rows)
         }
-        Command::Leaders { of } => {
+        Command::Leaders { selector } => {
             let request = v1::GetShardLeadersRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
             };
             let response = query.get_shard_leaders(request).await?;
             let rows: Vec<_> = response.shards.iter().flat_map(view::Leader::of).collect();
             output.rows(&rows)
         }
-        Command::Segments { of, replica } => {
+        Command::Segments { selector, replica } => {
             let rows = query.list_loaded_segments_all(v1::ListLoadedSegmentsRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 replica_id: replica,
                 page: None,
             });
-            output.listing(rows, view::Segment::of).await
+            output.listing(rows, view::LoadedSegment::of).await
         }
     }
 }

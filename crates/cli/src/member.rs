@@ -4,7 +4,7 @@
 //! than two seconds reports why on standard error. A change is committed when its command succeeds. These
 //! commands do not start or stop replicas.
 
-mod roster;
+mod list;
 
 use std::time::Duration;
 
@@ -14,16 +14,15 @@ use tokio::time::{Instant, sleep};
 
 use crate::connect::Connection;
 use crate::exit::Failure;
-use crate::output::{Output, note};
-pub(crate) use roster::Member;
-use roster::Roster;
+use crate::output::note;
+pub(crate) use list::Member;
+use list::MemberList;
 
 /// How often a joining replica's progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the reason for waiting is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Arguments of `quorate member`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -96,17 +95,16 @@ struct Names {
     names: Vec<String>,
 }
 
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let deadline = Instant::now() + arguments.connection.deadline();
     let result = execute(&client, arguments.command, deadline).await;
     client.close().await;
-    show(&result?, &arguments.connection.output())
+    arguments.connection.output().rows(result?.members())
 }
 
 /// Runs the subcommand, and returns the resulting members.
-async fn execute(client: &Client, command: Command, deadline: Instant) -> Result<Roster, Failure> {
+async fn execute(client: &Client, command: Command, deadline: Instant) -> Result<MemberList, Failure> {
     match command {
         Command::List => read_members_with_unstarted(client).await,
         Command::Add {
@@ -117,8 +115,8 @@ async fn execute(client: &Client, command: Command, deadline: Instant) -> Result
             wait_until_caught_up(client, &members.names, deadline).await
         }
         Command::Promote { members, force } => {
-            let roster = wait_until_caught_up(client, &members.names, deadline).await?;
-            let promote = roster.nodes(&members.names)?;
+            let list = wait_until_caught_up(client, &members.names, deadline).await?;
+            let promote = list.nodes(&members.names)?;
             change(client, promote, Vec::new(), force).await
         }
         Command::Remove { members, force } => {
@@ -126,8 +124,8 @@ async fn execute(client: &Client, command: Command, deadline: Instant) -> Result
             change(client, Vec::new(), remove, force).await
         }
         Command::Replace { old, new } => {
-            let roster = wait_until_caught_up(client, std::slice::from_ref(&new), deadline).await?;
-            let (old, new) = (roster.node(&old)?, roster.node(&new)?);
+            let list = wait_until_caught_up(client, std::slice::from_ref(&new), deadline).await?;
+            let (old, new) = (list.node(&old)?, list.node(&new)?);
             // Force it: the number of voters stays the same, even if it is even.
             change(client, vec![new], vec![old], true).await
         }
@@ -141,10 +139,10 @@ async fn approve(client: &Client, names: &[String], peer_address: Option<String>
             "--peer-address is for one replica; add them one by one".to_owned(),
         ));
     }
-    let roster = read_members(client).await?;
+    let list = read_members(client).await?;
     for name in names
         .iter()
-        .filter(|name| peer_address.is_some() || !roster.has(name))
+        .filter(|name| peer_address.is_some() || !list.has(name))
     {
         let member = v1::AddPendingMemberRequest {
             name: name.clone(),
@@ -164,7 +162,7 @@ async fn change(
     promote: Vec<u64>,
     remove: Vec<u64>,
     force: bool,
-) -> Result<Roster, Failure> {
+) -> Result<MemberList, Failure> {
     let request = v1::ChangeMembersRequest {
         promote,
         remove,
@@ -175,15 +173,15 @@ async fn change(
 }
 
 /// The members as the leader sees them.
-async fn read_members(client: &Client) -> Result<Roster, Failure> {
+async fn read_members(client: &Client) -> Result<MemberList, Failure> {
     let leader = client.ready().await?;
     let status = client.cluster().status(leader.node).await?;
-    Ok(Roster::of(leader.node.0, &status))
+    Ok(MemberList::of(leader.node.0, &status))
 }
 
 /// Like [`read_members`], plus the unstarted members if the caller may list them and the leader supports
 /// them.
-pub(crate) async fn read_members_with_unstarted(client: &Client) -> Result<Roster, Failure> {
+pub(crate) async fn read_members_with_unstarted(client: &Client) -> Result<MemberList, Failure> {
     let unstarted = match client.cluster().pending_members().await {
         Ok(unstarted) => unstarted,
         Err(Error::Denied { .. } | Error::Protocol { .. }) => Vec::new(),
@@ -197,12 +195,12 @@ async fn wait_until_caught_up(
     client: &Client,
     names: &[String],
     deadline: Instant,
-) -> Result<Roster, Failure> {
+) -> Result<MemberList, Failure> {
     let mut reported_at = Instant::now();
     loop {
-        let roster = read_members(client).await?;
-        let Some(why) = roster.reason_to_wait(names)? else {
-            return Ok(roster);
+        let list = read_members(client).await?;
+        let Some(why) = list.reason_to_wait(names)? else {
+            return Ok(list);
         };
         if Instant::now() + POLL_INTERVAL >= deadline {
             return Err(Failure::Failed(format!(
@@ -215,8 +213,4 @@ async fn wait_until_caught_up(
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-fn show(roster: &Roster, output: &Output) -> Result<(), Failure> {
-    output.rows(roster.members())
 }

@@ -4,6 +4,7 @@
 //! [`CHUNK_ROWS`] rows in memory.
 
 pub(crate) mod enum_name;
+pub(crate) mod json_view;
 pub(crate) mod table;
 pub(crate) mod time;
 
@@ -32,17 +33,23 @@ pub(crate) enum Format {
 }
 
 /// An item of a listing: a JSON object, or a table row.
-pub(crate) trait Listed: Serialize {
-    /// The columns of the table.
-    const COLUMNS: &'static [Column];
+pub(crate) trait Listed: Serialize + Sized + 'static {
+    /// Each column of the table, with the function that formats its cell.
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)];
 
-    /// One cell for each column.
-    fn cells(&self) -> Vec<String>;
+    fn empty_table() -> Table {
+        let columns: Vec<Column> = Self::COLUMNS.iter().map(|(column, _)| *column).collect();
+        Table::new(&columns)
+    }
+
+    fn cells(&self) -> Vec<String> {
+        Self::COLUMNS.iter().map(|(_, cell)| cell(self)).collect()
+    }
 }
 
 /// Renders a complete listing as a table.
 pub(crate) fn tabled<V: Listed>(rows: &[V]) -> String {
-    let mut table = Table::new(V::COLUMNS);
+    let mut table = V::empty_table();
     rows.iter().for_each(|row| table.row(row.cells()));
     table.take()
 }
@@ -88,7 +95,7 @@ impl Output {
                 }
             }
             Format::Table => {
-                let mut table = Table::new(V::COLUMNS);
+                let mut table = V::empty_table();
                 let mut failed = None;
                 while let Some(row) = rows.next().await {
                     match row {

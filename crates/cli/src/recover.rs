@@ -47,7 +47,6 @@ pub(crate) struct Arguments {
     output: Format,
 }
 
-/// Runs the command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let name = MemberName::new(&arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;
     let listed = arguments
@@ -93,9 +92,10 @@ fn describe_consequences(recovery: &Recovery) -> Vec<String> {
         .filter(|member| member.node != identity.node)
         .map(|member| member.name.to_string())
         .collect();
-    let others = match others.is_empty() {
-        true => "the other members, if there were any,".to_owned(),
-        false => others.join(" and "),
+    let others = if others.is_empty() {
+        "the other members, if there were any,".to_owned()
+    } else {
+        others.join(" and ")
     };
     let committed = log.committed.map_or(0, |committed| committed.index.0);
     let uncommitted = match last.index.0.saturating_sub(committed) {

@@ -4,17 +4,17 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, v1};
-use serde::Serialize;
 
-use crate::catalog::{Done, Dropped, InDatabase, sentence};
 use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::loaded::Node;
+use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, pairs, right};
 use crate::output::time::utc;
 use crate::output::{Listed, Output, tabled};
+use crate::selector::InDatabase;
+use crate::write_result::{print_done, print_dropped};
 
-/// Arguments of `quorate resource-group`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -78,41 +78,27 @@ enum Command {
     },
 }
 
-/// A group, as JSON.
-#[derive(Debug, Serialize)]
-struct Group {
-    name: String,
-    replicas: u64,
-    created_at_ms: u64,
-}
+json_view! {
+    /// A group, as JSON.
+    struct Group from group: v1::ResourceGroup {
+        name: String,
+        replicas: u64,
+        created_at_ms: u64,
+    }
 
-#[derive(Debug, Serialize)]
-struct Described {
-    #[serde(flatten)]
-    group: Group,
-    nodes: Vec<Node>,
-}
-
-impl Group {
-    fn of(group: v1::ResourceGroup) -> Self {
-        Self {
-            name: group.name,
-            replicas: group.replicas,
-            created_at_ms: group.created_at_ms,
-        }
+    struct Described from response: v1::DescribeResourceGroupResponse {
+        #[serde(flatten)]
+        group: Group = Group::of(&response.resource_group.clone().unwrap_or_default()),
+        nodes: Vec<Node> = response.nodes.iter().map(Node::of).collect(),
     }
 }
 
 impl Listed for Group {
-    const COLUMNS: &'static [Column] = &[left("RESOURCE GROUP"), right("REPLICAS"), left("CREATED")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.replicas.to_string(),
-            utc(self.created_at_ms),
-        ]
-    }
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("RESOURCE GROUP"), |row| row.name.clone()),
+        (right("REPLICAS"), |row| row.replicas.to_string()),
+        (left("CREATED"), |row| utc(row.created_at_ms)),
+    ];
 }
 
 impl Described {
@@ -126,7 +112,6 @@ impl Described {
     }
 }
 
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let command = arguments.command;
     let run = async |client: &Client, output: &Output| execute(command, client, output).await;
@@ -146,7 +131,7 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
                 name: name.clone(),
             };
             query.create_resource_group(request).await?;
-            output.result(&Done {}, || sentence("resource group", &name, "was created"))
+            print_done(output, "resource group", &name, "was created")
         }
         Command::Drop { name } => {
             let request = v1::DropResourceGroupRequest {
@@ -154,23 +139,19 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
                 name: name.clone(),
             };
             let existed = query.drop_resource_group(request).await?.existed;
-            let dropped = Dropped { existed };
-            output.result(&dropped, || dropped.show("resource group", &name))
+            print_dropped(output, "resource group", &name, existed)
         }
         Command::List => {
             let response = query
                 .list_resource_groups(v1::ListResourceGroupsRequest {})
                 .await?;
-            let groups: Vec<_> = response.resource_groups.into_iter().map(Group::of).collect();
+            let groups: Vec<_> = response.resource_groups.iter().map(Group::of).collect();
             output.rows(&groups)
         }
         Command::Describe { name } => {
             let request = v1::DescribeResourceGroupRequest { name };
             let response = query.describe_resource_group(request).await?;
-            let described = Described {
-                group: Group::of(response.resource_group.unwrap_or_default()),
-                nodes: response.nodes.iter().map(Node::of).collect(),
-            };
+            let described = Described::of(&response);
             output.result(&described, || described.show())
         }
         Command::TransferNode { node, to } => {
@@ -180,7 +161,7 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
                 resource_group: to.clone(),
             };
             query.transfer_node(request).await?;
-            output.result(&Done {}, || sentence("query node", &node, &in_group(&to)))
+            print_done(output, "query node", &node, &in_group(&to))
         }
         Command::TransferReplica {
             collection,
@@ -203,7 +184,7 @@ async fn execute(command: Command, client: &Client, output: &Output) -> Result<(
             } else {
                 format!("each of {replicas} replicas of collection")
             };
-            output.result(&Done {}, || sentence(&what, &collection, &in_group(&to)))
+            print_done(output, &what, &collection, &in_group(&to))
         }
     }
 }
@@ -215,7 +196,7 @@ mod tests {
 
     #[test]
     fn group_as_text_and_json() {
-        let group = Group::of(v1::ResourceGroup {
+        let group = Group::of(&v1::ResourceGroup {
             name: "fast".to_owned(),
             replicas: 2,
             created_at_ms: 1_795_244_622_123,

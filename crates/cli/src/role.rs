@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::{Client, Roles, v1};
-use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::connect::Connection;
 use crate::exit::Failure;
-use crate::output::table::{Column, left, pairs, right};
+use crate::output::json_view::json_view;
+use crate::output::table::{Column, left, or_dash, pairs, right};
 use crate::output::time::{millis, utc};
 use crate::output::{Listed, Output, note, tabled};
 
 /// How often `transfer` checks whether the role has moved.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Arguments of `quorate role`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -54,35 +53,40 @@ enum Command {
     },
 }
 
-/// A role, as JSON.
-#[derive(Debug, Serialize)]
-struct View {
-    name: String,
-    /// `active`, `stopping`, `revoked` or `vacant`.
-    state: &'static str,
-    holder: Option<Holder>,
-    successor: Option<String>,
-    candidates: Vec<Candidate>,
+json_view! {
+    /// A role, as JSON.
+    struct View from role: v1::RoleInfo {
+        name: String,
+        state: &'static str = match &role.holder {
+            None => "vacant",
+            Some(holder) if holder.revoked => "revoked",
+            Some(holder) if holder.stop_requested => "stopping",
+            Some(_) => "active",
+        },
+        holder: Option<Holder> = role.holder.as_ref().map(Holder::of),
+        successor: Option<String> = Some(role.successor.clone()).filter(|name| !name.is_empty()),
+        candidates: Vec<Candidate> = role.candidates.iter().map(Candidate::of).collect(),
+    }
+
+    struct Holder from holder: v1::RoleHolder {
+        name: String,
+        token: u64,
+        since_ms: u64,
+    }
+
+    struct Candidate from candidate: v1::RoleCandidate {
+        name: String,
+        state: &'static str = match (candidate.holds, candidate.eligible) {
+            (true, _) => "holder",
+            (false, true) => "standby",
+            (false, false) => "ineligible",
+        },
+        priority: u32,
+        ttl_ms: u64,
+        preempt_after_ms: Option<u64>,
+    }
 }
 
-#[derive(Debug, Serialize)]
-struct Holder {
-    name: String,
-    token: u64,
-    since_ms: u64,
-}
-
-#[derive(Debug, Serialize)]
-struct Candidate {
-    name: String,
-    /// `holder`, `standby` or `ineligible`.
-    state: &'static str,
-    priority: u32,
-    ttl_ms: u64,
-    preempt_after_ms: Option<u64>,
-}
-
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let Arguments { connection, command } = arguments;
     let timeout = connection.deadline();
@@ -90,7 +94,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         let roles = client.roles();
         let role = match command {
             Command::List => {
-                let views: Vec<View> = roles.list().await?.into_iter().map(View::of).collect();
+                let views: Vec<View> = roles.list().await?.iter().map(View::of).collect();
                 return output.rows(&views);
             }
             Command::Show { role } => existing(&roles, &role).await?,
@@ -100,7 +104,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
                 role
             }
         };
-        let view = View::of(role);
+        let view = View::of(&role);
         output.result(&view, || view.show())
     };
     connection.run(run).await
@@ -123,9 +127,10 @@ async fn transfer(
 ) -> Result<v1::RoleInfo, Failure> {
     let deadline = Instant::now() + timeout;
     let before = existing(roles, role).await?;
-    let mut current = match force {
-        true => roles.revoke(role, to).await?,
-        false => roles.transfer(role, to).await?,
+    let mut current = if force {
+        roles.revoke(role, to).await?
+    } else {
+        roles.transfer(role, to).await?
     };
     loop {
         if let Some(holder) = current.holder.as_ref().filter(|holder| !holder.stop_requested) {
@@ -135,12 +140,13 @@ async fn transfer(
                 Some(to) => holder.name != to,
                 None => is_back && !force && current.candidates.iter().any(|one| one.name != holder.name),
             };
-            return match has_failed {
-                true => Err(Failure::Failed(format!(
+            return if has_failed {
+                Err(Failure::Failed(format!(
                     "the successor did not take the role; {} holds it now",
                     holder.name
-                ))),
-                false => Ok(current),
+                )))
+            } else {
+                Ok(current)
             };
         }
         if Instant::now() >= deadline {
@@ -179,36 +185,6 @@ fn warn_of_preemption(role: &v1::RoleInfo) {
 }
 
 impl View {
-    fn of(role: v1::RoleInfo) -> Self {
-        let candidate = |candidate: v1::RoleCandidate| Candidate {
-            name: candidate.name,
-            state: match (candidate.holds, candidate.eligible) {
-                (true, _) => "holder",
-                (false, true) => "standby",
-                (false, false) => "ineligible",
-            },
-            priority: candidate.priority,
-            ttl_ms: candidate.ttl_ms,
-            preempt_after_ms: candidate.preempt_after_ms,
-        };
-        Self {
-            name: role.name,
-            state: match &role.holder {
-                None => "vacant",
-                Some(holder) if holder.revoked => "revoked",
-                Some(holder) if holder.stop_requested => "stopping",
-                Some(_) => "active",
-            },
-            holder: role.holder.map(|holder| Holder {
-                name: holder.name,
-                token: holder.token,
-                since_ms: holder.since_ms,
-            }),
-            successor: Some(role.successor).filter(|name| !name.is_empty()),
-            candidates: role.candidates.into_iter().map(candidate).collect(),
-        }
-    }
-
     fn show(&self) -> String {
         let mut lines = vec![("role", self.name.clone()), ("state", self.state.to_owned())];
         if let Some(holder) = &self.holder {
@@ -222,46 +198,33 @@ impl View {
 }
 
 impl Listed for View {
-    const COLUMNS: &'static [Column] = &[
-        left("ROLE"),
-        left("STATE"),
-        left("HOLDER"),
-        right("STANDBYS"),
-        right("TOKEN"),
-        left("SINCE"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("ROLE"), |row| row.name.clone()),
+        (left("STATE"), |row| row.state.to_owned()),
+        (left("HOLDER"), |row| {
+            or_dash(row.holder.as_ref().map(|holder| &holder.name))
+        }),
+        (right("STANDBYS"), |row| {
+            let standbys = row.candidates.iter().filter(|one| one.state == "standby");
+            standbys.count().to_string()
+        }),
+        (right("TOKEN"), |row| {
+            or_dash(row.holder.as_ref().map(|holder| holder.token))
+        }),
+        (left("SINCE"), |row| {
+            or_dash(row.holder.as_ref().map(|holder| utc(holder.since_ms)))
+        }),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let standbys = self.candidates.iter().filter(|one| one.state == "standby");
-        let of_holder =
-            |cell: fn(&Holder) -> String| self.holder.as_ref().map_or_else(|| "-".to_owned(), cell);
-        vec![
-            self.name.clone(),
-            self.state.to_owned(),
-            of_holder(|holder| holder.name.clone()),
-            standbys.count().to_string(),
-            of_holder(|holder| holder.token.to_string()),
-            of_holder(|holder| utc(holder.since_ms)),
-        ]
-    }
 }
 
 impl Listed for Candidate {
-    const COLUMNS: &'static [Column] = &[
-        left("CANDIDATE"),
-        left("STATE"),
-        right("PRIORITY"),
-        right("TTL"),
-        left("PREEMPTS AFTER"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("CANDIDATE"), |row| row.name.clone()),
+        (left("STATE"), |row| row.state.to_owned()),
+        (right("PRIORITY"), |row| row.priority.to_string()),
+        (right("TTL"), |row| millis(row.ttl_ms)),
+        (left("PREEMPTS AFTER"), |row| {
+            row.preempt_after_ms.map_or_else(|| "never".to_owned(), millis)
+        }),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.state.to_owned(),
-            self.priority.to_string(),
-            millis(self.ttl_ms),
-            self.preempt_after_ms.map_or_else(|| "never".to_owned(), millis),
-        ]
-    }
 }

@@ -13,12 +13,12 @@ use tokio::time::sleep;
 use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::Output;
-use crate::works::explain_command;
+use crate::placement::explain_command;
+use crate::selector::{CollectionFlag, OptionalCollectionFlag};
 
 /// How often `--wait` checks whether the flush is complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Arguments of `quorate segment`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -38,7 +38,7 @@ enum Command {
     #[command(after_help = "Example: quorate segment list --collection books --state flushed --output json")]
     List {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
         /// Only segments in this state; repeatable
         #[arg(long = "state", value_enum, value_name = "STATE")]
         states: Vec<State>,
@@ -55,7 +55,7 @@ enum Command {
         /// Segment id
         id: u64,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
     /// Seal growing segments so that data nodes flush them to storage
     #[command(after_help = "\
@@ -67,7 +67,7 @@ Examples:
         #[arg(conflicts_with = "all")]
         ids: Vec<u64>,
         #[command(flatten)]
-        of: OfSome,
+        selector: OptionalCollectionFlag,
         /// Flush all collections
         #[arg(long, conflicts_with = "collection", required_unless_present = "collection")]
         all: bool,
@@ -82,11 +82,11 @@ Examples:
         #[arg(required = true)]
         ids: Vec<u64>,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
 }
 
-/// Where a segment may stand.
+/// The states of a segment.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum State {
     Growing,
@@ -108,57 +108,6 @@ impl From<State> for v1::SegmentState {
     }
 }
 
-/// A collection.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Of {
-    /// The collection, by name or alias
-    #[arg(long, value_name = "NAME")]
-    collection: String,
-    /// Database name
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    database: String,
-}
-
-/// A collection, if one is named.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct OfSome {
-    /// The collection, by name or alias
-    #[arg(long, value_name = "NAME")]
-    collection: Option<String>,
-    /// Database name
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    database: String,
-}
-
-impl Of {
-    /// The collection's id.
-    pub(crate) async fn id(&self, client: &Client) -> Result<u64, Failure> {
-        let request = v1::DescribeCollectionRequest {
-            database: self.database.clone(),
-            name: self.collection.clone(),
-            collection_id: 0,
-        };
-        let response = client.root().describe_collection(request).await?;
-        Ok(response.collection.unwrap_or_default().id)
-    }
-}
-
-impl OfSome {
-    /// The collection's id; 0 when none is named.
-    pub(crate) async fn id(self, client: &Client) -> Result<u64, Failure> {
-        match self.one() {
-            Some(of) => of.id(client).await,
-            None => Ok(0),
-        }
-    }
-
-    fn one(self) -> Option<Of> {
-        let database = self.database;
-        let collection = self.collection?;
-        Some(Of { collection, database })
-    }
-}
-
 /// The JSON output of a flush.
 #[derive(Serialize)]
 struct Flushed {
@@ -172,21 +121,20 @@ struct Dropped {
     dropped: u32,
 }
 
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let deadline = Instant::now() + arguments.connection.deadline();
     let run = async |client: &Client, output: &Output| match arguments.command {
         Command::List {
-            of,
+            selector,
             states,
             partition,
             shard,
-        } => list(client, output, &of, &states, partition, shard).await,
-        Command::Describe { id, of } => describe(client, output, &of, id).await,
-        Command::Flush { ids, of, wait, .. } => {
-            flush(client, output, of, ids, wait.then_some(deadline)).await
-        }
-        Command::Drop { ids, of } => drop_segments(client, output, &of, ids).await,
+        } => list(client, output, &selector, &states, partition, shard).await,
+        Command::Describe { id, selector } => describe(client, output, &selector, id).await,
+        Command::Flush {
+            ids, selector, wait, ..
+        } => flush(client, output, selector, ids, wait.then_some(deadline)).await,
+        Command::Drop { ids, selector } => drop_segments(client, output, &selector, ids).await,
     };
     arguments.connection.run(run).await
 }
@@ -194,14 +142,14 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 async fn list(
     client: &Client,
     output: &Output,
-    of: &Of,
+    selector: &CollectionFlag,
     states: &[State],
     partition_id: u64,
     shard: Option<u32>,
 ) -> Result<(), Failure> {
     let states = states.iter().map(|state| v1::SegmentState::from(*state).into());
     let request = v1::ListSegmentsRequest {
-        collection_id: of.id(client).await?,
+        collection_id: selector.id(client).await?,
         states: states.collect(),
         partition_id,
         shard,
@@ -211,14 +159,19 @@ async fn list(
     output.listing(rows, view::Segment::of).await
 }
 
-async fn describe(client: &Client, output: &Output, of: &Of, id: u64) -> Result<(), Failure> {
+async fn describe(
+    client: &Client,
+    output: &Output,
+    selector: &CollectionFlag,
+    id: u64,
+) -> Result<(), Failure> {
     let request = v1::GetSegmentInfoRequest {
-        collection_id: of.id(client).await?,
+        collection_id: selector.id(client).await?,
         segment_ids: vec![id],
     };
     let response = client.data().get_segment_info(request).await?;
     let segment = response.segments.into_iter().next().unwrap_or_default();
-    output.result(&view::Described::of(&segment), || {
+    output.result(&view::SegmentWithFiles::of(&segment), || {
         view::describe_segment(&segment)
     })
 }
@@ -227,11 +180,11 @@ async fn describe(client: &Client, output: &Output, of: &Of, id: u64) -> Result<
 async fn flush(
     client: &Client,
     output: &Output,
-    of: OfSome,
+    selector: OptionalCollectionFlag,
     segment_ids: Vec<u64>,
     deadline: Option<Instant>,
 ) -> Result<(), Failure> {
-    let (data, collection_id) = (client.data(), of.clone().id(client).await?);
+    let (data, collection_id) = (client.data(), selector.clone().id(client).await?);
     let until_segment_id = if collection_id == 0 {
         let response = data.flush_all(v1::FlushAllRequest::default()).await?;
         response.until_segment_id
@@ -254,7 +207,10 @@ async fn flush(
     {
         if Instant::now() + POLL_INTERVAL > deadline {
             let open = unflushed_segments(client, &state_request).await?;
-            return Err(Failure::Failed(flush_timeout_message(of.one().as_ref(), &open)));
+            return Err(Failure::Failed(flush_timeout_message(
+                selector.given().as_ref(),
+                &open,
+            )));
         }
         sleep(POLL_INTERVAL).await;
         flushed = data.get_flush_state(state_request.clone()).await?.flushed;
@@ -294,11 +250,11 @@ async fn unflushed_segments(client: &Client, flush: &v1::GetFlushStateRequest) -
 }
 
 /// The error for a flush that timed out, with the command that shows why.
-fn flush_timeout_message(of: Option<&Of>, open: &[u64]) -> String {
-    let (what, hint) = match (of, open) {
-        (Some(of), [first, ..]) => {
+fn flush_timeout_message(selector: Option<&CollectionFlag>, open: &[u64]) -> String {
+    let (what, hint) = match (selector, open) {
+        (Some(selector), [first, ..]) => {
             let part = format!("--segment {first}");
-            let why = explain_command(&of.collection, &of.database, &part);
+            let why = explain_command(&selector.collection, &selector.database, &part);
             (
                 format!("segment {first} is"),
                 format!("`{why}` shows what it is waiting for"),
@@ -315,12 +271,12 @@ fn flush_timeout_message(of: Option<&Of>, open: &[u64]) -> String {
 async fn drop_segments(
     client: &Client,
     output: &Output,
-    of: &Of,
+    selector: &CollectionFlag,
     segment_ids: Vec<u64>,
 ) -> Result<(), Failure> {
     let request = v1::DropSegmentsRequest {
         request: None,
-        collection_id: of.id(client).await?,
+        collection_id: selector.id(client).await?,
         segment_ids,
     };
     let dropped = client.data().drop_segments(request).await?.dropped;
@@ -333,19 +289,19 @@ mod tests {
 
     #[test]
     fn flush_timeout_names_an_unflushed_segment() {
-        let of = |database: &str| Of {
+        let selector = |database: &str| CollectionFlag {
             collection: "books".to_owned(),
             database: database.to_owned(),
         };
-        let cases: [(Option<Of>, &[u64], &str); 3] = [
+        let cases: [(Option<CollectionFlag>, &[u64], &str); 3] = [
             (
-                Some(of("default")),
+                Some(selector("default")),
                 &[12, 13],
                 "timed out: segment 12 is not flushed yet; the flush continues: `quorate explain books \
                  --segment 12` shows what it is waiting for",
             ),
             (
-                Some(of("demo")),
+                Some(selector("demo")),
                 &[12],
                 "timed out: segment 12 is not flushed yet; the flush continues: `quorate explain books \
                  --database demo --segment 12` shows what it is waiting for",
@@ -357,8 +313,8 @@ mod tests {
                  list --collection NAME --state sealed` shows them",
             ),
         ];
-        for (of, open, want) in cases {
-            assert_eq!(flush_timeout_message(of.as_ref(), open), want);
+        for (selector, open, want) in cases {
+            assert_eq!(flush_timeout_message(selector.as_ref(), open), want);
         }
     }
 }

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{Client, v1};
-use serde::Serialize;
 
 use crate::connect::Connection;
 use crate::exit::Failure;
+use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
 use crate::output::time::{millis, utc};
 use crate::output::{Listed, Output, enum_name};
 
-/// Arguments of `quorate sessions`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -51,28 +50,27 @@ impl From<Kind> for v1::WorkerKind {
     }
 }
 
-/// A session, as JSON.
-#[derive(Debug, Serialize)]
-pub(crate) struct View {
-    session_id: u64,
-    epoch: u64,
-    worker: Worker,
-    /// In a watch event, 0 if the session has since ended.
-    ttl_ms: u64,
-    opened_at_ms: u64,
+json_view! {
+    /// A session, as JSON.
+    pub(crate) struct View from session: v1::Session {
+        session_id: u64,
+        epoch: u64,
+        worker: Worker = Worker::of(&session.worker.clone().unwrap_or_default()),
+        /// In a watch event, 0 if the session has since ended.
+        ttl_ms: u64,
+        opened_at_ms: u64,
+    }
+
+    struct Worker from worker: v1::Worker {
+        kind: String = enum_name::worker_kind(worker.kind),
+        name: String,
+        address: String,
+        zone: String,
+        resource_group: String,
+        capacity: BTreeMap<String, u64>,
+    }
 }
 
-#[derive(Debug, Serialize)]
-struct Worker {
-    kind: String,
-    name: String,
-    address: String,
-    zone: String,
-    resource_group: String,
-    capacity: BTreeMap<String, u64>,
-}
-
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let Command::List { kind } = arguments.command;
     let run = async |client: &Client, output: &Output| {
@@ -82,50 +80,17 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     arguments.connection.run(run).await
 }
 
-impl View {
-    pub(crate) fn of(session: &v1::Session) -> Self {
-        let worker = session.worker.clone().unwrap_or_default();
-        Self {
-            session_id: session.session_id,
-            epoch: session.epoch,
-            worker: Worker {
-                kind: enum_name::worker_kind(worker.kind),
-                name: worker.name,
-                address: worker.address,
-                zone: worker.zone,
-                resource_group: worker.resource_group,
-                capacity: worker.capacity,
-            },
-            ttl_ms: session.ttl_ms,
-            opened_at_ms: session.opened_at_ms,
-        }
-    }
-}
-
 impl Listed for View {
-    const COLUMNS: &'static [Column] = &[
-        left("WORKER"),
-        left("KIND"),
-        left("ADDRESS"),
-        left("ZONE"),
-        right("SESSION"),
-        right("EPOCH"),
-        right("TTL"),
-        left("OPENED"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("WORKER"), |row| row.worker.name.clone()),
+        (left("KIND"), |row| row.worker.kind.clone()),
+        (left("ADDRESS"), |row| row.worker.address.clone()),
+        (left("ZONE"), |row| row.worker.zone.clone()),
+        (right("SESSION"), |row| row.session_id.to_string()),
+        (right("EPOCH"), |row| row.epoch.to_string()),
+        (right("TTL"), |row| millis(row.ttl_ms)),
+        (left("OPENED"), |row| utc(row.opened_at_ms)),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.worker.name.clone(),
-            self.worker.kind.clone(),
-            self.worker.address.clone(),
-            self.worker.zone.clone(),
-            self.session_id.to_string(),
-            self.epoch.to_string(),
-            millis(self.ttl_ms),
-            utc(self.opened_at_ms),
-        ]
-    }
 }
 
 #[cfg(test)]

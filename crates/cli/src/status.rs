@@ -21,7 +21,6 @@ use crate::exit::Failure;
 /// How long to wait for each replica's status, once the cluster has been reached.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Arguments of `quorate status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -22,7 +22,6 @@ use lines::Formatter;
 /// The capacity of the output queue. When it is full, the watch stops reading from the replica.
 const QUEUE: usize = 16;
 
-/// Arguments of `quorate watch`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -45,13 +44,13 @@ pub(crate) struct Arguments {
     with_state: bool,
     /// What to do if the next revision has been compacted
     #[arg(long, value_enum, value_name = "WHAT", default_value_t)]
-    on_compaction: Then,
+    on_compaction: CompactionPolicy,
     /// Exit after this many events
     #[arg(long, value_name = "EVENTS", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
 }
 
-/// Kinds of things.
+/// Kinds of resources.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum Kind {
     Database,
@@ -68,7 +67,7 @@ enum Kind {
 
 /// What to do after a compaction.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
-enum Then {
+enum CompactionPolicy {
     /// Exit with code 1
     #[default]
     End,
@@ -188,11 +187,11 @@ impl Arguments {
     }
 }
 
-impl From<Then> for OnCompaction {
-    fn from(then: Then) -> Self {
-        match then {
-            Then::End => Self::End,
-            Then::Restart => Self::Restart,
+impl From<CompactionPolicy> for OnCompaction {
+    fn from(policy: CompactionPolicy) -> Self {
+        match policy {
+            CompactionPolicy::End => Self::End,
+            CompactionPolicy::Restart => Self::Restart,
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Reads are linearizable, and draining is idempotent. These commands do not start or stop workers.
 
-mod work;
+mod work_id;
 
 use std::time::{Duration, Instant};
 
@@ -12,17 +12,17 @@ use serde::Serialize;
 
 use crate::connect::Connection;
 use crate::exit::Failure;
+use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, right};
 use crate::output::text::plain;
 use crate::output::{Listed, Output, enum_name};
 use crate::sessions::Kind;
 
-pub(crate) use work::Work;
+pub(crate) use work_id::WorkId;
 
 /// How often `--wait` checks whether the worker is drained.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Arguments of `quorate workers`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -42,25 +42,25 @@ enum Command {
     )]
     List,
     /// List a worker's assignments: channels, segments and index tasks
-    Describe(Which),
+    Describe(WorkerSelector),
     /// Move all assignments off a worker before you stop it, without interrupting service
     #[command(
         after_help = "Example: quorate workers drain query-3 --wait --deadline-ms 600000 && kubectl delete pod query-3"
     )]
     Drain {
         #[command(flatten)]
-        which: Which,
+        selector: WorkerSelector,
         /// Wait until the worker is drained, up to --deadline-ms
         #[arg(long)]
         wait: bool,
     },
     /// Let a drained worker receive assignments again
-    Resume(Which),
+    Resume(WorkerSelector),
 }
 
-/// Which worker is meant.
+/// Selects a worker by name.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Which {
+pub(crate) struct WorkerSelector {
     /// Worker name
     #[arg(value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     name: String,
@@ -69,14 +69,14 @@ pub(crate) struct Which {
     kind: Option<Kind>,
 }
 
-impl Which {
+impl WorkerSelector {
     fn to_proto(&self) -> v1::WhichWorker {
-        named(&self.name, self.kind)
+        worker_by_name(&self.name, self.kind)
     }
 }
 
 /// A worker by its name, and by its kind if it is given.
-pub(crate) fn named(name: &str, kind: Option<Kind>) -> v1::WhichWorker {
+pub(crate) fn worker_by_name(name: &str, kind: Option<Kind>) -> v1::WhichWorker {
     let kind = kind.map_or(v1::WorkerKind::Unspecified, v1::WorkerKind::from);
     v1::WhichWorker {
         name: name.to_owned(),
@@ -98,19 +98,23 @@ struct View {
     loads: Vec<Load>,
 }
 
-#[derive(Debug, Serialize)]
-struct Load {
-    kind: String,
-    count: u64,
-    weight: u64,
-}
+json_view! {
+    struct Load from load: v1::WorkLoad {
+        kind: String = enum_name::work_kind(load.kind),
+        count: u64,
+        weight: u64,
+    }
 
-/// One assignment of a worker, as JSON.
-#[derive(Debug, Serialize)]
-struct Assignment {
-    #[serde(flatten)]
-    work: Work,
-    state: &'static str,
+    /// One assignment of a worker, as JSON.
+    struct Assignment from assignment: v1::WorkAssignment {
+        #[serde(flatten)]
+        work: WorkId = WorkId::of(&assignment.work.unwrap_or_default()),
+        state: &'static str = match assignment {
+            v1::WorkAssignment { release: true, .. } => "leaving",
+            v1::WorkAssignment { held: true, .. } => "held",
+            _ => "given",
+        },
+    }
 }
 
 /// The JSON output of `drain` and `resume`.
@@ -120,7 +124,6 @@ struct Changed {
     draining: bool,
 }
 
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let deadline = Instant::now() + arguments.connection.deadline();
     let run = async |client: &Client, output: &Output| match arguments.command {
@@ -128,12 +131,12 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             let rows = client.workers().list_all();
             output.listing(rows, View::of).await
         }
-        Command::Describe(which) => {
-            let rows = client.workers().assignments_all(&which.to_proto());
+        Command::Describe(selector) => {
+            let rows = client.workers().assignments_all(&selector.to_proto());
             output.listing(rows, Assignment::of).await
         }
-        Command::Drain { which, wait } => drain(client, output, &which, wait.then_some(deadline)).await,
-        Command::Resume(which) => resume(client, output, &which).await,
+        Command::Drain { selector, wait } => drain(client, output, &selector, wait.then_some(deadline)).await,
+        Command::Resume(selector) => resume(client, output, &selector).await,
     };
     arguments.connection.run(run).await
 }
@@ -142,10 +145,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 async fn drain(
     client: &Client,
     output: &Output,
-    which: &Which,
+    selector: &WorkerSelector,
     deadline: Option<Instant>,
 ) -> Result<(), Failure> {
-    let worker = Some(which.to_proto());
+    let worker = Some(selector.to_proto());
     let worker_id = client
         .workers()
         .drain(v1::DrainRequest { worker })
@@ -155,7 +158,7 @@ async fn drain(
     if let Some(deadline) = deadline {
         while let Some(remaining) = remaining_work(client, worker_id).await? {
             if Instant::now() + POLL_INTERVAL > deadline {
-                return Err(Failure::Failed(drain_timeout_message(&which.name, &remaining)));
+                return Err(Failure::Failed(drain_timeout_message(&selector.name, &remaining)));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -165,7 +168,7 @@ async fn drain(
     output.result(&Changed { worker_id, draining }, || {
         format!(
             "{} {progress} and receives no new assignments\n",
-            plain(&which.name)
+            plain(&selector.name)
         )
     })
 }
@@ -204,7 +207,7 @@ fn drain_timeout_message(name: &str, remaining: &v1::DescribeWorkerResponse) -> 
         .assignments
         .first()
         .and_then(|assignment| assignment.work);
-    let first = Work::of(&first.unwrap_or_default());
+    let first = WorkId::of(&first.unwrap_or_default());
     let loads = remaining.worker.iter().flat_map(|worker| &worker.loads);
     let others = match loads.map(|load| load.count).sum::<u64>() {
         0 | 1 => String::new(),
@@ -219,12 +222,12 @@ fn drain_timeout_message(name: &str, remaining: &v1::DescribeWorkerResponse) -> 
     )
 }
 
-async fn resume(client: &Client, output: &Output, which: &Which) -> Result<(), Failure> {
-    let worker = Some(which.to_proto());
+async fn resume(client: &Client, output: &Output, selector: &WorkerSelector) -> Result<(), Failure> {
+    let worker = Some(selector.to_proto());
     let resumed = client.workers().resume(v1::ResumeRequest { worker }).await?;
     let (worker_id, draining) = (resumed.worker_id, false);
     output.result(&Changed { worker_id, draining }, || {
-        format!("{} receives assignments again\n", plain(&which.name))
+        format!("{} receives assignments again\n", plain(&selector.name))
     })
 }
 
@@ -239,11 +242,6 @@ impl View {
         };
         let session = info.session.clone().unwrap_or_default();
         let worker = session.worker.unwrap_or_default();
-        let load = |load: &v1::WorkLoad| Load {
-            kind: enum_name::work_kind(load.kind),
-            count: load.count,
-            weight: load.weight,
-        };
         Self {
             worker_id: info.worker_id,
             name: worker.name,
@@ -252,7 +250,7 @@ impl View {
             zone: worker.zone,
             resource_group: worker.resource_group,
             state,
-            loads: info.loads.iter().map(load).collect(),
+            loads: info.loads.iter().map(Load::of).collect(),
         }
     }
 
@@ -266,70 +264,35 @@ impl View {
 }
 
 impl Listed for View {
-    const COLUMNS: &'static [Column] = &[
-        left("WORKER"),
-        left("KIND"),
-        left("STATE"),
-        right("CHANNELS"),
-        right("SEGMENTS"),
-        right("INDEXES"),
-        left("ZONE"),
-        left("ADDRESS"),
-        right("ID"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("WORKER"), |row| row.name.clone()),
+        (left("KIND"), |row| row.kind.clone()),
+        (left("STATE"), |row| row.state.to_owned()),
+        (right("CHANNELS"), |row| {
+            row.count(&["data_channel", "query_channel"])
+        }),
+        (right("SEGMENTS"), |row| row.count(&["query_segment"])),
+        (right("INDEXES"), |row| row.count(&["index_task"])),
+        (left("ZONE"), |row| row.zone.clone()),
+        (left("ADDRESS"), |row| row.address.clone()),
+        (right("ID"), |row| row.worker_id.to_string()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.kind.clone(),
-            self.state.to_owned(),
-            self.count(&["data_channel", "query_channel"]),
-            self.count(&["query_segment"]),
-            self.count(&["index_task"]),
-            self.zone.clone(),
-            self.address.clone(),
-            self.worker_id.to_string(),
-        ]
-    }
-}
-
-impl Assignment {
-    fn of(assignment: &v1::WorkAssignment) -> Self {
-        Self {
-            work: Work::of(&assignment.work.unwrap_or_default()),
-            state: match assignment {
-                v1::WorkAssignment { release: true, .. } => "leaving",
-                v1::WorkAssignment { held: true, .. } => "held",
-                _ => "given",
-            },
-        }
-    }
 }
 
 impl Listed for Assignment {
-    const COLUMNS: &'static [Column] = &[
-        left("KIND"),
-        right("COLLECTION"),
-        right("REPLICA"),
-        right("SHARD"),
-        right("SEGMENT"),
-        right("INDEX"),
-        left("STATE"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("KIND"), |row| row.work.kind.clone()),
+        (right("COLLECTION"), |row| row.work.collection_id.to_string()),
+        (right("REPLICA"), |row| or_blank(row.work.replica_id)),
+        (right("SHARD"), |row| or_blank(row.work.shard)),
+        (right("SEGMENT"), |row| or_blank(row.work.segment_id)),
+        (right("INDEX"), |row| or_blank(row.work.index_id)),
+        (left("STATE"), |row| row.state.to_owned()),
     ];
+}
 
-    fn cells(&self) -> Vec<String> {
-        let Self { work, state } = self;
-        let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
-        vec![
-            work.kind.clone(),
-            work.collection_id.to_string(),
-            number(work.replica_id),
-            number(work.shard.map(u64::from)),
-            number(work.segment_id),
-            number(work.index_id),
-            (*state).to_owned(),
-        ]
-    }
+fn or_blank(number: Option<impl ToString>) -> String {
+    number.map_or_else(String::new, |number| number.to_string())
 }
 
 #[cfg(test)]

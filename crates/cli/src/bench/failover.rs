@@ -6,15 +6,19 @@ use clap::Args;
 use quorate_bench::{Fault, Options};
 use tracing_subscriber::EnvFilter;
 
-use super::{Record, program, progress, run_interruptible};
+use super::harness::{ResultFlags, program, progress, run_interruptible};
 use crate::exit::Failure;
 
-/// Arguments of `quorate bench failover`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// Faults to inject into the leader, comma-separated and run in rotation: kill (SIGKILL), term (SIGTERM),
     /// stop (SIGSTOP), transfer, none (baseline)
-    #[arg(long = "fault", value_name = "FAULT", value_delimiter = ',', default_value = "kill", value_parser = fault)]
+    #[arg(
+        long = "fault",
+        value_name = "FAULT",
+        value_delimiter = ',',
+        default_value = "kill"
+    )]
     faults: Vec<Fault>,
 
     /// Number of rounds per fault
@@ -55,12 +59,7 @@ pub(super) struct Arguments {
     log: Option<String>,
 
     #[command(flatten)]
-    pub(super) record: Record,
-}
-
-fn fault(word: &str) -> Result<Fault, String> {
-    word.parse()
-        .map_err(|error: quorate_bench::UnknownFault| error.to_string())
+    pub(super) result: ResultFlags,
 }
 
 fn log(filter: &str) -> Result<(), Failure> {
@@ -87,11 +86,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         ballast_mb: arguments.ballast_mb,
         compare_etcd: arguments.compare_etcd,
         restart_time: arguments.restart_time,
-        commit: arguments.record.commit.clone(),
+        commit: arguments.result.commit.clone(),
     };
     let report = run_interruptible(Box::pin(quorate_bench::failover(&options, &progress()))).await?;
     arguments
-        .record
+        .result
         .write_result(report.table(), report.json_lines())?;
     if let Some(why) = &report.aborted {
         return Err(Failure::Failed(format!("the benchmark ended early: {why}")));

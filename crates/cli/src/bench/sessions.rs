@@ -6,10 +6,9 @@ use clap::Args;
 use quorate_bench::SessionOptions;
 use quorate_config::value::{millis, seconds};
 
-use super::{Record, program, progress, run_interruptible};
+use super::harness::{ResultFlags, program, progress, run_interruptible};
 use crate::exit::Failure;
 
-/// Arguments of `quorate bench sessions`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -37,7 +36,7 @@ pub(super) struct Arguments {
     seconds: u64,
 
     #[command(flatten)]
-    pub(super) record: Record,
+    pub(super) result: ResultFlags,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
@@ -48,11 +47,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         connections: arguments.connections.unwrap_or(arguments.sessions),
         keep_alive: Duration::from_millis(arguments.keep_alive_ms),
         time: Duration::from_secs(arguments.seconds),
-        commit: arguments.record.commit.clone(),
+        commit: arguments.result.commit.clone(),
     };
     let report = run_interruptible(Box::pin(quorate_bench::sessions(&options, &progress()))).await?;
     arguments
-        .record
+        .result
         .write_result(report.table(), report.json_line())?;
     match report.lost {
         0 => Ok(()),

@@ -6,10 +6,9 @@ use clap::Args;
 use quorate_bench::TimestampOptions;
 use quorate_config::value::seconds;
 
-use super::{Record, program, progress, run_interruptible};
+use super::harness::{ResultFlags, program, progress, run_interruptible};
 use crate::exit::Failure;
 
-/// Arguments of `quorate bench timestamps`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// Number of replicas: 1, 3 or 5
@@ -29,7 +28,7 @@ pub(super) struct Arguments {
     deaths: u32,
 
     #[command(flatten)]
-    pub(super) record: Record,
+    pub(super) result: ResultFlags,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
@@ -39,8 +38,8 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         time: Duration::from_secs(arguments.seconds),
         streams: arguments.streams,
         deaths: arguments.deaths,
-        commit: arguments.record.commit.clone(),
+        commit: arguments.result.commit.clone(),
     };
     let report = run_interruptible(Box::pin(quorate_bench::timestamps(&options, &progress()))).await?;
-    arguments.record.write_result(report.table(), report.json_line())
+    arguments.result.write_result(report.table(), report.json_line())
 }

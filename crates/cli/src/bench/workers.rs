@@ -3,10 +3,9 @@
 use clap::Args;
 use quorate_bench::WorkerOptions;
 
-use super::{Record, program, progress, run_interruptible};
+use super::harness::{ResultFlags, program, progress, run_interruptible};
 use crate::exit::Failure;
 
-/// Arguments of `quorate bench workers`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
     /// Number of replicas: 3 or 5
@@ -34,7 +33,7 @@ pub(super) struct Arguments {
     rounds: u32,
 
     #[command(flatten)]
-    pub(super) record: Record,
+    pub(super) result: ResultFlags,
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
@@ -46,11 +45,11 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         workers: arguments.workers,
         query_nodes: arguments.query_nodes,
         rounds: arguments.rounds,
-        commit: arguments.record.commit.clone(),
+        commit: arguments.result.commit.clone(),
     };
     let report = run_interruptible(Box::pin(quorate_bench::workers(&options, &progress()))).await?;
     arguments
-        .record
+        .result
         .write_result(report.table(), report.json_line())?;
     if !report.is_clean() {
         return Err(Failure::Failed(

@@ -2,12 +2,13 @@
 
 use quorate_client::{Client, v1};
 
-use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
-use super::{Done, Dropped, InDatabase, sentence, view};
+use super::read::{Freshness, Paged, pages};
+use super::view;
 use crate::exit::Failure;
 use crate::output::Output;
+use crate::selector::InDatabase;
+use crate::write_result::{print_done, print_dropped};
 
-/// Subcommands of `quorate catalog alias`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create an alias of a collection
@@ -73,7 +74,6 @@ pub(super) enum Command {
     },
 }
 
-/// Runs one command.
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
     let root = client.root();
     match command {
@@ -90,7 +90,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             root.create_alias(request).await?;
-            output.result(&Done {}, || sentence("alias", &name, &done))
+            print_done(output, "alias", &name, &done)
         }
         Command::Drop { name, within } => {
             let request = v1::DropAliasRequest {
@@ -99,8 +99,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             let existed = root.drop_alias(request).await?.existed;
-            let dropped = Dropped { existed };
-            output.result(&dropped, || dropped.show("alias", &name))
+            print_dropped(output, "alias", &name, existed)
         }
         Command::Alter {
             name,
@@ -115,7 +114,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             root.alter_alias(request).await?;
-            output.result(&Done {}, || sentence("alias", &name, &done))
+            print_done(output, "alias", &name, &done)
         }
         Command::Describe {
             name,
@@ -126,15 +125,9 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 database: within.database,
                 alias: name,
             };
-            let (response, contact) = freshness.source(client).describe_alias(request).await?;
+            let (response, position) = freshness.source(client).describe_alias(request).await?;
             let alias = response.alias.unwrap_or_default();
-            let read = Read {
-                view: view::Alias::of(&alias),
-                read: Position::of(response.position, contact),
-            };
-            output.result(&read, || view::describe_alias(&alias))?;
-            note_staleness(response.position, contact);
-            Ok(())
+            position.print(output, view::Alias::of(&alias), || view::describe_alias(&alias))
         }
         Command::Has {
             name,
@@ -145,8 +138,8 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 database: within.database,
                 alias: name,
             };
-            let (response, contact) = freshness.source(client).has_alias(request).await?;
-            print_existence(response.exists, response.position, contact, output)
+            let (response, position) = freshness.source(client).has_alias(request).await?;
+            position.print_existence(output, response.exists)
         }
         Command::List {
             collection,
@@ -155,20 +148,18 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
         } => {
             let source = freshness.source(client);
             let rows = pages(|page| {
-                let (source, first) = (source.clone(), page.token.is_empty());
+                let source = source.clone();
                 let request = v1::ListAliasesRequest {
                     database: within.database.clone(),
                     collection: collection.clone(),
                     page: Some(page),
                 };
                 async move {
-                    let (response, contact) = source.list_aliases(request).await?;
-                    if first {
-                        note_staleness(response.position, contact);
-                    }
+                    let (response, position) = source.list_aliases(request).await?;
                     Ok(Paged {
                         rows: response.aliases,
                         next_token: response.next_token,
+                        position,
                     })
                 }
             });

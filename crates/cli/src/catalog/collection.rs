@@ -7,12 +7,13 @@ use quorate_client::{Client, v1};
 use serde::Serialize;
 
 use super::property::{self, Property, to_map};
-use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
-use super::{Done, Dropped, InDatabase, schema, sentence, view};
+use super::read::{Freshness, Paged, pages};
+use super::{schema, view};
 use crate::exit::Failure;
 use crate::output::Output;
+use crate::selector::InDatabase;
+use crate::write_result::{print_done, print_dropped, sentence};
 
-/// Subcommands of `quorate catalog collection`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create a collection
@@ -152,7 +153,7 @@ pub(super) struct Alter {
     description: Option<String>,
 }
 
-/// Milvus's levels.
+/// Milvus's consistency levels.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 enum Consistency {
     Strong,
@@ -179,7 +180,6 @@ struct Created {
     shards: Vec<view::Shard>,
 }
 
-/// Runs one command.
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
     let root = client.root();
     match command {
@@ -189,7 +189,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
             let response = root.create_collection(request).await?;
             let created = Created {
                 collection_id: response.collection_id,
-                shards: view::shards(&response.shards),
+                shards: response.shards.iter().map(view::Shard::of).collect(),
             };
             output.result(&created, || {
                 let (id, shards) = (response.collection_id, response.shards.len());
@@ -208,8 +208,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             let existed = root.drop_collection(request).await?.existed;
-            let dropped = Dropped { existed };
-            output.result(&dropped, || dropped.show("collection", &name))
+            print_dropped(output, "collection", &name, existed)
         }
         Command::Alter(alter) => {
             let request = v1::AlterCollectionRequest {
@@ -221,7 +220,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             root.alter_collection(request).await?;
-            output.result(&Done {}, || sentence("collection", &alter.name, "was altered"))
+            print_done(output, "collection", &alter.name, "was altered")
         }
         Command::Rename {
             name,
@@ -241,7 +240,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             root.rename_collection(request).await?;
-            output.result(&Done {}, || sentence("collection", &name, &done))
+            print_done(output, "collection", &name, &done)
         }
         Command::Describe {
             name,
@@ -254,15 +253,11 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 name: name.unwrap_or_default(),
                 collection_id: id.unwrap_or_default(),
             };
-            let (response, contact) = freshness.source(client).describe_collection(request).await?;
+            let (response, position) = freshness.source(client).describe_collection(request).await?;
             let collection = response.collection.unwrap_or_default();
-            let read = Read {
-                view: view::Collection::of(&collection),
-                read: Position::of(response.position, contact),
-            };
-            output.result(&read, || view::describe_collection(&collection))?;
-            note_staleness(response.position, contact);
-            Ok(())
+            position.print(output, view::Collection::of(&collection), || {
+                view::describe_collection(&collection)
+            })
         }
         Command::Has {
             name,
@@ -273,25 +268,23 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 database: within.database,
                 name,
             };
-            let (response, contact) = freshness.source(client).has_collection(request).await?;
-            print_existence(response.exists, response.position, contact, output)
+            let (response, position) = freshness.source(client).has_collection(request).await?;
+            position.print_existence(output, response.exists)
         }
         Command::List { within, freshness } => {
             let source = freshness.source(client);
             let rows = pages(|page| {
-                let (source, first) = (source.clone(), page.token.is_empty());
+                let source = source.clone();
                 let request = v1::ListCollectionsRequest {
                     database: within.database.clone(),
                     page: Some(page),
                 };
                 async move {
-                    let (response, contact) = source.list_collections(request).await?;
-                    if first {
-                        note_staleness(response.position, contact);
-                    }
+                    let (response, position) = source.list_collections(request).await?;
                     Ok(Paged {
                         rows: response.collections,
                         next_token: response.next_token,
+                        position,
                     })
                 }
             });

@@ -1,15 +1,14 @@
 //! `quorate catalog database`.
 
 use quorate_client::{Client, v1};
-use serde::Serialize;
 
 use super::property::{self, Property, to_map};
-use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
-use super::{Done, Dropped, sentence, view};
+use super::read::{Freshness, Paged, pages};
+use super::view;
 use crate::exit::Failure;
 use crate::output::Output;
+use crate::write_result::{print_created, print_done, print_dropped};
 
-/// Subcommands of `quorate catalog database`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create a database
@@ -63,12 +62,6 @@ pub(super) enum Command {
     },
 }
 
-#[derive(Serialize)]
-struct Created {
-    database_id: u64,
-}
-
-/// Runs one command.
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
     let root = client.root();
     match command {
@@ -80,9 +73,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             let database_id = root.create_database(request).await?.database_id;
-            output.result(&Created { database_id }, || {
-                sentence("database", &name, &format!("was created with id {database_id}"))
-            })
+            print_created(output, "database", &name, "database_id", database_id)
         }
         Command::Drop { name } => {
             let request = v1::DropDatabaseRequest {
@@ -90,8 +81,7 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             let existed = root.drop_database(request).await?.existed;
-            let dropped = Dropped { existed };
-            output.result(&dropped, || dropped.show("database", &name))
+            print_dropped(output, "database", &name, existed)
         }
         Command::Alter { name, set, remove } => {
             let request = v1::AlterDatabaseRequest {
@@ -101,38 +91,32 @@ pub(super) async fn run(command: Command, client: &Client, output: &Output) -> R
                 ..Default::default()
             };
             root.alter_database(request).await?;
-            output.result(&Done {}, || sentence("database", &name, "was altered"))
+            print_done(output, "database", &name, "was altered")
         }
         Command::Describe { name, freshness } => {
             let request = v1::DescribeDatabaseRequest { name };
-            let (response, contact) = freshness.source(client).describe_database(request).await?;
+            let (response, position) = freshness.source(client).describe_database(request).await?;
             let database = response.database.unwrap_or_default();
-            let read = Read {
-                view: view::Database::of(&database),
-                read: Position::of(response.position, contact),
-            };
-            output.result(&read, || view::describe_database(&database))?;
-            note_staleness(response.position, contact);
-            Ok(())
+            position.print(output, view::Database::of(&database), || {
+                view::describe_database(&database)
+            })
         }
         Command::Has { name, freshness } => {
             let request = v1::HasDatabaseRequest { name };
-            let (response, contact) = freshness.source(client).has_database(request).await?;
-            print_existence(response.exists, response.position, contact, output)
+            let (response, position) = freshness.source(client).has_database(request).await?;
+            position.print_existence(output, response.exists)
         }
         Command::List { freshness } => {
             let source = freshness.source(client);
             let rows = pages(|page| {
-                let (source, first) = (source.clone(), page.token.is_empty());
+                let source = source.clone();
                 async move {
                     let request = v1::ListDatabasesRequest { page: Some(page) };
-                    let (response, contact) = source.list_databases(request).await?;
-                    if first {
-                        note_staleness(response.position, contact);
-                    }
+                    let (response, position) = source.list_databases(request).await?;
                     Ok(Paged {
                         rows: response.databases,
                         next_token: response.next_token,
+                        position,
                     })
                 }
             });

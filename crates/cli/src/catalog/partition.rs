@@ -1,14 +1,14 @@
 //! `quorate catalog partition`.
 
 use quorate_client::{Client, v1};
-use serde::Serialize;
 
-use super::read::{Freshness, Paged, Position, Read, note_staleness, pages, print_existence};
-use super::{Dropped, InDatabase, sentence, view};
+use super::read::{Freshness, Paged, pages};
+use super::view;
 use crate::exit::Failure;
 use crate::output::Output;
+use crate::selector::CollectionFlag;
+use crate::write_result::{print_created, print_dropped};
 
-/// Subcommands of `quorate catalog partition`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Command {
     /// Create a partition in a collection that has no partition key
@@ -17,7 +17,7 @@ pub(super) enum Command {
         /// Partition name
         name: String,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
     /// Drop a partition
     #[command(after_help = "Example: quorate catalog partition drop y2026 --collection books")]
@@ -25,7 +25,7 @@ pub(super) enum Command {
         /// Partition name
         name: String,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
     },
     /// Show one partition
     #[command(after_help = "Example: quorate catalog partition describe y2026 --collection books")]
@@ -33,7 +33,7 @@ pub(super) enum Command {
         /// Partition name
         name: String,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -43,7 +43,7 @@ pub(super) enum Command {
         /// Partition name
         name: String,
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
         #[command(flatten)]
         freshness: Freshness,
     },
@@ -51,96 +51,79 @@ pub(super) enum Command {
     #[command(after_help = "Example: quorate catalog partition list --collection books")]
     List {
         #[command(flatten)]
-        of: Of,
+        selector: CollectionFlag,
         #[command(flatten)]
         freshness: Freshness,
     },
 }
 
-/// Whose partitions.
-#[derive(Debug, clap::Args)]
-pub(super) struct Of {
-    /// The collection, by name or alias
-    #[arg(long, value_name = "NAME")]
-    collection: String,
-    #[command(flatten)]
-    within: InDatabase,
-}
-
-#[derive(Serialize)]
-struct Created {
-    partition_id: u64,
-}
-
-/// Runs one command.
 pub(super) async fn run(command: Command, client: &Client, output: &Output) -> Result<(), Failure> {
     let root = client.root();
     match command {
-        Command::Create { name, of } => {
+        Command::Create { name, selector } => {
             let request = v1::CreatePartitionRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 name: name.clone(),
                 ..Default::default()
             };
             let partition_id = root.create_partition(request).await?.partition_id;
-            output.result(&Created { partition_id }, || {
-                sentence("partition", &name, &format!("was created with id {partition_id}"))
-            })
+            print_created(output, "partition", &name, "partition_id", partition_id)
         }
-        Command::Drop { name, of } => {
+        Command::Drop { name, selector } => {
             let request = v1::DropPartitionRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 name: name.clone(),
                 ..Default::default()
             };
             let existed = root.drop_partition(request).await?.existed;
-            let dropped = Dropped { existed };
-            output.result(&dropped, || dropped.show("partition", &name))
+            print_dropped(output, "partition", &name, existed)
         }
-        Command::Describe { name, of, freshness } => {
+        Command::Describe {
+            name,
+            selector,
+            freshness,
+        } => {
             let request = v1::DescribePartitionRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 name,
             };
-            let (response, contact) = freshness.source(client).describe_partition(request).await?;
+            let (response, position) = freshness.source(client).describe_partition(request).await?;
             let partition = response.partition.unwrap_or_default();
-            let read = Read {
-                view: view::Partition::of(&partition),
-                read: Position::of(response.position, contact),
-            };
-            output.result(&read, || view::describe_partition(&partition))?;
-            note_staleness(response.position, contact);
-            Ok(())
+            position.print(output, view::Partition::of(&partition), || {
+                view::describe_partition(&partition)
+            })
         }
-        Command::Has { name, of, freshness } => {
+        Command::Has {
+            name,
+            selector,
+            freshness,
+        } => {
             let request = v1::HasPartitionRequest {
-                database: of.within.database,
-                collection: of.collection,
+                database: selector.database,
+                collection: selector.collection,
                 name,
             };
-            let (response, contact) = freshness.source(client).has_partition(request).await?;
-            print_existence(response.exists, response.position, contact, output)
+            let (response, position) = freshness.source(client).has_partition(request).await?;
+            position.print_existence(output, response.exists)
         }
-        Command::List { of, freshness } => {
+        Command::List { selector, freshness } => {
             let source = freshness.source(client);
             let rows = pages(|page| {
-                let (source, first) = (source.clone(), page.token.is_empty());
+                let source = source.clone();
                 let request = v1::ListPartitionsRequest {
-                    database: of.within.database.clone(),
-                    collection: of.collection.clone(),
+                    database: selector.database.clone(),
+                    collection: selector.collection.clone(),
                     page: Some(page),
                 };
                 async move {
-                    let (response, contact) = source.list_partitions(request).await?;
-                    if first {
-                        note_staleness(response.position, contact);
-                    }
+                    let (response, position) = source.list_partitions(request).await?;
                     Ok(Paged {
                         rows: response.partitions,
                         next_token: response.next_token,
+                        position,
                     })
                 }
             });

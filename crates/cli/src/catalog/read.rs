@@ -10,12 +10,13 @@ use futures_util::stream::{self, Stream};
 use quorate_client::{Client, Error, Root, StaleRoot, v1};
 use quorate_types::limits::PAGE_ROWS_MAX;
 use serde::Serialize;
+use serde_json::json;
 
 use crate::exit::Failure;
 use crate::output::time::millis;
 use crate::output::{Output, note};
 
-/// Whether an older state will do.
+/// The flag that allows a stale read.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(super) struct Freshness {
     /// Read from any replica, even if there is no leader; the result may miss recent writes
@@ -39,41 +40,36 @@ pub(super) struct Position {
     applied_index: u64,
     /// How long ago the replica heard from the leader. `null` for a linearizable read, or if it is unknown.
     leader_contact_ms: Option<u64>,
+    #[serde(skip)]
+    is_stale: bool,
 }
 
 /// The JSON output of a read: its result, and the state that it was served from.
 #[derive(Debug, Serialize)]
-pub(super) struct Read<V> {
+struct Read<V> {
     #[serde(flatten)]
-    pub(super) view: V,
-    pub(super) read: Position,
+    view: V,
+    read: Position,
 }
-
-/// The result of a `has` command.
-#[derive(Debug, Serialize)]
-struct Exists {
-    exists: bool,
-}
-
-/// A response and, for a stale read, the replica's last contact with the leader.
-pub(super) type ReadResult<A> = Result<(A, Option<Contact>), Error>;
 
 /// How long ago the replica heard from the leader, if it reported that.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Contact(Option<Duration>);
+struct Contact(Option<Duration>);
 
 macro_rules! reads {
     ($($method:ident($request:ident) -> $response:ident;)*) => {
         impl Source {
             $(
-                pub(super) async fn $method(&self, request: v1::$request) -> ReadResult<v1::$response> {
-                    match self {
-                        Self::Leader(root) => Ok((root.$method(request).await?, None)),
+                pub(super) async fn $method(&self, request: v1::$request) -> Result<(v1::$response, Position), Error> {
+                    let (response, contact) = match self {
+                        Self::Leader(root) => (root.$method(request).await?, None),
                         Self::Any(root) => {
                             let stale = root.$method(request).await?;
-                            Ok((stale.answer, Some(Contact(stale.leader_contact))))
+                            (stale.answer, Some(Contact(stale.leader_contact)))
                         }
-                    }
+                    };
+                    let position = Position::of(response.position, contact);
+                    Ok((response, position))
                 }
             )*
         }
@@ -106,19 +102,45 @@ impl Freshness {
 }
 
 impl Position {
-    pub(super) fn of(position: Option<v1::ReadPosition>, contact: Option<Contact>) -> Self {
+    fn of(position: Option<v1::ReadPosition>, contact: Option<Contact>) -> Self {
         let position = position.unwrap_or_default();
-        let contact = contact.and_then(|Contact(contact)| contact);
+        let age = contact.and_then(|Contact(age)| age);
         Self {
             revision: position.revision,
             applied_index: position.applied_index,
-            leader_contact_ms: contact.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+            leader_contact_ms: age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+            is_stale: contact.is_some(),
+        }
+    }
+
+    /// Prints the result of a read that was served at this position.
+    pub(super) fn print(
+        self,
+        output: &Output,
+        view: impl Serialize,
+        show: impl FnOnce() -> String,
+    ) -> Result<(), Failure> {
+        output.result(&Read { view, read: self }, show)?;
+        self.note_staleness();
+        Ok(())
+    }
+
+    /// Prints the result of a `has` command.
+    pub(super) fn print_existence(self, output: &Output, exists: bool) -> Result<(), Failure> {
+        self.print(output, json!({ "exists": exists }), || format!("{exists}\n"))
+    }
+
+    fn note_staleness(self) {
+        if let Some(text) = self.staleness() {
+            note(&text);
         }
     }
 
     /// Describes how stale the read may be. `None` for a linearizable read.
-    fn show(self, contact: Option<Contact>) -> Option<String> {
-        contact?;
+    fn staleness(self) -> Option<String> {
+        if !self.is_stale {
+            return None;
+        }
         let age = self.leader_contact_ms.map_or_else(
             || "the replica did not report its last contact with the leader".to_owned(),
             |ms| format!("the replica last heard from the leader {} ago", millis(ms)),
@@ -130,33 +152,11 @@ impl Position {
     }
 }
 
-/// After a stale read, prints on standard error how old the result may be.
-pub(super) fn note_staleness(position: Option<v1::ReadPosition>, contact: Option<Contact>) {
-    if let Some(text) = Position::of(position, contact).show(contact) {
-        note(&text);
-    }
-}
-
-/// Prints the result of a `has` command.
-pub(super) fn print_existence(
-    exists: bool,
-    position: Option<v1::ReadPosition>,
-    contact: Option<Contact>,
-    output: &Output,
-) -> Result<(), Failure> {
-    let read = Read {
-        view: Exists { exists },
-        read: Position::of(position, contact),
-    };
-    output.result(&read, || format!("{exists}\n"))?;
-    note_staleness(position, contact);
-    Ok(())
-}
-
 /// A page of a listing, and the token of the next.
 pub(super) struct Paged<T> {
     pub(super) rows: Vec<T>,
     pub(super) next_token: String,
+    pub(super) position: Position,
 }
 
 /// Streams the rows of all pages. `fetch` requests one page.
@@ -178,6 +178,9 @@ where
                 token: token.clone(),
             })
             .await?;
+            if token.is_empty() {
+                page.position.note_staleness();
+            }
             rows = page.rows.into();
             if page.next_token == token && !token.is_empty() {
                 return Err(Error::Protocol {
@@ -202,7 +205,14 @@ mod tests {
         super::pages(|page: v1::Page| {
             let (_, rows, next) = pages.iter().find(|(token, ..)| *token == page.token).unwrap();
             let (rows, next_token) = (rows.to_vec(), (*next).to_owned());
-            async move { Ok(Paged { rows, next_token }) }
+            let position = Position::of(None, None);
+            async move {
+                Ok(Paged {
+                    rows,
+                    next_token,
+                    position,
+                })
+            }
         })
         .try_collect()
         .await
@@ -242,7 +252,7 @@ mod tests {
             ),
         ];
         for (contact, want) in cases {
-            let text = Position::of(position, contact).show(contact);
+            let text = Position::of(position, contact).staleness();
             assert_eq!(text.as_deref(), want);
         }
         let huge = Position::of(None, Some(Contact(Some(Duration::MAX))));

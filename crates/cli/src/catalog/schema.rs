@@ -12,75 +12,68 @@ use std::path::Path;
 
 use quorate_client::v1;
 use quorate_types::limits::REQUEST_BYTES_MAX;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::exit::Failure;
 use crate::output::enum_name;
+use crate::output::json_view::json_view;
 
 pub(super) use default::show as show_default;
 pub(super) use field::parse as parse_field;
 
-/// The fields of a collection.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Schema {
-    /// In the order of their declaration.
-    fields: Vec<Field>,
-    /// Rows may carry fields that are not named here.
-    #[serde(default)]
-    dynamic_fields: bool,
-}
+json_view! {
+    /// The fields of a collection.
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    pub(crate) struct Schema from schema: v1::Schema {
+        /// In the order of their declaration.
+        fields: Vec<Field> = schema.fields.iter().map(Field::of).collect(),
+        /// Rows may carry fields that are not named here.
+        #[serde(default)]
+        dynamic_fields: bool,
+    }
 
-impl Schema {
-    /// The number of fields.
-    pub(super) fn fields(&self) -> usize {
-        self.fields.len()
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Field from field: v1::Field {
+        /// Assigned by the cluster, and ignored on input.
+        #[serde(default)]
+        id: u64,
+        name: String,
+        #[serde(default)]
+        description: String,
+        data_type: String = enum_name::data_type(field.data_type),
+        /// The element type of an array.
+        #[serde(default)]
+        element_type: Option<String> =
+            (field.element_type != 0).then(|| enum_name::data_type(field.element_type)),
+        #[serde(default)]
+        primary_key: bool,
+        #[serde(default)]
+        auto_id: bool,
+        #[serde(default)]
+        partition_key: bool,
+        #[serde(default)]
+        nullable: bool,
+        #[serde(default)]
+        default_value: Option<serde_json::Value> = field.default_value.as_ref().map(default::to_json),
+        /// For a vector; otherwise 0.
+        #[serde(default)]
+        dimension: u32,
+        /// For a varchar; otherwise 0.
+        #[serde(default)]
+        max_length: u32,
+        /// For an array; otherwise 0.
+        #[serde(default)]
+        max_capacity: u32,
+        #[serde(default)]
+        properties: BTreeMap<String, String>,
     }
 }
 
-/// One field.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Field {
-    /// Assigned by the cluster, and ignored on input.
-    #[serde(default)]
-    id: u64,
-    name: String,
-    #[serde(default)]
-    description: String,
-    data_type: String,
-    /// The element type of an array.
-    #[serde(default)]
-    element_type: Option<String>,
-    #[serde(default)]
-    primary_key: bool,
-    #[serde(default)]
-    auto_id: bool,
-    #[serde(default)]
-    partition_key: bool,
-    #[serde(default)]
-    nullable: bool,
-    #[serde(default)]
-    default_value: Option<serde_json::Value>,
-    /// For a vector; otherwise 0.
-    #[serde(default)]
-    dimension: u32,
-    /// For a varchar; otherwise 0.
-    #[serde(default)]
-    max_length: u32,
-    /// For an array; otherwise 0.
-    #[serde(default)]
-    max_capacity: u32,
-    #[serde(default)]
-    properties: BTreeMap<String, String>,
-}
-
 impl Schema {
-    pub(crate) fn of(schema: &v1::Schema) -> Self {
-        Self {
-            fields: schema.fields.iter().map(Field::of).collect(),
-            dynamic_fields: schema.dynamic_fields,
-        }
+    pub(super) fn field_count(&self) -> usize {
+        self.fields.len()
     }
 
     fn to_message(&self) -> Result<v1::Schema, String> {
@@ -98,28 +91,9 @@ impl Schema {
 }
 
 impl Field {
-    fn of(field: &v1::Field) -> Self {
-        Self {
-            id: field.id,
-            name: field.name.clone(),
-            description: field.description.clone(),
-            data_type: enum_name::data_type(field.data_type),
-            element_type: (field.element_type != 0).then(|| enum_name::data_type(field.element_type)),
-            primary_key: field.primary_key,
-            auto_id: field.auto_id,
-            partition_key: field.partition_key,
-            nullable: field.nullable,
-            default_value: field.default_value.as_ref().map(default::to_json),
-            dimension: field.dimension,
-            max_length: field.max_length,
-            max_capacity: field.max_capacity,
-            properties: field.properties.clone(),
-        }
-    }
-
     fn to_message(&self) -> Result<v1::Field, String> {
-        let data_type = data_type(&self.data_type)?;
-        let element_type = self.element_type.as_deref().map(self::data_type).transpose()?;
+        let data_type = field::data_type(&self.data_type)?;
+        let element_type = self.element_type.as_deref().map(field::data_type).transpose()?;
         let default_value = self.default_value.as_ref();
         Ok(v1::Field {
             id: 0,
@@ -167,19 +141,6 @@ fn parse(json: &[u8]) -> Result<v1::Schema, String> {
         )
     })?;
     schema.to_message()
-}
-
-/// The type with this name.
-fn data_type(word: &str) -> Result<v1::DataType, String> {
-    let name = format!("DATA_TYPE_{}", word.to_ascii_uppercase());
-    match v1::DataType::from_str_name(&name) {
-        None | Some(v1::DataType::Unspecified) => Err(format!(
-            "{word:?} is not a type; use one of bool, int8, int16, int32, int64, float, double, varchar, \
-             array, json, binary_vector, float_vector, float16_vector, bfloat16_vector, \
-             sparse_float_vector, int8_vector"
-        )),
-        Some(known) => Ok(known),
-    }
 }
 
 #[cfg(test)]

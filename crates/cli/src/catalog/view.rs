@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use quorate_client::v1;
-use serde::Serialize;
 
 use super::property;
 use super::schema::{Schema, show_default};
 use crate::output::Listed;
 use crate::output::enum_name;
+use crate::output::json_view::json_view;
 use crate::output::table::{Column, Table, left, pairs, right};
 use crate::output::text::cut;
 use crate::output::time::utc;
@@ -18,127 +18,57 @@ use crate::output::time::utc;
 /// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
 
-/// A database.
-#[derive(Debug, Serialize)]
-pub(crate) struct Database {
-    database_id: u64,
-    name: String,
-    properties: BTreeMap<String, String>,
-    created_at_ms: u64,
-}
-
-/// A collection.
-#[derive(Debug, Serialize)]
-pub(crate) struct Collection {
-    collection_id: u64,
-    database_id: u64,
-    name: String,
-    description: String,
-    schema: Schema,
-    shards: Vec<Shard>,
-    consistency_level: String,
-    properties: BTreeMap<String, String>,
-    created_at_ms: u64,
-    partitions: u32,
-    aliases: Vec<String>,
-}
-
-/// A shard of a collection.
-#[derive(Debug, Serialize)]
-pub(crate) struct Shard {
-    virtual_channel: String,
-    physical_channel: String,
-}
-
-/// A partition.
-#[derive(Debug, Serialize)]
-pub(crate) struct Partition {
-    partition_id: u64,
-    collection_id: u64,
-    name: String,
-    created_at_ms: u64,
-}
-
-/// An alias.
-#[derive(Debug, Serialize)]
-pub(crate) struct Alias {
-    name: String,
-    database_id: u64,
-    collection_id: u64,
-    collection: String,
-}
-
-impl Database {
-    pub(crate) fn of(database: &v1::Database) -> Self {
-        Self {
-            database_id: database.id,
-            name: database.name.clone(),
-            properties: database.properties.clone(),
-            created_at_ms: database.created_at_ms,
-        }
+json_view! {
+    pub(crate) struct Database from database: v1::Database {
+        database_id: u64 = database.id,
+        name: String,
+        properties: BTreeMap<String, String>,
+        created_at_ms: u64,
     }
-}
 
-impl Collection {
-    pub(crate) fn of(collection: &v1::Collection) -> Self {
-        Self {
-            collection_id: collection.id,
-            database_id: collection.database_id,
-            name: collection.name.clone(),
-            description: collection.description.clone(),
-            schema: Schema::of(collection.schema.as_ref().unwrap_or(&v1::Schema::default())),
-            shards: shards(&collection.shards),
-            consistency_level: enum_name::consistency(collection.consistency_level),
-            properties: collection.properties.clone(),
-            created_at_ms: collection.created_at_ms,
-            partitions: collection.partitions,
-            aliases: collection.aliases.clone(),
-        }
+    pub(crate) struct Collection from collection: v1::Collection {
+        collection_id: u64 = collection.id,
+        database_id: u64,
+        name: String,
+        description: String,
+        schema: Schema = Schema::of(collection.schema.as_ref().unwrap_or(&v1::Schema::default())),
+        shards: Vec<Shard> = collection.shards.iter().map(Shard::of).collect(),
+        consistency_level: String = enum_name::consistency(collection.consistency_level),
+        properties: BTreeMap<String, String>,
+        created_at_ms: u64,
+        partitions: u32,
+        aliases: Vec<String>,
     }
-}
 
-impl Partition {
-    pub(crate) fn of(partition: &v1::Partition) -> Self {
-        Self {
-            partition_id: partition.id,
-            collection_id: partition.collection_id,
-            name: partition.name.clone(),
-            created_at_ms: partition.created_at_ms,
-        }
+    pub(crate) struct Shard from shard: v1::Shard {
+        virtual_channel: String,
+        physical_channel: String,
     }
-}
 
-impl Alias {
-    pub(crate) fn of(alias: &v1::Alias) -> Self {
-        Self {
-            name: alias.name.clone(),
-            database_id: alias.database_id,
-            collection_id: alias.collection_id,
-            collection: alias.collection_name.clone(),
-        }
+    pub(crate) struct Partition from partition: v1::Partition {
+        partition_id: u64 = partition.id,
+        collection_id: u64,
+        name: String,
+        created_at_ms: u64,
     }
-}
 
-/// Shards as JSON.
-pub(super) fn shards(shards: &[v1::Shard]) -> Vec<Shard> {
-    let shard = |shard: &v1::Shard| Shard {
-        virtual_channel: shard.virtual_channel.clone(),
-        physical_channel: shard.physical_channel.clone(),
-    };
-    shards.iter().map(shard).collect()
+    pub(crate) struct Alias from alias: v1::Alias {
+        name: String,
+        database_id: u64,
+        collection_id: u64,
+        collection: String = alias.collection_name.clone(),
+    }
 }
 
 impl Listed for Database {
-    const COLUMNS: &'static [Column] = &[left("NAME"), right("ID"), left("CREATED"), left("PROPERTIES")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.database_id.to_string(),
-            utc(self.created_at_ms),
-            cut(&property::show(&self.properties), TEXT_MAX),
-        ]
-    }
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("NAME"), |row| row.name.clone()),
+        (right("ID"), |row| row.database_id.to_string()),
+        (left("CREATED"), |row| utc(row.created_at_ms)),
+        (left("PROPERTIES"), |row| {
+            cut(&property::show(&row.properties), TEXT_MAX)
+        }),
+    ];
 }
 
 pub(super) fn describe_database(database: &v1::Database) -> String {
@@ -151,27 +81,15 @@ pub(super) fn describe_database(database: &v1::Database) -> String {
 }
 
 impl Listed for Collection {
-    const COLUMNS: &'static [Column] = &[
-        left("NAME"),
-        right("ID"),
-        right("FIELDS"),
-        right("SHARDS"),
-        right("PARTITIONS"),
-        left("CREATED"),
-        left("ALIASES"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("NAME"), |row| row.name.clone()),
+        (right("ID"), |row| row.collection_id.to_string()),
+        (right("FIELDS"), |row| row.schema.field_count().to_string()),
+        (right("SHARDS"), |row| row.shards.len().to_string()),
+        (right("PARTITIONS"), |row| row.partitions.to_string()),
+        (left("CREATED"), |row| utc(row.created_at_ms)),
+        (left("ALIASES"), |row| cut(&row.aliases.join(", "), TEXT_MAX)),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.collection_id.to_string(),
-            self.schema.fields().to_string(),
-            self.shards.len().to_string(),
-            self.partitions.to_string(),
-            utc(self.created_at_ms),
-            cut(&self.aliases.join(", "), TEXT_MAX),
-        ]
-    }
 }
 
 pub(super) fn describe_collection(collection: &v1::Collection) -> String {
@@ -232,7 +150,7 @@ fn options(field: &v1::Field) -> String {
         flags
             .iter()
             .filter(|(set, _)| *set)
-            .map(|(_, word)| (*word).to_owned()),
+            .map(|(_, option)| (*option).to_owned()),
     );
     if field.element_type != 0 {
         options.push(format!("element={}", enum_name::data_type(field.element_type)));
@@ -243,7 +161,7 @@ fn options(field: &v1::Field) -> String {
         ("max_capacity", field.max_capacity),
     ];
     let numbers = numbers.iter().filter(|(_, number)| *number != 0);
-    options.extend(numbers.map(|(word, number)| format!("{word}={number}")));
+    options.extend(numbers.map(|(option, number)| format!("{option}={number}")));
     if let Some(default) = &field.default_value {
         options.push(format!("default={}", cut(&show_default(default), TEXT_MAX)));
     }
@@ -253,15 +171,11 @@ fn options(field: &v1::Field) -> String {
 }
 
 impl Listed for Partition {
-    const COLUMNS: &'static [Column] = &[left("NAME"), right("ID"), left("CREATED")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.partition_id.to_string(),
-            utc(self.created_at_ms),
-        ]
-    }
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("NAME"), |row| row.name.clone()),
+        (right("ID"), |row| row.partition_id.to_string()),
+        (left("CREATED"), |row| utc(row.created_at_ms)),
+    ];
 }
 
 pub(super) fn describe_partition(partition: &v1::Partition) -> String {
@@ -274,15 +188,11 @@ pub(super) fn describe_partition(partition: &v1::Partition) -> String {
 }
 
 impl Listed for Alias {
-    const COLUMNS: &'static [Column] = &[left("NAME"), left("COLLECTION"), right("COLLECTION ID")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.collection.clone(),
-            self.collection_id.to_string(),
-        ]
-    }
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("NAME"), |row| row.name.clone()),
+        (left("COLLECTION"), |row| row.collection.clone()),
+        (right("COLLECTION ID"), |row| row.collection_id.to_string()),
+    ];
 }
 
 pub(super) fn describe_alias(alias: &v1::Alias) -> String {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_client::v1;
-use serde::Serialize;
 
 use crate::catalog::property;
 use crate::output::Listed;
 use crate::output::enum_name;
+use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, pairs, right};
 use crate::output::text::cut;
 use crate::output::time::utc;
@@ -15,84 +15,56 @@ use crate::output::time::utc;
 /// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;
 
-/// An index.
-#[derive(Debug, Serialize)]
-pub(crate) struct Index {
-    index_id: u64,
-    collection_id: u64,
-    name: String,
-    field: String,
-    field_id: u64,
-    index_type: String,
-    metric_type: String,
-    params: BTreeMap<String, String>,
-    version: u32,
-    created_at_ms: u64,
-}
+json_view! {
+    pub(crate) struct Index from index: v1::IndexInfo {
+        index_id: u64 = index.id,
+        collection_id: u64,
+        name: String,
+        field: String,
+        field_id: u64,
+        index_type: String,
+        metric_type: String,
+        params: BTreeMap<String, String>,
+        version: u32,
+        created_at_ms: u64,
+    }
 
-/// The build progress of an index.
-#[derive(Debug, Serialize)]
-pub(super) struct Progress {
-    #[serde(flatten)]
-    index: Index,
-    state: String,
-    total_rows: u64,
-    indexed_rows: u64,
-    pending_rows: u64,
-    segments: u64,
-    indexed_segments: u64,
-    failed_segments: u64,
-    failure: String,
-}
+    /// The build progress of an index.
+    pub(super) struct Progress from progress: v1::IndexProgress {
+        #[serde(flatten)]
+        index: Index = Index::of(&progress.index.clone().unwrap_or_default()),
+        state: String = enum_name::index_state(progress.state),
+        total_rows: u64,
+        indexed_rows: u64,
+        pending_rows: u64,
+        segments: u64,
+        indexed_segments: u64,
+        failed_segments: u64,
+        failure: String,
+    }
 
-/// The build state of an index on one segment.
-#[derive(Debug, Serialize)]
-pub(super) struct Segment {
-    segment_id: u64,
-    rows: u64,
-    state: String,
-    failure: String,
-    files: Vec<String>,
-    bytes: u64,
-}
-
-impl Index {
-    pub(crate) fn of(index: &v1::IndexInfo) -> Self {
-        Self {
-            index_id: index.id,
-            collection_id: index.collection_id,
-            name: index.name.clone(),
-            field: index.field.clone(),
-            field_id: index.field_id,
-            index_type: index.index_type.clone(),
-            metric_type: index.metric_type.clone(),
-            params: index.params.clone(),
-            version: index.version,
-            created_at_ms: index.created_at_ms,
-        }
+    /// The build state of an index on one segment.
+    pub(super) struct SegmentBuild from build: v1::SegmentIndexState {
+        segment_id: u64,
+        rows: u64,
+        state: String = enum_name::index_state(build.state),
+        failure: String,
+        files: Vec<String>,
+        bytes: u64,
     }
 }
 
 impl Listed for Index {
-    const COLUMNS: &'static [Column] = &[
-        left("NAME"),
-        right("ID"),
-        left("FIELD"),
-        left("TYPE"),
-        left("METRIC"),
-        left("PARAMETERS"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("NAME"), |row| row.name.clone()),
+        (right("ID"), |row| row.index_id.to_string()),
+        (left("FIELD"), |row| row.field.clone()),
+        (left("TYPE"), |row| row.index_type.clone()),
+        (left("METRIC"), |row| row.metric_type.clone()),
+        (left("PARAMETERS"), |row| {
+            cut(&property::show(&row.params), TEXT_MAX)
+        }),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.index_id.to_string(),
-            self.field.clone(),
-            self.index_type.clone(),
-            self.metric_type.clone(),
-            cut(&property::show(&self.params), TEXT_MAX),
-        ]
-    }
 }
 
 pub(super) fn describe(index: &v1::IndexInfo) -> String {
@@ -108,83 +80,29 @@ pub(super) fn describe(index: &v1::IndexInfo) -> String {
     ])
 }
 
-impl Progress {
-    pub(super) fn of(progress: &v1::IndexProgress) -> Self {
-        Self {
-            index: Index::of(progress.index.as_ref().unwrap_or(&v1::IndexInfo::default())),
-            state: enum_name::index_state(progress.state),
-            total_rows: progress.total_rows,
-            indexed_rows: progress.indexed_rows,
-            pending_rows: progress.pending_rows,
-            segments: progress.segments,
-            indexed_segments: progress.indexed_segments,
-            failed_segments: progress.failed_segments,
-            failure: progress.failure.clone(),
-        }
-    }
-}
-
 impl Listed for Progress {
-    const COLUMNS: &'static [Column] = &[
-        left("INDEX"),
-        left("STATE"),
-        right("ROWS"),
-        right("INDEXED"),
-        right("PENDING"),
-        right("SEGMENTS"),
-        right("INDEXED"),
-        right("FAILED"),
-        left("LAST FAILURE"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("INDEX"), |row| row.index.name.clone()),
+        (left("STATE"), |row| row.state.clone()),
+        (right("ROWS"), |row| row.total_rows.to_string()),
+        (right("INDEXED"), |row| row.indexed_rows.to_string()),
+        (right("PENDING"), |row| row.pending_rows.to_string()),
+        (right("SEGMENTS"), |row| row.segments.to_string()),
+        (right("INDEXED"), |row| row.indexed_segments.to_string()),
+        (right("FAILED"), |row| row.failed_segments.to_string()),
+        (left("LAST FAILURE"), |row| cut(&row.failure, TEXT_MAX)),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.index.name.clone(),
-            self.state.clone(),
-            self.total_rows.to_string(),
-            self.indexed_rows.to_string(),
-            self.pending_rows.to_string(),
-            self.segments.to_string(),
-            self.indexed_segments.to_string(),
-            self.failed_segments.to_string(),
-            cut(&self.failure, TEXT_MAX),
-        ]
-    }
 }
 
-impl Segment {
-    pub(super) fn of(segment: &v1::SegmentIndexState) -> Self {
-        Self {
-            segment_id: segment.segment_id,
-            rows: segment.rows,
-            state: enum_name::index_state(segment.state),
-            failure: segment.failure.clone(),
-            files: segment.files.clone(),
-            bytes: segment.bytes,
-        }
-    }
-}
-
-impl Listed for Segment {
-    const COLUMNS: &'static [Column] = &[
-        right("SEGMENT"),
-        left("STATE"),
-        right("ROWS"),
-        right("FILES"),
-        right("BYTES"),
-        left("LAST FAILURE"),
+impl Listed for SegmentBuild {
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (right("SEGMENT"), |row| row.segment_id.to_string()),
+        (left("STATE"), |row| row.state.clone()),
+        (right("ROWS"), |row| row.rows.to_string()),
+        (right("FILES"), |row| row.files.len().to_string()),
+        (right("BYTES"), |row| row.bytes.to_string()),
+        (left("LAST FAILURE"), |row| cut(&row.failure, TEXT_MAX)),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.segment_id.to_string(),
-            self.state.clone(),
-            self.rows.to_string(),
-            self.files.len().to_string(),
-            self.bytes.to_string(),
-            cut(&self.failure, TEXT_MAX),
-        ]
-    }
 }
 
 #[cfg(test)]
@@ -253,7 +171,7 @@ mod tests {
             bytes: 7,
         };
         assert_eq!(
-            tabled(&[Segment::of(&segment)]),
+            tabled(&[SegmentBuild::of(&segment)]),
             "SEGMENT  STATE     ROWS  FILES  BYTES  LAST FAILURE\n      9  finished   100      1      7\n"
         );
     }

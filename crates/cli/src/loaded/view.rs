@@ -5,53 +5,90 @@ use serde::Serialize;
 
 use crate::output::Listed;
 use crate::output::enum_name;
-use crate::output::table::{Column, left, right};
+use crate::output::json_view::json_view;
+use crate::output::table::{Column, left, or_dash, right};
 use crate::output::time::utc;
 
-/// The progress of a load.
-#[derive(Debug, Serialize)]
-pub(crate) struct Progress {
-    state: String,
-    percent: u32,
-    shards: u32,
-    shards_served: u32,
-    segments: u64,
-    segments_served: u64,
-}
+json_view! {
+    /// The progress of a load.
+    pub(super) struct Progress from progress: v1::LoadProgress {
+        state: String = enum_name::load_state(progress.state),
+        percent: u32,
+        shards: u32,
+        shards_served: u32,
+        segments: u64,
+        segments_served: u64,
+    }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Collection {
-    collection_id: u64,
-    name: String,
-    replicas: u32,
-    partly: bool,
-    since_ms: u64,
-    #[serde(flatten)]
-    progress: Progress,
-}
+    pub(crate) struct Collection from collection: v1::LoadedCollection {
+        collection_id: u64,
+        name: String,
+        replicas: u32,
+        partly: bool,
+        since_ms: u64,
+        #[serde(flatten)]
+        progress: Progress = Progress::of(&collection.progress.unwrap_or_default()),
+    }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Partition {
-    partition_id: u64,
-    name: String,
-    #[serde(flatten)]
-    progress: Progress,
-}
+    pub(crate) struct Partition from partition: v1::LoadedPartition {
+        partition_id: u64,
+        name: String,
+        #[serde(flatten)]
+        progress: Progress = Progress::of(&partition.progress.unwrap_or_default()),
+    }
 
-/// A query node.
-#[derive(Debug, Serialize)]
-pub(crate) struct Node {
-    worker_id: u64,
-    name: String,
-    address: String,
-    zone: String,
-}
+    /// A query node.
+    pub(crate) struct Node from node: v1::QueryNode {
+        worker_id: u64,
+        name: String,
+        address: String,
+        zone: String,
+    }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Replica {
-    replica_id: u64,
-    resource_group: String,
-    nodes: Vec<Node>,
+    pub(crate) struct Replica from replica: v1::CollectionReplica {
+        replica_id: u64,
+        resource_group: String,
+        nodes: Vec<Node> = replica.nodes.iter().map(Node::of).collect(),
+    }
+
+    pub(crate) struct LoadedSegment from segment: v1::LoadedSegment {
+        segment_id: u64,
+        rows: u64,
+        state: &'static str = match (segment.leaving, segment.served) {
+            (true, _) => "leaving",
+            (false, true) => "served",
+            (false, false) if segment.node.is_some() => "loading",
+            (false, false) => "waiting",
+        },
+        node: Option<Node> = segment.node.as_ref().map(Node::of),
+        failure: String,
+    }
+
+    /// A query node's report that it leads a shard, as a watch prints it.
+    pub(crate) struct Leadership from leadership: v1::ShardLeadership {
+        collection_id: u64,
+        replica_id: u64,
+        shard: u32,
+        worker_id: u64,
+        epoch: u64,
+        leaving: bool,
+    }
+
+    /// The loaded part of a collection, as a watch prints it.
+    pub(crate) struct Load from load: v1::Load {
+        collection_id: u64,
+        /// If true, all partitions except `partition_ids` are loaded, including future ones. Otherwise only those
+        /// are.
+        all_but: bool,
+        partition_ids: Vec<u64>,
+        replicas: Vec<LoadedReplica> = load.replicas.iter().map(LoadedReplica::of).collect(),
+        since_ms: u64,
+    }
+
+    struct LoadedReplica from replica: v1::LoadedReplica {
+        replica_id: u64,
+        resource_group: String,
+    }
 }
 
 /// The leader of a shard in one collection replica. `replica_id` is `None` if the shard has no leader.
@@ -62,86 +99,7 @@ pub(crate) struct Leader {
     node: Option<Node>,
 }
 
-#[derive(Debug, Serialize)]
-pub(crate) struct Segment {
-    segment_id: u64,
-    rows: u64,
-    state: &'static str,
-    node: Option<Node>,
-    failure: String,
-}
-
-/// A query node's report that it leads a shard, as a watch prints it.
-#[derive(Debug, Serialize)]
-pub(crate) struct Leadership {
-    collection_id: u64,
-    replica_id: u64,
-    shard: u32,
-    worker_id: u64,
-    epoch: u64,
-    leaving: bool,
-}
-
-/// The loaded part of a collection, as a watch prints it.
-#[derive(Debug, Serialize)]
-pub(crate) struct Load {
-    collection_id: u64,
-    /// If true, all partitions except `partition_ids` are loaded, including future ones. Otherwise only those
-    /// are.
-    all_but: bool,
-    partition_ids: Vec<u64>,
-    replicas: Vec<LoadedReplica>,
-    since_ms: u64,
-}
-
-#[derive(Debug, Serialize)]
-struct LoadedReplica {
-    replica_id: u64,
-    resource_group: String,
-}
-
-impl Leadership {
-    pub(crate) fn of(leadership: &v1::ShardLeadership) -> Self {
-        Self {
-            collection_id: leadership.collection_id,
-            replica_id: leadership.replica_id,
-            shard: leadership.shard,
-            worker_id: leadership.worker_id,
-            epoch: leadership.epoch,
-            leaving: leadership.leaving,
-        }
-    }
-}
-
-impl Load {
-    pub(crate) fn of(load: &v1::Load) -> Self {
-        let replica = |replica: &v1::LoadedReplica| LoadedReplica {
-            replica_id: replica.replica_id,
-            resource_group: replica.resource_group.clone(),
-        };
-        Self {
-            collection_id: load.collection_id,
-            all_but: load.all_but,
-            partition_ids: load.partition_ids.clone(),
-            replicas: load.replicas.iter().map(replica).collect(),
-            since_ms: load.since_ms,
-        }
-    }
-}
-
 impl Progress {
-    pub(crate) fn of(progress: Option<&v1::LoadProgress>) -> Self {
-        let progress = progress.copied().unwrap_or_default();
-        Self {
-            state: enum_name::load_state(progress.state),
-            percent: progress.percent,
-            shards: progress.shards,
-            shards_served: progress.shards_served,
-            segments: progress.segments,
-            segments_served: progress.segments_served,
-        }
-    }
-
     pub(crate) fn show(&self) -> String {
         let Self {
             state,
@@ -160,125 +118,58 @@ impl Progress {
         )
     }
 
-    fn cells(&self) -> [String; 4] {
-        [
-            self.state.clone(),
-            format!("{} %", self.percent),
-            format!("{}/{}", self.shards_served, self.shards),
-            format!("{}/{}", self.segments_served, self.segments),
-        ]
+    fn shards_cell(&self) -> String {
+        format!("{}/{}", self.shards_served, self.shards)
     }
-}
 
-impl Collection {
-    pub(crate) fn of(collection: &v1::LoadedCollection) -> Self {
-        Self {
-            collection_id: collection.collection_id,
-            name: collection.name.clone(),
-            replicas: collection.replicas,
-            partly: collection.partly,
-            since_ms: collection.since_ms,
-            progress: Progress::of(collection.progress.as_ref()),
-        }
+    fn segments_cell(&self) -> String {
+        format!("{}/{}", self.segments_served, self.segments)
     }
 }
 
 impl Listed for Collection {
-    const COLUMNS: &'static [Column] = &[
-        left("COLLECTION"),
-        left("STATE"),
-        right("LOADED"),
-        right("SHARDS"),
-        right("SEGMENTS"),
-        right("REPLICAS"),
-        left("PARTITIONS"),
-        left("SINCE"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("COLLECTION"), |row| row.name.clone()),
+        (left("STATE"), |row| row.progress.state.clone()),
+        (right("LOADED"), |row| format!("{} %", row.progress.percent)),
+        (right("SHARDS"), |row| row.progress.shards_cell()),
+        (right("SEGMENTS"), |row| row.progress.segments_cell()),
+        (right("REPLICAS"), |row| row.replicas.to_string()),
+        (left("PARTITIONS"), |row| {
+            if row.partly { "some" } else { "all" }.to_owned()
+        }),
+        (left("SINCE"), |row| utc(row.since_ms)),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let mut cells = vec![self.name.clone()];
-        cells.extend(self.progress.cells());
-        let partitions = if self.partly { "some" } else { "all" };
-        cells.extend([
-            self.replicas.to_string(),
-            partitions.to_owned(),
-            utc(self.since_ms),
-        ]);
-        cells
-    }
-}
-
-impl Partition {
-    pub(crate) fn of(partition: &v1::LoadedPartition) -> Self {
-        Self {
-            partition_id: partition.partition_id,
-            name: partition.name.clone(),
-            progress: Progress::of(partition.progress.as_ref()),
-        }
-    }
 }
 
 impl Listed for Partition {
-    const COLUMNS: &'static [Column] = &[
-        left("PARTITION"),
-        left("STATE"),
-        right("LOADED"),
-        right("SHARDS"),
-        right("SEGMENTS"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("PARTITION"), |row| row.name.clone()),
+        (left("STATE"), |row| row.progress.state.clone()),
+        (right("LOADED"), |row| format!("{} %", row.progress.percent)),
+        (right("SHARDS"), |row| row.progress.shards_cell()),
+        (right("SEGMENTS"), |row| row.progress.segments_cell()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let mut cells = vec![self.name.clone()];
-        cells.extend(self.progress.cells());
-        cells
-    }
-}
-
-impl Node {
-    pub(crate) fn of(node: &v1::QueryNode) -> Self {
-        Self {
-            worker_id: node.worker_id,
-            name: node.name.clone(),
-            address: node.address.clone(),
-            zone: node.zone.clone(),
-        }
-    }
 }
 
 impl Listed for Node {
-    const COLUMNS: &'static [Column] = &[left("NODE"), left("ADDRESS"), left("ZONE"), right("WORKER")];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.name.clone(),
-            self.address.clone(),
-            self.zone.clone(),
-            self.worker_id.to_string(),
-        ]
-    }
-}
-
-impl Replica {
-    pub(crate) fn of(replica: &v1::CollectionReplica) -> Self {
-        Self {
-            replica_id: replica.replica_id,
-            resource_group: replica.resource_group.clone(),
-            nodes: replica.nodes.iter().map(Node::of).collect(),
-        }
-    }
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("NODE"), |row| row.name.clone()),
+        (left("ADDRESS"), |row| row.address.clone()),
+        (left("ZONE"), |row| row.zone.clone()),
+        (right("WORKER"), |row| row.worker_id.to_string()),
+    ];
 }
 
 impl Listed for Replica {
-    const COLUMNS: &'static [Column] = &[right("REPLICA"), left("RESOURCE GROUP"), left("NODES")];
-
-    fn cells(&self) -> Vec<String> {
-        let nodes: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).collect();
-        vec![
-            self.replica_id.to_string(),
-            self.resource_group.clone(),
-            nodes.join(" "),
-        ]
-    }
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (right("REPLICA"), |row| row.replica_id.to_string()),
+        (left("RESOURCE GROUP"), |row| row.resource_group.clone()),
+        (left("NODES"), |row| {
+            let names: Vec<_> = row.nodes.iter().map(|node| node.name.as_str()).collect();
+            names.join(" ")
+        }),
+    ];
 }
 
 impl Leader {
@@ -302,61 +193,28 @@ impl Leader {
 }
 
 impl Listed for Leader {
-    const COLUMNS: &'static [Column] = &[left("CHANNEL"), right("REPLICA"), left("LEADER"), left("ADDRESS")];
-
-    fn cells(&self) -> Vec<String> {
-        let node = |show: fn(&Node) -> &String| {
-            self.node
-                .as_ref()
-                .map_or_else(|| "-".to_owned(), |node| show(node).clone())
-        };
-        vec![
-            self.channel.clone(),
-            self.replica_id
-                .map_or_else(|| "-".to_owned(), |id| id.to_string()),
-            node(|node| &node.name),
-            node(|node| &node.address),
-        ]
-    }
-}
-
-impl Segment {
-    pub(crate) fn of(segment: &v1::LoadedSegment) -> Self {
-        let state = match (segment.leaving, segment.served) {
-            (true, _) => "leaving",
-            (false, true) => "served",
-            (false, false) if segment.node.is_some() => "loading",
-            (false, false) => "waiting",
-        };
-        Self {
-            segment_id: segment.segment_id,
-            rows: segment.rows,
-            state,
-            node: segment.node.as_ref().map(Node::of),
-            failure: segment.failure.clone(),
-        }
-    }
-}
-
-impl Listed for Segment {
-    const COLUMNS: &'static [Column] = &[
-        right("SEGMENT"),
-        right("ROWS"),
-        left("STATE"),
-        left("NODE"),
-        left("LAST FAILURE"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("CHANNEL"), |row| row.channel.clone()),
+        (right("REPLICA"), |row| or_dash(row.replica_id)),
+        (left("LEADER"), |row| {
+            or_dash(row.node.as_ref().map(|node| &node.name))
+        }),
+        (left("ADDRESS"), |row| {
+            or_dash(row.node.as_ref().map(|node| &node.address))
+        }),
     ];
+}
 
-    fn cells(&self) -> Vec<String> {
-        let node = self.node.as_ref();
-        vec![
-            self.segment_id.to_string(),
-            self.rows.to_string(),
-            self.state.to_owned(),
-            node.map_or_else(|| "-".to_owned(), |node| node.name.clone()),
-            self.failure.clone(),
-        ]
-    }
+impl Listed for LoadedSegment {
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (right("SEGMENT"), |row| row.segment_id.to_string()),
+        (right("ROWS"), |row| row.rows.to_string()),
+        (left("STATE"), |row| row.state.to_owned()),
+        (left("NODE"), |row| {
+            or_dash(row.node.as_ref().map(|node| &node.name))
+        }),
+        (left("LAST FAILURE"), |row| row.failure.clone()),
+    ];
 }
 
 #[cfg(test)]
@@ -383,12 +241,12 @@ mod tests {
             segments: 9,
             segments_served: 4,
         };
-        let view = Progress::of(Some(&progress));
+        let view = Progress::of(&progress);
         assert_eq!(
             view.show(),
             "loading: 62 %, 4 of 4 shards have a leader, 4 of 9 segments are served\n"
         );
-        assert_eq!(Progress::of(None).show(), "unspecified\n");
+        assert_eq!(Progress::of(&v1::LoadProgress::default()).show(), "unspecified\n");
         let collection = v1::LoadedCollection {
             collection_id: 3,
             name: "books".to_owned(),
@@ -444,7 +302,7 @@ mod tests {
             segment(false, false, None),
         ];
         assert_eq!(
-            states.map(|segment| Segment::of(&segment).state),
+            states.map(|segment| LoadedSegment::of(&segment).state),
             ["served", "leaving", "loading", "waiting"]
         );
     }

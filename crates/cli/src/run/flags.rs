@@ -12,12 +12,12 @@ use quorate_supervisor::{Check, Service, Settings, Vip};
 const DAY: Duration = Duration::from_secs(86_400);
 const STOP_MARGIN_MIN: Duration = Duration::from_millis(100);
 
-/// The flags of which a role needs at least one.
+/// A role needs at least one flag of this group.
 pub(super) fn service_group() -> ArgGroup {
     ArgGroup::new("service").required(true).multiple(true)
 }
 
-/// The flags of which the settings of checks need at least one.
+/// The flags that tune checks require at least one flag of this group.
 pub(super) fn checks_group() -> ArgGroup {
     ArgGroup::new("checks").multiple(true)
 }
@@ -137,9 +137,10 @@ enum Restart {
 /// A bare number counts in seconds, as in keepalived.
 fn duration(text: &str, min: Duration, max: Duration) -> Result<Duration, String> {
     let duration = value::duration(text, Some(Duration::from_secs(1)))?;
-    match (min..=max).contains(&duration) {
-        true => Ok(duration),
-        false => Err(format!("expected a duration from {min:?} to {max:?}")),
+    if (min..=max).contains(&duration) {
+        Ok(duration)
+    } else {
+        Err(format!("expected a duration from {min:?} to {max:?}"))
     }
 }
 

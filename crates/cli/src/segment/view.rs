@@ -1,127 +1,69 @@
 //! The JSON and table forms of segments. Within a major version, JSON fields are only added.
 
 use quorate_client::v1;
-use serde::Serialize;
 
 use crate::output::Listed;
 use crate::output::enum_name;
+use crate::output::json_view::json_view;
 use crate::output::table::{Column, Table, left, pairs, right};
 use crate::output::time::utc;
 
-/// A segment.
-#[derive(Debug, Serialize)]
-pub(crate) struct Segment {
-    segment_id: u64,
-    collection_id: u64,
-    partition_id: u64,
-    shard: u32,
-    state: String,
-    rows: u64,
-    bytes: u64,
-    deleted_rows: u64,
-    version: u32,
-    created_at_ms: u64,
-    since_ms: u64,
-    rows_max: u64,
-    rows_assigned: u64,
-    assigned_until_ms: u64,
-    checkpoint: u64,
-    compacted_from: Vec<u64>,
-}
-
-/// A segment with its files.
-#[derive(Debug, Serialize)]
-pub(super) struct Described {
-    #[serde(flatten)]
-    segment: Segment,
-    binlogs: Vec<Binlog>,
-}
-
-#[derive(Debug, Serialize)]
-struct Binlog {
-    id: u64,
-    kind: String,
-    rows: u64,
-    files: Vec<File>,
-}
-
-#[derive(Debug, Serialize)]
-struct File {
-    field_id: u64,
-    bytes: u64,
-    path: String,
-}
-
-impl Segment {
-    pub(crate) fn of(segment: &v1::Segment) -> Self {
-        Self {
-            segment_id: segment.id,
-            collection_id: segment.collection_id,
-            partition_id: segment.partition_id,
-            shard: segment.shard,
-            state: enum_name::segment_state(segment.state),
-            rows: segment.rows,
-            bytes: segment.bytes,
-            deleted_rows: segment.deleted_rows,
-            version: segment.version,
-            created_at_ms: segment.created_at_ms,
-            since_ms: segment.since_ms,
-            rows_max: segment.rows_max,
-            rows_assigned: segment.rows_assigned,
-            assigned_until_ms: segment.assigned_until_ms,
-            checkpoint: segment.checkpoint,
-            compacted_from: segment.compacted_from.clone(),
-        }
+json_view! {
+    pub(crate) struct Segment from segment: v1::Segment {
+        segment_id: u64 = segment.id,
+        collection_id: u64,
+        partition_id: u64,
+        shard: u32,
+        state: String = enum_name::segment_state(segment.state),
+        rows: u64,
+        bytes: u64,
+        deleted_rows: u64,
+        version: u32,
+        created_at_ms: u64,
+        since_ms: u64,
+        rows_max: u64,
+        rows_assigned: u64,
+        assigned_until_ms: u64,
+        checkpoint: u64,
+        compacted_from: Vec<u64>,
     }
-}
 
-impl Described {
-    pub(super) fn of(segment: &v1::Segment) -> Self {
-        let file = |file: &v1::BinlogFile| File {
-            field_id: file.field_id,
-            bytes: file.bytes,
-            path: file.path.clone(),
-        };
-        let binlog = |log: &v1::Binlog| Binlog {
-            id: log.id,
-            kind: enum_name::binlog_kind(log.kind),
-            rows: log.rows,
-            files: log.files.iter().map(file).collect(),
-        };
-        Self {
-            segment: Segment::of(segment),
-            binlogs: segment.binlogs.iter().map(binlog).collect(),
-        }
+    /// A segment with its files.
+    pub(super) struct SegmentWithFiles from segment: v1::Segment {
+        #[serde(flatten)]
+        segment: Segment = Segment::of(segment),
+        binlogs: Vec<Binlog> = segment.binlogs.iter().map(Binlog::of).collect(),
+    }
+
+    struct Binlog from binlog: v1::Binlog {
+        id: u64,
+        kind: String = enum_name::binlog_kind(binlog.kind),
+        rows: u64,
+        files: Vec<File> = binlog.files.iter().map(File::of).collect(),
+    }
+
+    struct File from file: v1::BinlogFile {
+        field_id: u64,
+        bytes: u64,
+        path: String,
     }
 }
 
 impl Listed for Segment {
-    const COLUMNS: &'static [Column] = &[
-        right("ID"),
-        left("STATE"),
-        right("PARTITION"),
-        right("SHARD"),
-        right("ROWS"),
-        right("BYTES"),
-        left("SINCE"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (right("ID"), |row| row.segment_id.to_string()),
+        (left("STATE"), |row| row.state.clone()),
+        (right("PARTITION"), |row| row.partition_id.to_string()),
+        (right("SHARD"), |row| row.shard.to_string()),
+        (right("ROWS"), |row| row.rows.to_string()),
+        (right("BYTES"), |row| row.bytes.to_string()),
+        (left("SINCE"), |row| utc(row.since_ms)),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        vec![
-            self.segment_id.to_string(),
-            self.state.clone(),
-            self.partition_id.to_string(),
-            self.shard.to_string(),
-            self.rows.to_string(),
-            self.bytes.to_string(),
-            utc(self.since_ms),
-        ]
-    }
 }
 
 pub(super) fn describe_segment(segment: &v1::Segment) -> String {
     let state = enum_name::segment_state(segment.state);
-    let mut facts = vec![
+    let mut lines = vec![
         ("segment", segment.id.to_string()),
         ("state", format!("{state} since {}", utc(segment.since_ms))),
         ("partition", segment.partition_id.to_string()),
@@ -134,11 +76,11 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
     ];
     if segment.rows_max > 0 {
         let assigned = format!("{} of {}", segment.rows_assigned, segment.rows_max);
-        facts.push(("assigned rows", assigned));
+        lines.push(("assigned rows", assigned));
     }
     if !segment.compacted_from.is_empty() {
         let from: Vec<_> = segment.compacted_from.iter().map(u64::to_string).collect();
-        facts.push(("compacted from", from.join(", ")));
+        lines.push(("compacted from", from.join(", ")));
     }
     let mut table = Table::new(&[
         right("BINLOG"),
@@ -160,7 +102,7 @@ pub(super) fn describe_segment(segment: &v1::Segment) -> String {
             bytes.to_string(),
         ]);
     }
-    let mut text = pairs(&facts);
+    let mut text = pairs(&lines);
     if table.rows() > 0 {
         text.push('\n');
         text.push_str(&table.take());
@@ -206,7 +148,7 @@ mod tests {
         let text = describe_segment(&segment);
         assert!(text.contains("compacted from"), "{text}");
         assert!(text.ends_with("50  insert    40      1   1000\n"), "{text}");
-        let json = json_line(&Described::of(&segment)).unwrap();
+        let json = json_line(&SegmentWithFiles::of(&segment)).unwrap();
         let binlogs = r#""binlogs":[{"id":50,"kind":"insert","rows":40,"files":[{"field_id":100,"bytes":1000,"path":"insert_log/2/3/12/100/50"}]}]}"#;
         assert!(
             json.starts_with(r#"{"segment_id":12,"collection_id":2,"#),

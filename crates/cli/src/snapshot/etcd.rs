@@ -19,9 +19,10 @@ const LEASES_SHOWN_MAX: usize = 10;
 
 /// Reads the whole file, with progress and warnings on standard error.
 pub(super) fn read(source: &Source<'_>, skip_hash_check: bool) -> Result<EtcdSnapshot, Failure> {
-    let checksum = match skip_hash_check {
-        true => Checksum::Skip,
-        false => Checksum::Verify,
+    let checksum = if skip_hash_check {
+        Checksum::Skip
+    } else {
+        Checksum::Verify
     };
     let mut reported = Instant::now();
     let mut report = |progress: Progress| {

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use super::source::Source;
-use super::temporary::{Temporary, cannot, check_free};
+use super::temporary::{Temporary, cannot, check_writable};
 use super::view::bytes;
 use crate::exit::Failure;
 use crate::output::text::plain;
@@ -49,16 +49,16 @@ struct View {
     not_exported: Vec<String>,
 }
 
-pub(super) async fn run(wanted: &Export) -> Result<(), Failure> {
-    if wanted.file.as_os_str() == "-" {
+pub(super) async fn run(arguments: &Export) -> Result<(), Failure> {
+    if arguments.file.as_os_str() == "-" {
         return Err(Failure::Usage(
             "the snapshot cannot go to standard output; name a file".to_owned(),
         ));
     }
-    check_free(&wanted.file, wanted.force)?;
-    let backup = read(wanted)?;
+    check_writable(&arguments.file, arguments.force)?;
+    let backup = read(arguments)?;
 
-    let temporary = Temporary::at(&wanted.file)?;
+    let temporary = Temporary::at(&arguments.file)?;
     let mut signals = Signals::new()?;
     let failed = |error| cannot("write", &temporary.path, &error);
     let file = temporary.create().map_err(failed)?;
@@ -78,25 +78,25 @@ pub(super) async fn run(wanted: &Export) -> Result<(), Failure> {
         exported = result => exported.map_err(io::Error::other).flatten().map_err(failed)?,
         _ = signals.next() => return Err(Failure::Failed("interrupted; no file was created".to_owned())),
     };
-    check_free(&wanted.file, wanted.force)?;
-    temporary.install(&wanted.file)?;
+    check_writable(&arguments.file, arguments.force)?;
+    temporary.install(&arguments.file)?;
 
-    let view = View::of(wanted, &backup, &exported);
+    let view = View::of(arguments, &backup, &exported);
     for what in &view.not_exported {
         note(&format!("warning: not exported: {}", plain(what)));
     }
-    let format = wanted.output;
+    let format = arguments.output;
     Output { format }.result(&view, || view.show())
 }
 
-fn read(wanted: &Export) -> Result<LoadedBackup, Failure> {
-    let source = Source::open(&wanted.backup, Some(&wanted.file))?;
+fn read(arguments: &Export) -> Result<LoadedBackup, Failure> {
+    let source = Source::open(&arguments.backup, Some(&arguments.file))?;
     let name = source.name();
     if is_etcd_file(source.path()) {
         return Err(Failure::Usage(format!("{name} is already a snapshot of etcd")));
     }
     if let Ok(backup) = source.path().canonicalize()
-        && [&wanted.file, &wanted.file.with_added_extension("tmp")]
+        && [&arguments.file, &arguments.file.with_added_extension("tmp")]
             .iter()
             .any(|path| path.canonicalize().is_ok_and(|path| path == backup))
     {
@@ -109,7 +109,7 @@ fn read(wanted: &Export) -> Result<LoadedBackup, Failure> {
 }
 
 impl View {
-    fn of(wanted: &Export, backup: &LoadedBackup, exported: &Exported) -> Self {
+    fn of(arguments: &Export, backup: &LoadedBackup, exported: &Exported) -> Self {
         let image = backup.image();
         let counts = image.counts();
         let coordinator = [
@@ -130,7 +130,7 @@ impl View {
             )
         });
         Self {
-            file: wanted.file.display().to_string(),
+            file: arguments.file.display().to_string(),
             bytes: exported.bytes,
             etcd_revision: image.kv_revision().0,
             compacted_revision: image.kv_compacted().0,

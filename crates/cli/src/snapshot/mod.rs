@@ -108,7 +108,7 @@ struct Inspect {
     output: Format,
 }
 
-/// What [`restore`] does. [`RestoreArguments`] describes the fields.
+/// The settings of [`restore`]. [`RestoreArguments`] describes the fields.
 #[derive(Debug)]
 pub(crate) struct Restore {
     pub(crate) file: PathBuf,
@@ -195,7 +195,6 @@ impl RestoreArguments {
     }
 }
 
-/// Runs one command.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     match arguments.command {
         Command::Save(save) => match save.keep {
@@ -204,60 +203,61 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
             }
             None => save::run(&save.file, save.force, &save.connection).await,
         },
-        Command::Inspect(wanted) => inspected(&wanted),
-        Command::Restore(wanted) => restore(wanted.resolve()?).await,
-        Command::Export(wanted) => export::run(&wanted).await,
+        Command::Inspect(arguments) => run_inspect(&arguments),
+        Command::Restore(arguments) => restore(arguments.resolve()?).await,
+        Command::Export(arguments) => export::run(&arguments).await,
     }
 }
 
-fn inspected(wanted: &Inspect) -> Result<(), Failure> {
-    let source = Source::open(&wanted.file, None)?;
+fn run_inspect(arguments: &Inspect) -> Result<(), Failure> {
+    let source = Source::open(&arguments.file, None)?;
     let output = Output {
-        format: wanted.output,
+        format: arguments.output,
     };
     if is_etcd_file(source.path()) {
-        let snapshot = etcd::read(&source, wanted.skip_hash_check)?;
-        let view = EtcdView::of(&wanted.file, &snapshot, !wanted.skip_hash_check);
+        let snapshot = etcd::read(&source, arguments.skip_hash_check)?;
+        let view = EtcdView::of(&arguments.file, &snapshot, !arguments.skip_hash_check);
         return output.result(&view, || view.show());
     }
     let contents = inspect(source.path()).map_err(|error| source.failure(&error))?;
-    let view = View::of(&wanted.file, &contents);
+    let view = View::of(&arguments.file, &contents);
     output.result(&view, || view.show())
 }
 
 /// Checks that a backup, or a snapshot of etcd, can be restored.
 pub(crate) fn verify(file: &Path) -> Result<(), Failure> {
     let source = Source::File(file);
-    match is_etcd_file(file) {
-        true => etcd::read(&source, false).map(drop),
-        false => inspect(file).map(drop).map_err(|error| source.failure(&error)),
+    if is_etcd_file(file) {
+        etcd::read(&source, false).map(drop)
+    } else {
+        inspect(file).map(drop).map_err(|error| source.failure(&error))
     }
 }
 
 /// Creates one replica's data directory.
-pub(crate) async fn restore(wanted: Restore) -> Result<(), Failure> {
-    let listed = quorate_config::parse_list(&wanted.replicas, None);
+pub(crate) async fn restore(arguments: Restore) -> Result<(), Failure> {
+    let listed = quorate_config::parse_list(&arguments.replicas, None);
     let listed = listed.map_err(|why| Failure::Usage(format!("--replicas: {why}")))?;
     // Reject now what `serve` would reject later.
     let start = Coordinator::builder()
-        .name(&wanted.name)
+        .name(&arguments.name)
         .replicas(listed.clone())
-        .data_dir(&wanted.data_dir);
+        .data_dir(&arguments.data_dir);
     start.check().map_err(|error| serve::failure(&error))?;
-    let name = MemberName::new(wanted.name).map_err(|error| Failure::Usage(error.to_string()))?;
-    target::warn_if_misplaced(&wanted.data_dir);
-    let token = wanted.token.unwrap_or_default();
-    let source = Source::open(&wanted.file, Some(&wanted.data_dir))?;
+    let name = MemberName::new(arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;
+    target::warn_if_misplaced(&arguments.data_dir);
+    let token = arguments.token.unwrap_or_default();
+    let source = Source::open(&arguments.file, Some(&arguments.data_dir))?;
     let is_import = is_etcd_file(source.path());
     let mut backup = if is_import {
-        let snapshot = etcd::read(&source, wanted.skip_hash_check)?;
+        let snapshot = etcd::read(&source, arguments.skip_hash_check)?;
         LoadedBackup::imported(snapshot.image, &snapshot.sha256)
     } else {
         LoadedBackup::read(source.path()).map_err(|error| source.failure(&error))?
     };
     let revision = backup.image().kv_revision().0;
-    let target = wanted.target_revision.filter(|target| *target > revision);
-    if let Some(amount) = target.map(|target| target - revision).or(wanted.bump_revision) {
+    let target = arguments.target_revision.filter(|target| *target > revision);
+    if let Some(amount) = target.map(|target| target - revision).or(arguments.bump_revision) {
         let too_large = || Failure::Usage(format!("--bump-revision: {amount} is too large; try 1000000000"));
         backup = backup.with_bumped_revisions(amount).ok_or_else(too_large)?;
     }
@@ -268,9 +268,14 @@ pub(crate) async fn restore(wanted: Restore) -> Result<(), Failure> {
             bytes(backup.image().kv_bytes())
         ));
     }
-    let restored = backup.restore(&wanted.data_dir, &name, &listed, &token).await;
+    let restored = backup.restore(&arguments.data_dir, &name, &listed, &token).await;
     let restored = restored.map_err(|error| source.failure(&error))?;
-    let view = RestoredView::of(&name, &wanted.data_dir, &restored, backup.image().kv_revision());
-    let format = wanted.output;
+    let view = RestoredView::of(
+        &name,
+        &arguments.data_dir,
+        &restored,
+        backup.image().kv_revision(),
+    );
+    let format = arguments.output;
     Output { format }.result(&view, || view.show())
 }

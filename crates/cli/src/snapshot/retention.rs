@@ -27,7 +27,7 @@ pub(super) fn file_name(prefix: &str, unix_ms: u64) -> String {
     format!("{prefix}-{time}.snap")
 }
 
-/// Deletes all but `keep` backups, and what older, interrupted runs left. `saved` stays even if the clock went back.
+/// Deletes all but `keep` backups, and the files of interrupted older runs. `saved` stays even if the clock went back.
 pub(super) fn prune(directory: &Path, prefix: &str, saved: &str, keep: usize) -> io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {

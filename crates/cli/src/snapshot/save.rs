@@ -10,7 +10,7 @@ use quorate_types::chain;
 use tokio::time::Instant;
 
 use super::retention;
-use super::temporary::{Temporary, cannot, check_free};
+use super::temporary::{Temporary, cannot, check_writable};
 use super::view::{View, bytes};
 use crate::connect::Connection;
 use crate::exit::Failure;
@@ -27,7 +27,7 @@ pub(super) async fn run(path: &Path, force: bool, connection: &Connection) -> Re
         }
         return connection.run(async |client, _| stream(client).await).await;
     }
-    check_free(path, force)?;
+    check_writable(path, force)?;
     let client = connection.client()?;
     let saved = save(&client, path, force).await;
     client.close().await;
@@ -43,9 +43,9 @@ pub(super) async fn run_in_directory(
     connection: &Connection,
 ) -> Result<(), Failure> {
     if !directory.is_dir() {
-        let shown = directory.display();
+        let name = directory.display();
         return Err(Failure::Usage(format!(
-            "{shown} is not a directory; with --keep, name an existing one"
+            "{name} is not a directory; with --keep, name an existing one"
         )));
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -56,47 +56,47 @@ pub(super) async fn run_in_directory(
 }
 
 async fn save(client: &Client, path: &Path, force: bool) -> Result<BackupContents, Failure> {
-    // The cluster first: without one, no file is touched.
-    let mut saving = client.snapshots().save().await?;
+    // Connect first, so that no file is touched if the cluster is unreachable.
+    let mut download = client.snapshots().save().await?;
     let temporary = Temporary::at(path)?;
     let failed = |error| cannot("write", &temporary.path, &error);
     let mut file = temporary.create().map_err(failed)?;
-    let written = receive(&mut saving, &mut file, failed).await?;
+    let written = receive(&mut download, &mut file, failed).await?;
     file.sync_all().map_err(failed)?;
     let contents = inspect(&temporary.path).map_err(|error| Failure::Failed(chain(&error)))?;
-    if !is_announced(&contents, saving.summary()) || contents.bytes != written {
+    if !matches_summary(&contents, download.summary()) || contents.bytes != written {
         return Err(Failure::Failed(
             "the received backup does not match the leader's summary; run the command again".to_owned(),
         ));
     }
-    check_free(path, force)?;
+    check_writable(path, force)?;
     temporary.install(path)?;
     Ok(contents)
 }
 
 /// Streams the backup without a temporary copy, so that this works in a pod with little memory and no writable directory.
 async fn stream(client: &Client) -> Result<(), Failure> {
-    let mut saving = client.snapshots().save().await?;
+    let mut download = client.snapshots().save().await?;
     // Unlike for other commands, a closed pipe is an error: the backup is incomplete.
     let failed = |error| Failure::Failed(format!("cannot write the backup to standard output: {error}"));
-    let written = receive(&mut saving, &mut io::stdout(), failed).await?;
+    let written = receive(&mut download, &mut io::stdout(), failed).await?;
     note(&format!(
         "saved {} at revision {}",
         bytes(written),
-        saving.summary().revision
+        download.summary().revision
     ));
     Ok(())
 }
 
 /// Writes the backup to `output`, and returns its size.
 async fn receive(
-    saving: &mut SnapshotDownload,
+    download: &mut SnapshotDownload,
     output: &mut impl Write,
     failed: impl Fn(io::Error) -> Failure,
 ) -> Result<u64, Failure> {
     let mut written = 0;
     let mut reported = Instant::now();
-    while let Some(chunk) = saving.chunk().await? {
+    while let Some(chunk) = download.chunk().await? {
         output.write_all(&chunk).map_err(&failed)?;
         written += chunk.len() as u64;
         if reported.elapsed() >= PROGRESS_EVERY {
@@ -104,7 +104,7 @@ async fn receive(
             note(&format!(
                 "received {}; the state has {}",
                 bytes(written),
-                bytes(saving.summary().row_bytes)
+                bytes(download.summary().row_bytes)
             ));
         }
     }
@@ -112,7 +112,7 @@ async fn receive(
     Ok(written)
 }
 
-fn is_announced(contents: &BackupContents, summary: &v1::SnapshotSummary) -> bool {
+fn matches_summary(contents: &BackupContents, summary: &v1::SnapshotSummary) -> bool {
     contents.cluster.to_bytes() == *summary.cluster_id
         && contents.last.index.0 == summary.index
         && contents.revision.0 == summary.revision

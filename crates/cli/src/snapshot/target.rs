@@ -9,12 +9,12 @@ use crate::output::note;
 /// The variable by which the image and the manifests set the data directory of `serve`.
 const VARIABLE: &str = "QUORATE_DATA_DIR";
 
-/// These are no errors, because a restored directory may be moved into place afterwards.
+/// These are only warnings, because a restored directory may be moved into place afterwards.
 pub(super) fn warn_if_misplaced(target: &Path) {
-    let shown = target.display();
+    let name = target.display();
     if let Some(found) = data_directory_around(target) {
         note(&format!(
-            "warning: {} is a replica's data directory, and {shown} is not the same; to replace its data, move it \
+            "warning: {} is a replica's data directory, and {name} is not the same; to replace its data, move it \
              away and restore to its path",
             found.display()
         ));
@@ -24,7 +24,7 @@ pub(super) fn warn_if_misplaced(target: &Path) {
         && resolve(served.as_ref()) != resolve(target)
     {
         note(&format!(
-            "warning: `quorate serve` uses {} here ({VARIABLE}), and will not read a backup that is restored to {shown}",
+            "warning: `quorate serve` uses {} here ({VARIABLE}), and will not read a backup that is restored to {name}",
             served.display()
         ));
     }

@@ -53,17 +53,17 @@ impl Drop for Temporary {
     }
 }
 
-/// Refuses what must not or cannot be overwritten.
-pub(super) fn check_free(path: &Path, force: bool) -> Result<(), Failure> {
-    let shown = path.display();
+/// Rejects a path that is not a file name, and an existing file unless `force` is set.
+pub(super) fn check_writable(path: &Path, force: bool) -> Result<(), Failure> {
+    let name = path.display();
     if path.file_name().is_none() || path.is_dir() {
         return Err(Failure::Failed(format!(
-            "{shown} is not a file name; name a file in an existing directory"
+            "{name} is not a file name; name a file in an existing directory"
         )));
     }
     if !force && path.symlink_metadata().is_ok() {
         return Err(Failure::Failed(format!(
-            "{shown} exists; name another file, or replace it with --force"
+            "{name} exists; name another file, or replace it with --force"
         )));
     }
     Ok(())

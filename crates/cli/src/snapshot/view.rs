@@ -7,6 +7,7 @@ use quorate::backup::{BackupContents, Restored};
 use quorate::{MemberName, Revision};
 use serde::Serialize;
 
+use crate::output::json_view::json_view;
 use crate::output::table::pairs;
 use crate::output::text::plain;
 use crate::output::time::utc;
@@ -39,21 +40,17 @@ pub(super) struct View {
     history_changes: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct MemberView {
-    node_id: u64,
-    name: String,
-    client_address: String,
+json_view! {
+    struct MemberView from member: quorate::Member {
+        node_id: u64 = member.node.0,
+        name: String = member.name.to_string(),
+        client_address: String,
+    }
 }
 
 impl View {
     pub(super) fn of(path: &Path, contents: &BackupContents) -> Self {
         let counts = contents.counts;
-        let member = |member: &quorate::Member| MemberView {
-            node_id: member.node.0,
-            name: member.name.to_string(),
-            client_address: member.client_address.clone(),
-        };
         Self {
             file: path.display().to_string(),
             format: contents.format,
@@ -61,7 +58,7 @@ impl View {
             crc32: format!("{:08x}", contents.crc),
             cluster_id: contents.cluster.to_string(),
             release: contents.release.clone(),
-            members: contents.members.iter().map(member).collect(),
+            members: contents.members.iter().map(MemberView::of).collect(),
             term: contents.last.term.0,
             index: contents.last.index.0,
             revision: contents.revision.0,

@@ -5,6 +5,7 @@ use quorate_server::cluster_status::{ClusterStatus, Digests, MemberStatus};
 use serde::Serialize;
 
 use crate::output::enum_name;
+use crate::output::json_view::json_view;
 
 /// The whole cluster.
 #[derive(Debug, Serialize)]
@@ -28,74 +29,71 @@ struct LeaderView {
     has_majority: bool,
 }
 
-#[derive(Debug, Serialize)]
-struct ChangeView {
-    term: u64,
-    node_id: u64,
-    reason: String,
-    at_unix_ms: u64,
-    took_us: u64,
-    phases: Vec<PhaseView>,
-}
+json_view! {
+    struct ChangeView from change: v1::LeaderChange {
+        term: u64,
+        node_id: u64,
+        reason: String = enum_name::change_reason(change.reason),
+        at_unix_ms: u64,
+        took_us: u64,
+        phases: Vec<PhaseView> = change.phases.iter().map(PhaseView::of).collect(),
+    }
 
-#[derive(Debug, Serialize)]
-struct PhaseView {
-    name: String,
-    monotonic_ns: u64,
-}
+    struct PhaseView from phase: v1::Phase {
+        name: String,
+        monotonic_ns: u64,
+    }
 
-#[derive(Debug, Serialize)]
-struct ReplicaView {
-    node_id: u64,
-    name: String,
-    client_address: String,
-    peer_address: String,
-    liveness_address: String,
-    voter: bool,
-    /// `null` if the replica did not respond.
-    status: Option<StatusView>,
-    /// Why the replica did not respond, or `null`.
-    unreachable: Option<String>,
-}
+    struct ReplicaView from replica: MemberStatus {
+        node_id: u64 = replica.member.node_id,
+        name: String = replica.member.name.clone(),
+        client_address: String = replica.member.client_address.clone(),
+        peer_address: String = replica.member.peer_address.clone(),
+        liveness_address: String = replica.member.liveness_address.clone(),
+        voter: bool = replica.member.voter,
+        /// `null` if the replica did not respond.
+        status: Option<StatusView> = replica.status().map(StatusView::of),
+        /// Why the replica did not respond, or `null`.
+        unreachable: Option<String> = replica.answer.as_ref().err().cloned(),
+    }
 
-#[derive(Debug, Serialize)]
-struct StatusView {
-    role: String,
-    term: u64,
-    version: String,
-    boot_count: u64,
-    uptime_ms: u64,
-    last_log_index: u64,
-    committed_index: u64,
-    applied_index: u64,
-    snapshot_index: u64,
-    purged_index: u64,
-    revision: u64,
-    feature_level: u32,
-    state_digest: String,
-    content_digest: String,
-    collections: u32,
-    partitions: u32,
-    sessions: u32,
-    watchers: u32,
-    profile: String,
-    heartbeat_ms: u32,
-    election_timeout_ms: u32,
-    flush_p50_us: u64,
-    flush_p99_us: u64,
-    peers: Vec<PeerView>,
-    last_leader_change: Option<ChangeView>,
-    /// The fault that stopped the replica, or empty.
-    fault: String,
-    warnings: Vec<String>,
-}
+    struct StatusView from status: v1::StatusResponse {
+        role: String = enum_name::role(status.role),
+        term: u64 = status.topology.as_ref().map_or(0, |topology| topology.term),
+        version: String,
+        boot_count: u64,
+        uptime_ms: u64,
+        last_log_index: u64,
+        committed_index: u64,
+        applied_index: u64,
+        snapshot_index: u64,
+        purged_index: u64,
+        revision: u64,
+        feature_level: u32,
+        state_digest: String = base16ct::lower::encode_string(&status.state_digest),
+        content_digest: String = base16ct::lower::encode_string(&status.content_digest),
+        collections: u32,
+        partitions: u32,
+        sessions: u32,
+        watchers: u32,
+        profile: String,
+        heartbeat_ms: u32,
+        election_timeout_ms: u32,
+        flush_p50_us: u64,
+        flush_p99_us: u64,
+        peers: Vec<PeerView> = status.peers.iter().map(PeerView::of).collect(),
+        last_leader_change: Option<ChangeView> = status.last_leader_change.as_ref().map(ChangeView::of),
+        /// The fault that stopped the replica, or empty.
+        fault: String,
+        warnings: Vec<String>,
+    }
 
-#[derive(Debug, Serialize)]
-struct PeerView {
-    node_id: u64,
-    linked: bool,
-    round_trip_us: u64,
-    matched_index: u64,
+    struct PeerView from peer: v1::PeerStatus {
+        node_id: u64,
+        linked: bool,
+        round_trip_us: u64,
+        matched_index: u64,
+    }
 }
 
 impl View {
@@ -117,81 +115,6 @@ impl View {
             },
             last_leader_change: cluster.last_change().map(ChangeView::of),
             replicas: cluster.replicas.iter().map(ReplicaView::of).collect(),
-        }
-    }
-}
-
-impl ChangeView {
-    fn of(change: &v1::LeaderChange) -> Self {
-        let phase = |phase: &v1::Phase| PhaseView {
-            name: phase.name.clone(),
-            monotonic_ns: phase.monotonic_ns,
-        };
-        Self {
-            term: change.term,
-            node_id: change.node_id,
-            reason: enum_name::change_reason(change.reason),
-            at_unix_ms: change.at_unix_ms,
-            took_us: change.took_us,
-            phases: change.phases.iter().map(phase).collect(),
-        }
-    }
-}
-
-impl ReplicaView {
-    fn of(replica: &MemberStatus) -> Self {
-        let member = &replica.member;
-        Self {
-            node_id: member.node_id,
-            name: member.name.clone(),
-            client_address: member.client_address.clone(),
-            peer_address: member.peer_address.clone(),
-            liveness_address: member.liveness_address.clone(),
-            voter: member.voter,
-            status: replica
-                .status()
-                .map(|status| StatusView::of(status, replica.term())),
-            unreachable: replica.answer.as_ref().err().cloned(),
-        }
-    }
-}
-
-impl StatusView {
-    fn of(status: &v1::StatusResponse, term: u64) -> Self {
-        let peer = |peer: &v1::PeerStatus| PeerView {
-            node_id: peer.node_id,
-            linked: peer.linked,
-            round_trip_us: peer.round_trip_us,
-            matched_index: peer.matched_index,
-        };
-        Self {
-            role: enum_name::role(status.role),
-            term,
-            version: status.version.clone(),
-            boot_count: status.boot_count,
-            uptime_ms: status.uptime_ms,
-            last_log_index: status.last_log_index,
-            committed_index: status.committed_index,
-            applied_index: status.applied_index,
-            snapshot_index: status.snapshot_index,
-            purged_index: status.purged_index,
-            revision: status.revision,
-            feature_level: status.feature_level,
-            state_digest: base16ct::lower::encode_string(&status.state_digest),
-            content_digest: base16ct::lower::encode_string(&status.content_digest),
-            collections: status.collections,
-            partitions: status.partitions,
-            sessions: status.sessions,
-            watchers: status.watchers,
-            profile: status.profile.clone(),
-            heartbeat_ms: status.heartbeat_ms,
-            election_timeout_ms: status.election_timeout_ms,
-            flush_p50_us: status.flush_p50_us,
-            flush_p99_us: status.flush_p99_us,
-            peers: status.peers.iter().map(peer).collect(),
-            last_leader_change: status.last_leader_change.as_ref().map(ChangeView::of),
-            fault: status.fault.clone(),
-            warnings: status.warnings.clone(),
         }
     }
 }

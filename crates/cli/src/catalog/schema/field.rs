@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use quorate_client::v1;
 
-use super::{data_type, default};
+use super::default;
 
 pub(crate) fn parse(text: &str) -> Result<v1::Field, String> {
     let (name, rest) = text.split_once(':').ok_or_else(|| {
@@ -20,10 +20,10 @@ pub(crate) fn parse(text: &str) -> Result<v1::Field, String> {
         return Err("missing name before the colon; write NAME:TYPE[,OPTION]...".to_owned());
     }
     let mut parts = split(rest)?.into_iter();
-    let word = parts.next().unwrap_or_default();
-    let data_type = data_type(&word.key)?;
-    if word.value.is_some() {
-        return Err(format!("the type {:?} takes no value", word.key));
+    let type_part = parts.next().unwrap_or_default();
+    let data_type = data_type(&type_part.key)?;
+    if type_part.value.is_some() {
+        return Err(format!("the type {:?} takes no value", type_part.key));
     }
     let mut field = v1::Field {
         name: name.to_owned(),
@@ -165,6 +165,19 @@ fn unquote<'a>(quoted: &'a str, key: &str) -> Result<(String, &'a str), String> 
         }
     }
     Err(format!("the quotes around the value of {key:?} are not closed"))
+}
+
+/// The type with this name.
+pub(super) fn data_type(type_name: &str) -> Result<v1::DataType, String> {
+    let name = format!("DATA_TYPE_{}", type_name.to_ascii_uppercase());
+    match v1::DataType::from_str_name(&name) {
+        None | Some(v1::DataType::Unspecified) => Err(format!(
+            "{type_name:?} is not a type; use one of bool, int8, int16, int32, int64, float, double, varchar, \
+             array, json, binary_vector, float_vector, float16_vector, bfloat16_vector, \
+             sparse_float_vector, int8_vector"
+        )),
+        Some(known) => Ok(known),
+    }
 }
 
 #[cfg(test)]

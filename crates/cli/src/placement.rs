@@ -6,19 +6,18 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use quorate_client::v1;
-use serde::Serialize;
 
 use crate::connect::Connection;
 use crate::exit::Failure;
+use crate::output::json_view::json_view;
 use crate::output::text::{plain, wrapped};
 use crate::output::{Format, enum_name, write};
 use crate::sessions::Kind;
-use crate::workers::{Work, named};
+use crate::workers::{WorkId, worker_by_name};
 
-/// The width at which reasons are wrapped.
+/// The width at selector reasons are wrapped.
 const WIDTH: usize = 100;
 
-/// Arguments of `quorate explain`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -29,10 +28,9 @@ pub(crate) struct Explain {
     #[command(flatten)]
     connection: Connection,
     #[command(flatten)]
-    which: Which,
+    selector: AssignmentSelector,
 }
 
-/// Arguments of `quorate move`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -46,7 +44,7 @@ pub(crate) struct Move {
     #[command(flatten)]
     connection: Connection,
     #[command(flatten)]
-    which: Which,
+    selector: AssignmentSelector,
     /// Name of the target worker
     #[arg(long, value_name = "WORKER", value_parser = NonEmptyStringValueParser::new())]
     to: String,
@@ -55,9 +53,9 @@ pub(crate) struct Move {
     kind: Option<Kind>,
 }
 
-/// Which works are meant: all channels of a collection, or those of a shard, or a segment with its copies and index tasks.
+/// Selects assignments: the channels of a collection or of one shard, or a segment and its index tasks.
 #[derive(Debug, clap::Args)]
-struct Which {
+struct AssignmentSelector {
     /// The collection, by name or alias
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     collection: String,
@@ -78,7 +76,7 @@ struct Which {
     index: Option<u64>,
 }
 
-impl Which {
+impl AssignmentSelector {
     fn to_proto(&self) -> v1::WhichWork {
         v1::WhichWork {
             database: self.database.clone(),
@@ -90,7 +88,7 @@ impl Which {
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_whole_collection(&self) -> bool {
         self.segment.is_none() && self.shard.is_none() && self.replica.is_none()
     }
 }
@@ -104,28 +102,19 @@ pub(crate) fn explain_command(collection: &str, database: &str, part: &str) -> S
     format!("quorate explain {collection}{within} {part}")
 }
 
-/// An assignment and the reasons for it, as JSON.
-#[derive(Debug, Serialize)]
-struct View {
-    #[serde(flatten)]
-    work: Work,
-    standing: String,
-    holder: String,
-    next: String,
-    sentences: Vec<String>,
+json_view! {
+    /// An assignment and the reasons for it, as JSON.
+    struct View from explanation: v1::Explanation {
+        #[serde(flatten)]
+        work: WorkId = WorkId::of(&explanation.work.unwrap_or_default()),
+        standing: String = enum_name::standing(explanation.standing),
+        holder: String,
+        next: String,
+        sentences: Vec<String>,
+    }
 }
 
 impl View {
-    fn of(explanation: v1::Explanation) -> Self {
-        Self {
-            work: Work::of(&explanation.work.unwrap_or_default()),
-            standing: enum_name::standing(explanation.standing),
-            holder: explanation.holder,
-            next: explanation.next,
-            sentences: explanation.sentences,
-        }
-    }
-
     fn show(&self) -> String {
         let reasons = wrapped(&plain(&self.sentences.join(" ")), WIDTH, 2);
         let standing = match self.standing.as_str() {
@@ -138,37 +127,36 @@ impl View {
     }
 }
 
-/// Runs `quorate explain`.
 pub(crate) async fn explain(arguments: Explain) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let output = arguments.connection.output();
-    let which = arguments.which;
-    let work = Some(which.to_proto());
+    let selector = arguments.selector;
+    let work = Some(selector.to_proto());
     let response = client.workers().explain(v1::ExplainRequest { work }).await;
     client.close().await;
     let response = response?;
-    let waiting_hint = waiting_hint(&which, &response);
+    let waiting_hint = waiting_hint(&selector, &response);
     for explanation in response.explanations {
-        let view = View::of(explanation);
+        let view = View::of(&explanation);
         output.result(&view, || view.show())?;
     }
-    if which.is_whole() && output.format == Format::Table {
+    if selector.is_whole_collection() && output.format == Format::Table {
         write(&waiting_hint)?;
     }
     Ok(())
 }
 
 /// The line after a collection's channels, which tells the user how to explain its segments and index tasks.
-fn waiting_hint(which: &Which, response: &v1::ExplainResponse) -> String {
-    let command = |part: &str| explain_command(&which.collection, &which.database, part);
+fn waiting_hint(selector: &AssignmentSelector, response: &v1::ExplainResponse) -> String {
+    let command = |part: &str| explain_command(&selector.collection, &selector.database, part);
     let line = match (&response.first_waiting, response.waiting) {
         (Some(first), 1) => format!(
             "One segment or index task is waiting for a worker; for the reason, run: {}",
-            command(&Work::of(first).flag())
+            command(&WorkId::of(first).flag())
         ),
         (Some(first), waiting) => format!(
             "{waiting} segments and index tasks are waiting for a worker; to explain the first, run: {}",
-            command(&Work::of(first).flag())
+            command(&WorkId::of(first).flag())
         ),
         (None, _) => format!(
             "No segment or index task is waiting for a worker; to explain a segment, run: {}",
@@ -178,16 +166,15 @@ fn waiting_hint(which: &Which, response: &v1::ExplainResponse) -> String {
     format!("\n{}\n", plain(&line))
 }
 
-/// Runs `quorate move`.
 pub(crate) async fn r#move(arguments: Move) -> Result<(), Failure> {
     let client = arguments.connection.client()?;
     let output = arguments.connection.output();
-    let to = Some(named(&arguments.to, arguments.kind));
-    let work = Some(arguments.which.to_proto());
+    let to = Some(worker_by_name(&arguments.to, arguments.kind));
+    let work = Some(arguments.selector.to_proto());
     let response = client.workers().move_work(v1::MoveWorkRequest { work, to }).await;
     client.close().await;
     let response = response?;
-    let view = View::of(response.explanation.unwrap_or_default());
+    let view = View::of(&response.explanation.unwrap_or_default());
     if response.moved {
         output.result(&view, || view.show())
     } else {
@@ -216,7 +203,7 @@ mod tests {
             next: String::new(),
             sentences: vec!["d1 holds it.".to_owned(), "It stays.\u{7}".to_owned()],
         };
-        let view = View::of(explanation);
+        let view = View::of(&explanation);
         assert_eq!(
             view.show(),
             "data_channel 0: held\n  d1 holds it. It stays.\\u{7}\n"
@@ -229,7 +216,7 @@ mod tests {
                 "\n"
             )
         );
-        let grows = View::of(v1::Explanation {
+        let grows = View::of(&v1::Explanation {
             work: Some(v1::Work {
                 kind: v1::WorkKind::QuerySegment.into(),
                 segment_id: 9,
@@ -244,7 +231,7 @@ mod tests {
 
     #[test]
     fn explaining_a_collection_mentions_waiting_segments_and_tasks() {
-        let which = |database: &str| Which {
+        let selector = |database: &str| AssignmentSelector {
             collection: "books".to_owned(),
             database: database.to_owned(),
             segment: None,
@@ -283,7 +270,7 @@ mod tests {
         ];
         for (database, waiting, want) in cases {
             assert_eq!(
-                waiting_hint(&which(database), &response(waiting)),
+                waiting_hint(&selector(database), &response(waiting)),
                 format!("\n{want}\n")
             );
         }

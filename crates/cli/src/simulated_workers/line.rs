@@ -4,10 +4,11 @@
 
 use quorate_client::v1;
 use quorate_host::{Clock, SystemClock};
-use quorate_workers::{Deed, Name};
+use quorate_workers::{Deed, Name, Written};
 use serde::Serialize;
 
 use crate::output::enum_name;
+use crate::output::json_view::json_view;
 
 /// One event of a worker.
 #[derive(Debug, Serialize)]
@@ -40,12 +41,13 @@ struct Work {
     channel: String,
 }
 
-/// A batch of rows that a data node wrote.
-#[derive(Debug, Serialize)]
-struct Binlog {
-    id: u64,
-    segment_id: u64,
-    rows: u64,
+json_view! {
+    /// A batch of rows that a data node wrote.
+    struct Binlog from written: Written {
+        id: u64 = written.binlog_id,
+        segment_id: u64,
+        rows: u64,
+    }
 }
 
 impl Line {
@@ -96,11 +98,7 @@ impl Line {
         Self {
             work: Some(view),
             generation: Some(assignment.generation),
-            binlog: written.map(|written| Binlog {
-                id: written.binlog_id,
-                segment_id: written.segment_id,
-                rows: written.rows,
-            }),
+            binlog: written.as_ref().map(Binlog::of),
             ..Self::of(name, event)
         }
     }
@@ -134,7 +132,6 @@ impl Line {
 
 #[cfg(test)]
 mod tests {
-    use quorate_workers::Written;
 
     use super::*;
     use crate::output::json_line;

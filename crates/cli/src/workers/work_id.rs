@@ -1,4 +1,4 @@
-//! Identifies a unit of work in tables, messages and JSON.
+//! Identifies an assigned channel, segment or index task in tables, messages and JSON.
 
 use quorate_client::v1;
 use serde::Serialize;
@@ -7,7 +7,7 @@ use crate::output::enum_name;
 
 /// A channel, segment or index task, as JSON. Fields that do not apply to its kind are omitted.
 #[derive(Debug, Serialize)]
-pub(crate) struct Work {
+pub(crate) struct WorkId {
     pub(super) kind: String,
     pub(super) collection_id: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -20,7 +20,7 @@ pub(crate) struct Work {
     pub(super) index_id: Option<u64>,
 }
 
-impl Work {
+impl WorkId {
     pub(crate) fn of(work: &v1::Work) -> Self {
         let kind = work.kind();
         let (data_channel, query_channel) = (v1::WorkKind::DataChannel, v1::WorkKind::QueryChannel);
@@ -56,7 +56,7 @@ impl Work {
         label
     }
 
-    /// The flag that selects this work in `quorate explain`.
+    /// The flag that selects it in `quorate explain`.
     pub(crate) fn flag(&self) -> String {
         match (self.segment_id, self.shard) {
             (Some(segment), _) => format!("--segment {segment}"),
@@ -110,9 +110,9 @@ mod tests {
                 "  4 5",
             ),
         ];
-        for (work, words, flag, numbers) in cases {
-            let view = Work::of(&work);
-            assert_eq!((view.label().as_str(), view.flag().as_str()), (words, flag));
+        for (work, label, flag, numbers) in cases {
+            let view = WorkId::of(&work);
+            assert_eq!((view.label().as_str(), view.flag().as_str()), (label, flag));
             let ids = [
                 view.replica_id,
                 view.shard.map(u64::from),
@@ -120,7 +120,7 @@ mod tests {
                 view.index_id,
             ];
             let ids = ids.map(|number| number.map_or_else(String::new, |number| number.to_string()));
-            assert_eq!(ids.join(" ").trim_end(), numbers.trim_end(), "{words}");
+            assert_eq!(ids.join(" ").trim_end(), numbers.trim_end(), "{label}");
             assert_eq!(view.collection_id, 1);
         }
     }

@@ -12,7 +12,7 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// All members.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Roster(Vec<Member>);
+pub(crate) struct MemberList(Vec<Member>);
 
 /// A member, as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -33,6 +33,15 @@ pub(crate) struct Member {
 }
 
 impl Member {
+    fn role(&self) -> &'static str {
+        match (self.leader, self.voter) {
+            (true, _) => "leader",
+            _ if !self.started => "unstarted",
+            (false, true) => "voter",
+            (false, false) => "learner",
+        }
+    }
+
     /// Whether a learner can be promoted.
     pub(crate) fn is_caught_up(&self) -> bool {
         self.connected && self.behind.is_some_and(|behind| behind <= LAG_ENTRIES_MAX)
@@ -40,35 +49,21 @@ impl Member {
 }
 
 impl Listed for Member {
-    const COLUMNS: &'static [Column] = &[
-        left("name"),
-        right("node"),
-        left("role"),
-        left("connected"),
-        right("behind"),
-        left("clients"),
+    const COLUMNS: &'static [(Column, fn(&Self) -> String)] = &[
+        (left("name"), |row| row.name.clone()),
+        (right("node"), |row| row.node_id.to_string()),
+        (left("role"), |row| row.role().to_owned()),
+        (left("connected"), |row| {
+            if row.connected { "yes" } else { "no" }.to_owned()
+        }),
+        (right("behind"), |row| {
+            row.behind.map_or("?".to_owned(), |behind| behind.to_string())
+        }),
+        (left("clients"), |row| row.client_address.clone()),
     ];
-
-    fn cells(&self) -> Vec<String> {
-        let role = match (self.leader, self.voter) {
-            (true, _) => "leader",
-            _ if !self.started => "unstarted",
-            (false, true) => "voter",
-            (false, false) => "learner",
-        };
-        let connected = if self.connected { "yes" } else { "no" };
-        vec![
-            self.name.clone(),
-            self.node_id.to_string(),
-            role.to_owned(),
-            connected.to_owned(),
-            self.behind.map_or("?".to_owned(), |behind| behind.to_string()),
-            self.client_address.clone(),
-        ]
-    }
 }
 
-impl Roster {
+impl MemberList {
     /// Reads the status of the replica `leader`.
     pub(super) fn of(leader: u64, status: &v1::StatusResponse) -> Self {
         let members = status
@@ -85,9 +80,10 @@ impl Roster {
                 voter: member.voter,
                 leader: is_leader,
                 connected: is_leader || peer.is_some_and(|peer| peer.linked),
-                behind: match is_leader {
-                    true => Some(0),
-                    false => matched.map(|matched| status.last_log_index.saturating_sub(matched)),
+                behind: if is_leader {
+                    Some(0)
+                } else {
+                    matched.map(|matched| status.last_log_index.saturating_sub(matched))
                 },
                 client_address: member.client_address.clone(),
                 peer_address: member.peer_address.clone(),
@@ -230,8 +226,8 @@ mod tests {
 
     #[test]
     fn members_show_their_role_connection_and_lag() {
-        let roster = Roster::of(1, &status());
-        let rows: Vec<String> = roster
+        let list = MemberList::of(1, &status());
+        let rows: Vec<String> = list
             .members()
             .iter()
             .map(|member| member.cells().join(" "))
@@ -249,12 +245,15 @@ mod tests {
                 "7 44 learner yes 1000 "
             ]
         );
-        assert_eq!(Roster::of(1, &v1::StatusResponse::default()), Roster(Vec::new()));
+        assert_eq!(
+            MemberList::of(1, &v1::StatusResponse::default()),
+            MemberList(Vec::new())
+        );
     }
 
     #[test]
     fn member_is_found_by_unique_name_or_node_id() {
-        let roster = Roster::of(1, &status());
+        let list = MemberList::of(1, &status());
         let cases = [
             ("a", Ok(1)),
             ("40", Ok(40)),
@@ -268,7 +267,7 @@ mod tests {
             ("-1", Err("no member has this name")),
         ];
         for (text, want) in cases {
-            match (roster.node(text), want) {
+            match (list.node(text), want) {
                 (Ok(node), Ok(want)) => assert_eq!(node, want, "{text}"),
                 (Err(Failure::Usage(line)), Err(want)) => assert!(line.contains(want), "{text}: {line}"),
                 (got, _) => panic!("{text}: {got:?}"),
@@ -278,7 +277,7 @@ mod tests {
 
     #[test]
     fn learners_that_have_not_caught_up_are_waited_for() {
-        let roster = Roster::of(1, &status());
+        let list = MemberList::of(1, &status());
         let cases = [
             (&["40", "b"][..], None),
             (&["7"], None),
@@ -290,11 +289,11 @@ mod tests {
         for (names, want) in cases {
             let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
             assert_eq!(
-                roster.reason_to_wait(&names),
+                list.reason_to_wait(&names),
                 Ok(want.map(str::to_owned)),
                 "{names:?}"
             );
         }
-        assert!(roster.reason_to_wait(&["c".to_owned()]).is_err());
+        assert!(list.reason_to_wait(&["c".to_owned()]).is_err());
     }
 }

@@ -29,7 +29,6 @@ const SPEED_MAX: f64 = 1e6;
 /// How many sessions are opened concurrently.
 const OPEN_CONCURRENCY: usize = 64;
 
-/// Arguments of `quorate worker`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example: quorate worker --kind query --count 4 --seeds 10.0.0.1:2379 --speed 10")]
 pub(crate) struct Arguments {

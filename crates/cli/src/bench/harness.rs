@@ -1,0 +1,88 @@
+//! What every benchmark command needs: its flags for the result, progress output and Ctrl-C.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::{Args, ValueEnum};
+use quorate_bench::{BenchError, Progress};
+use quorate_types::chain;
+
+use crate::exit::Failure;
+
+/// The commit that the binary was built from. It is recorded at build time, because the benchmark may run in
+/// another checkout.
+const BUILD_COMMIT: &str = match option_env!("QUORATE_COMMIT") {
+    Some(commit) => commit,
+    None => "unknown",
+};
+
+/// Options for printing and recording the result.
+#[derive(Debug, Args)]
+pub(super) struct ResultFlags {
+    /// Append the result to this file as JSON lines
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+
+    /// Commit to record with the result [default: the value of QUORATE_COMMIT at build time]
+    #[arg(long, value_name = "COMMIT", default_value = BUILD_COMMIT, hide_default_value = true)]
+    pub(super) commit: String,
+
+    /// Output format
+    #[arg(long, value_enum, default_value_t = Output::Table)]
+    output: Output,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Output {
+    /// Human-readable table
+    Table,
+    /// JSON lines, the same as --json appends
+    Json,
+}
+
+impl ResultFlags {
+    pub(super) fn append(&self, lines: &str) -> Result<(), Failure> {
+        let Some(path) = &self.json else {
+            return Ok(());
+        };
+        let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
+        let written = file.and_then(|mut file| file.write_all(lines.as_bytes()));
+        written.map_err(|error| Failure::Usage(format!("cannot write --json {}: {error}", path.display())))
+    }
+
+    /// Appends the JSON lines to the `--json` file, and prints the result in the chosen format.
+    pub(super) fn write_result(&self, table: String, lines: String) -> Result<(), Failure> {
+        self.append(&lines)?;
+        let text = match self.output {
+            Output::Table => table,
+            Output::Json => lines,
+        };
+        // Ignore errors, such as a closed pipe.
+        let _ = std::io::stdout().write_all(text.as_bytes());
+        Ok(())
+    }
+}
+
+/// Runs a benchmark, unless Ctrl-C interrupts it.
+pub(super) async fn run_interruptible<T>(
+    benchmark: impl Future<Output = Result<T, BenchError>>,
+) -> Result<T, Failure> {
+    tokio::select! {
+        report = benchmark => report.map_err(|error| match error {
+            BenchError::Usage(line) => Failure::Usage(line),
+            error => Failure::Failed(chain(&error)),
+        }),
+        // Dropping the benchmark's future stops its cluster.
+        _ = tokio::signal::ctrl_c() => Err(Failure::Failed("interrupted; nothing was recorded".to_owned())),
+    }
+}
+
+pub(super) fn progress() -> Progress {
+    Arc::new(|line| eprintln!("{line}"))
+}
+
+pub(super) fn program() -> Result<PathBuf, Failure> {
+    let program = std::env::current_exe();
+    program.map_err(|error| Failure::Failed(format!("cannot find the path of this executable: {error}")))
+}
