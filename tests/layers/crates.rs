@@ -58,13 +58,25 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
     ("quorate-local", &["quorate-types", "quorate-client"]),
     (
         "quorate-bench",
-        &["quorate-types", "quorate-host", "quorate-client", "quorate-local"],
+        &[
+            "quorate-types",
+            "quorate-host",
+            "quorate-api",
+            "quorate-client",
+            "quorate-local",
+        ],
     ),
     ("quorate-supervisor", &["quorate-client"]),
     ("quorate-workers", &["quorate-host", "quorate-client"]),
     (
         "quorate-bench-etcd",
-        &["quorate-host", "quorate-api", "quorate-bench", "quorate-local"],
+        &[
+            "quorate-types",
+            "quorate-host",
+            "quorate-api",
+            "quorate-bench",
+            "quorate-local",
+        ],
     ),
     (
         "quorate-config",

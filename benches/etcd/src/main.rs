@@ -22,7 +22,7 @@ mod system;
 use std::process::ExitCode;
 
 use clap::Parser;
-use quorate_bench::parts::with_causes;
+use quorate_types::chain;
 
 use crate::options::Options;
 
@@ -45,6 +45,6 @@ fn main() -> ExitCode {
 }
 
 fn failed(error: &dyn std::error::Error) -> ExitCode {
-    eprintln!("error: {}", with_causes(error));
+    eprintln!("error: {}", chain(error));
     ExitCode::FAILURE
 }

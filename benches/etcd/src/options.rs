@@ -109,12 +109,12 @@ impl Options {
     }
 
     /// The binary of a system.
-    pub(crate) fn program(&self, which: SystemKind) -> Result<&Path, BenchError> {
-        let program = match which {
+    pub(crate) fn program(&self, kind: SystemKind) -> Result<&Path, BenchError> {
+        let program = match kind {
             SystemKind::Etcd => self.etcd.as_deref(),
             SystemKind::Quorate => self.quorate.as_deref(),
         };
-        program.ok_or_else(|| BenchError::Broken("a system without a program".to_owned()))
+        program.ok_or_else(|| BenchError::Internal("a system without a program".to_owned()))
     }
 
     /// The systems to measure, in the order of the tables.
@@ -125,7 +125,7 @@ impl Options {
         ];
         given
             .into_iter()
-            .filter_map(|(which, is_given)| is_given.then_some(which))
+            .filter_map(|(kind, is_given)| is_given.then_some(kind))
             .collect()
     }
 }

@@ -70,7 +70,7 @@ impl FromStr for Op {
 
     fn from_str(name: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|op| op.name() == name);
-        found.ok_or_else(|| format!("take some of {}", Self::ALL.map(Self::name).join(", ")))
+        found.ok_or_else(|| format!("use one of {}", Self::ALL.map(Self::name).join(", ")))
     }
 }
 
@@ -133,7 +133,7 @@ pub(crate) const LIST: Workload = Workload::new(Op::List, 8);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) workload: Workload,
-    pub(crate) which: SystemKind,
+    pub(crate) kind: SystemKind,
 }
 
 /// The workloads, in the order of the table. `Op::Kill` has none, because [`crate::kill`] runs it.
@@ -156,7 +156,7 @@ pub(crate) fn schedule(workloads: &[Workload], rounds: u32, systems: &[SystemKin
         for (index, &workload) in workloads.iter().enumerate() {
             let mut order = systems.to_vec();
             order.rotate_left((round + index) % systems.len().max(1));
-            runs.extend(order.into_iter().map(|which| Run { workload, which }));
+            runs.extend(order.into_iter().map(|kind| Run { workload, kind }));
         }
     }
     runs
@@ -226,7 +226,7 @@ mod tests {
         ];
         for (name, rounds, systems, want) in cases {
             let runs = schedule(&[a, b], *rounds, systems);
-            let got: Vec<(Workload, SystemKind)> = runs.iter().map(|run| (run.workload, run.which)).collect();
+            let got: Vec<(Workload, SystemKind)> = runs.iter().map(|run| (run.workload, run.kind)).collect();
             assert_eq!(&got, want, "{name}");
         }
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::bulk;
 use crate::figures::Figures;
-use crate::kill::Kills;
+use crate::kill::results::KillResults;
 use crate::plan::{ORDINARY, SystemKind, Workload};
 use crate::system::MEMBERS;
 
@@ -23,13 +23,13 @@ const KILLS_HEAD: [&str; 10] = [
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) workload: Workload,
-    pub(crate) which: SystemKind,
+    pub(crate) kind: SystemKind,
     pub(crate) figures: Figures,
 }
 
 /// The environment and settings of the run.
 #[derive(Debug, Default)]
-pub(crate) struct Setting {
+pub(crate) struct Environment {
     pub(crate) seconds: f64,
     pub(crate) value_bytes: usize,
     pub(crate) cores: usize,
@@ -40,22 +40,22 @@ pub(crate) struct Setting {
     pub(crate) at_unix_ms: u64,
     /// The percentage of a core that each system uses without requests.
     pub(crate) idle: Vec<(SystemKind, f64)>,
-    pub(crate) is_general_client: bool,
+    pub(crate) uses_tonic: bool,
 }
 
 /// All results of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    pub(crate) setting: Setting,
+    pub(crate) environment: Environment,
     pub(crate) rows: Vec<Row>,
-    pub(crate) kills: Vec<Kills>,
+    pub(crate) kills: Vec<KillResults>,
     pub(crate) bulk: Vec<bulk::Round>,
 }
 
 impl Report {
-    pub(crate) fn new(setting: Setting) -> Self {
+    pub(crate) fn new(environment: Environment) -> Self {
         Self {
-            setting,
+            environment,
             ..Self::default()
         }
     }
@@ -93,24 +93,24 @@ impl Report {
             let (op, clients) = (row.workload.op.name(), row.workload.clients);
             Some(format!(
                 "{} {op} {clients}: the first failure: {why}",
-                row.which.name()
+                row.kind.name()
             ))
         });
         let kills = self.kills.iter().filter_map(|kills| {
             let why = kills.first_failure.as_ref()?;
-            let (system, client) = (kills.which.name(), kills.known_endpoints.name());
+            let (system, client) = (kills.kind.name(), kills.known_endpoints.name());
             Some(format!("{system} kill, {client}: the first failure: {why}"))
         });
         for line in failures.chain(kills) {
             let _ = writeln!(text, "\n{line}");
         }
-        let _ = write!(text, "\n{}", self.setting.line());
+        let _ = write!(text, "\n{}", self.environment.line());
         text
     }
 
     fn row(&self, row: &Row) -> Vec<String> {
         let figures = &row.figures;
-        let ratio = (row.which == SystemKind::Quorate)
+        let ratio = (row.kind == SystemKind::Quorate)
             .then(|| self.ratio(row))
             .flatten();
         let ms = |value: Option<f64>| format_cell(value, |value| format!("{value:.2}"));
@@ -118,7 +118,7 @@ impl Report {
         vec![
             row.workload.op.name().to_owned(),
             row.workload.clients.to_string(),
-            row.which.name().to_owned(),
+            row.kind.name().to_owned(),
             us(figures.rate),
             format_cell(ratio, |ratio| format!("{ratio:.2}x")),
             ms(figures.p50_ms),
@@ -132,7 +132,7 @@ impl Report {
 
     /// The row's throughput divided by etcd's for the same workload.
     fn ratio(&self, row: &Row) -> Option<f64> {
-        let same = |other: &&Row| other.workload == row.workload && other.which == SystemKind::Etcd;
+        let same = |other: &&Row| other.workload == row.workload && other.kind == SystemKind::Etcd;
         let etcd = self.rows.iter().find(same)?.figures.rate?;
         (etcd > 0.0)
             .then(|| row.figures.rate.map(|rate| rate / etcd))
@@ -143,7 +143,7 @@ impl Report {
     fn ordinary(&self) -> Option<(f64, f64)> {
         let ratio = |workload: &Workload| {
             let mut rows = self.rows.iter();
-            self.ratio(rows.find(|row| (row.workload, row.which) == (*workload, SystemKind::Quorate))?)
+            self.ratio(rows.find(|row| (row.workload, row.kind) == (*workload, SystemKind::Quorate))?)
         };
         let ratios: Vec<f64> = ORDINARY.iter().map(ratio).collect::<Option<_>>()?;
         let mean = ratios.iter().product::<f64>().powf(1.0 / ratios.len() as f64);
@@ -157,8 +157,8 @@ impl Report {
             json!({
                 "op": row.workload.op.name(),
                 "clients": row.workload.clients,
-                "system": row.which.name(),
-                "general_client": self.setting.is_general_client,
+                "system": row.kind.name(),
+                "general_client": self.environment.uses_tonic,
                 "stretches": figures.measurements,
                 "count": figures.count,
                 "per_s": figures.rate,
@@ -169,26 +169,26 @@ impl Report {
                 "servers_cpu_us": figures.servers_us,
                 "client_cpu_us": figures.client_us,
                 "failed": figures.failed,
-                "setting": self.setting.json(),
+                "setting": self.environment.json(),
             })
         });
         let kills = self.kills.iter().map(|kills| {
             json!({
                 "op": "kill",
                 "client": kills.known_endpoints.name(),
-                "system": kills.which.name(),
+                "system": kills.kind.name(),
                 "rounds": kills.rounds,
-                "gap_ms": kills.gap_ms().map(percentiles),
-                "silence_ms": kills.silence_ms().map(percentiles),
-                "slowest_ms": kills.slowest_ms().map(percentiles),
+                "gap_ms": kills.gap_ms().map(Percentiles::json),
+                "silence_ms": kills.silence_ms().map(Percentiles::json),
+                "slowest_ms": kills.slowest_ms().map(Percentiles::json),
                 "unrecovered": kills.unrecovered,
                 "failed": kills.failed,
                 "puts": kills.puts,
                 "late": kills.late,
-                "setting": self.setting.json(),
+                "setting": self.environment.json(),
             })
         });
-        let bulk = bulk::json_rows(&self.bulk, &self.setting.json());
+        let bulk = bulk::json_rows(&self.bulk, &self.environment.json());
         rows.chain(kills)
             .chain(bulk)
             .map(|line| line.to_string() + "\n")
@@ -196,11 +196,11 @@ impl Report {
     }
 }
 
-fn kills_row(kills: &Kills) -> Vec<String> {
+fn kills_row(kills: &KillResults) -> Vec<String> {
     let ms = |value: Option<f64>| format_cell(value, |value| format!("{value:.1}"));
     let gap = kills.gap_ms();
     vec![
-        kills.which.name().to_owned(),
+        kills.kind.name().to_owned(),
         kills.known_endpoints.name().to_owned(),
         kills.rounds.to_string(),
         ms(gap.as_ref().map(|gap| gap.p50)),
@@ -213,21 +213,17 @@ fn kills_row(kills: &Kills) -> Vec<String> {
     ]
 }
 
-fn percentiles(of: Percentiles) -> Value {
-    json!({ "p50": of.p50, "p90": of.p90, "p99": of.p99, "max": of.max })
-}
-
 fn format_cell<T>(value: Option<T>, text: impl FnOnce(T) -> String) -> String {
     value.map_or_else(|| "-".to_owned(), text)
 }
 
-impl Setting {
+impl Environment {
     fn line(&self) -> String {
         let known = |load: Option<f64>| format_cell(load, |load| format!("{load:.2}"));
         let idle = self
             .idle
             .iter()
-            .map(|(which, percent)| format!(", {} idle {percent:.1} % of a core", which.name()));
+            .map(|(kind, percent)| format!(", {} idle {percent:.1} % of a core", kind.name()));
         format!(
             "{MEMBERS} members, {} B values, stretches of {} s; {} cores, load {} before and {} after{}; data on {}; commit {}",
             self.value_bytes,
@@ -245,7 +241,7 @@ impl Setting {
         let idle = self
             .idle
             .iter()
-            .map(|(which, percent)| (which.name().to_owned(), json!(percent)));
+            .map(|(kind, percent)| (kind.name().to_owned(), json!(percent)));
         json!({
             "seconds": self.seconds,
             "cores": self.cores,
@@ -261,13 +257,13 @@ impl Setting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kill::Endpoints;
+    use crate::kill::results::Endpoints;
     use crate::plan::Op;
 
     fn report() -> Report {
-        let row = |op, which, rate: f64| Row {
+        let row = |op, kind, rate: f64| Row {
             workload: Workload { op, clients: 64 },
-            which,
+            kind,
             figures: Figures {
                 rate: Some(rate),
                 p50_ms: Some(1.234),
@@ -285,7 +281,7 @@ mod tests {
             ..Figures::default()
         };
         Report {
-            setting: Setting {
+            environment: Environment {
                 seconds: 5.0,
                 value_bytes: 256,
                 cores: 2,
@@ -293,18 +289,18 @@ mod tests {
                 file_system: Some("ext4".to_owned()),
                 commit: "abc".to_owned(),
                 idle: vec![(SystemKind::Quorate, 1.04)],
-                ..Setting::default()
+                ..Environment::default()
             },
             rows: vec![
                 row(Op::Put, SystemKind::Etcd, 5_000.0),
                 row(Op::Put, SystemKind::Quorate, 10_400.0),
                 alone,
             ],
-            kills: vec![Kills {
+            kills: vec![KillResults {
                 rounds: 2,
                 gaps_ns: vec![20_000_000, 9_000_000],
                 puts: 900,
-                ..Kills::new(SystemKind::Quorate, Endpoints::Follower)
+                ..KillResults::new(SystemKind::Quorate, Endpoints::Follower)
             }],
             bulk: Vec::new(),
         }
@@ -315,7 +311,7 @@ mod tests {
         let mut report = Report::default();
         for (number, workload) in ORDINARY.into_iter().enumerate() {
             assert_eq!(report.ordinary(), None);
-            for (which, rate) in [
+            for (kind, rate) in [
                 (SystemKind::Etcd, 100.0),
                 (SystemKind::Quorate, [50.0, 800.0][number % 2]),
             ] {
@@ -325,7 +321,7 @@ mod tests {
                 };
                 report.rows.push(Row {
                     workload,
-                    which,
+                    kind,
                     figures,
                 });
             }

@@ -2,7 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use quorate_bench::BenchError;
@@ -16,7 +16,7 @@ use crate::kill;
 use crate::load::{Fixture, VALUE_BYTES};
 use crate::options::Options;
 use crate::plan::{Op, SystemKind, Workload, schedule};
-use crate::report::{Report, Row, Setting};
+use crate::report::{Environment, Report, Row};
 use crate::system::System;
 
 /// How long each system's idle processor use is measured.
@@ -27,21 +27,22 @@ pub(crate) async fn run(options: &Options) -> Result<(), BenchError> {
     options.check()?;
     let temporary;
     let directory = if let Some(directory) = &options.dir {
-        std::fs::create_dir_all(directory).map_err(|cause| io("make the directory", cause))?;
+        std::fs::create_dir_all(directory).map_err(|cause| BenchError::io("make the directory", cause))?;
         directory.clone()
     } else {
         temporary = tempfile::Builder::new().prefix("quorate-speed-").tempdir();
         let temporary = temporary
             .as_ref()
-            .map_err(|error| BenchError::Broken(format!("there is no temporary directory: {error}")));
+            .map_err(|error| BenchError::Internal(format!("there is no temporary directory: {error}")));
         temporary?.path().to_owned()
     };
-    let mut report = Report::new(setting(options, &directory));
-    let measured = match options.bulk.is_empty() {
-        true => start_and_measure(options, &directory, &mut report).await,
-        false => bulk::run(options, &directory, &mut report.bulk).await,
+    let mut report = Report::new(environment(options, &directory));
+    let measured = if options.bulk.is_empty() {
+        start_and_measure(options, &directory, &mut report).await
+    } else {
+        bulk::run(options, &directory, &mut report.bulk).await
     };
-    report.setting.load_after = load();
+    report.environment.load_after = load();
     println!("{}", report.table());
     if let Some(path) = &options.json {
         append(path, &report.json_lines())?;
@@ -55,9 +56,9 @@ async fn start_and_measure(
     report: &mut Report,
 ) -> Result<(), BenchError> {
     let mut systems = Vec::new();
-    for which in options.systems() {
-        eprintln!("starting {}", which.name());
-        systems.push(System::start(which, options.program(which)?, directory).await?);
+    for kind in options.systems() {
+        eprintln!("starting {}", kind.name());
+        systems.push(System::start(kind, options.program(kind)?, directory).await?);
     }
     let measured = measure(options, &systems, report).await;
     for system in systems {
@@ -71,29 +72,28 @@ async fn measure(options: &Options, systems: &[System], report: &mut Report) -> 
     if !workloads.is_empty() {
         for system in systems {
             let idle = idle(system).await;
-            report.setting.idle.push((system.which, idle));
+            report.environment.idle.push((system.kind, idle));
         }
-        let measurements = run_measurements(options, systems, &workloads).await;
+        let (measurements, result) = run_measurements(options, systems, &workloads).await;
         for workload in workloads {
             for system in systems {
-                let is_match = |(measured, which, _): &&(Workload, SystemKind, Measurement)| {
-                    (*measured, *which) == (workload, system.which)
+                let is_match = |(measured, kind, _): &&(Workload, SystemKind, Measurement)| {
+                    (*measured, *kind) == (workload, system.kind)
                 };
                 let own = measurements
-                    .0
                     .iter()
                     .filter(is_match)
                     .map(|(_, _, measurement)| measurement.clone());
                 let figures = Figures::of(&own.collect::<Vec<_>>());
-                let which = system.which;
+                let kind = system.kind;
                 report.rows.push(Row {
                     workload,
-                    which,
+                    kind,
                     figures,
                 });
             }
         }
-        measurements.1?;
+        result?;
     }
     if options.ops.contains(&Op::Kill) {
         report.kills = kill::run(systems, options.rounds).await?;
@@ -115,16 +115,16 @@ async fn run_measurements(
         }
         let runs = schedule(workloads, options.rounds, &options.systems());
         for (number, run) in runs.iter().enumerate() {
-            let index = systems.iter().position(|system| system.which == run.which);
+            let index = systems.iter().position(|system| system.kind == run.kind);
             let Some((system, fixture)) = index.map(|index| (&systems[index], &fixtures[index])) else {
                 continue;
             };
-            let (op, clients, name) = (run.workload.op.name(), run.workload.clients, run.which.name());
+            let (op, clients, name) = (run.workload.op.name(), run.workload.clients, run.kind.name());
             eprintln!("{} of {}: {op} {clients} {name}", number + 1, runs.len());
             system.settle().await?;
             let duration = Duration::from_secs_f64(options.seconds);
             let measurement = fixture.measure(system, run.workload, duration).await?;
-            done.push((run.workload, run.which, measurement));
+            done.push((run.workload, run.kind, measurement));
             system.compact_if_large().await?;
         }
         Ok(())
@@ -142,8 +142,8 @@ async fn idle(system: &System) -> f64 {
     100.0 * used.as_secs_f64() / IDLE.as_secs_f64()
 }
 
-fn setting(options: &Options, directory: &Path) -> Setting {
-    Setting {
+fn environment(options: &Options, directory: &Path) -> Environment {
+    Environment {
         seconds: options.seconds,
         value_bytes: if options.bulk.is_empty() {
             VALUE_BYTES
@@ -157,19 +157,12 @@ fn setting(options: &Options, directory: &Path) -> Setting {
         commit: options.commit.clone(),
         at_unix_ms: unix_ms(),
         idle: Vec::new(),
-        is_general_client: options.ordinary.is_some(),
+        uses_tonic: options.ordinary.is_some(),
     }
 }
 
-fn append(path: &PathBuf, lines: &str) -> Result<(), BenchError> {
+fn append(path: &Path, lines: &str) -> Result<(), BenchError> {
     let file = OpenOptions::new().create(true).append(true).open(path);
     file.and_then(|mut file| file.write_all(lines.as_bytes()))
-        .map_err(|cause| io("write the record", cause))
-}
-
-fn io(what: &str, cause: std::io::Error) -> BenchError {
-    BenchError::Io {
-        what: what.to_owned(),
-        cause,
-    }
+        .map_err(|cause| BenchError::io("write the record", cause))
 }

@@ -1,6 +1,9 @@
 //! Benchmark errors.
 
 use std::io;
+use std::time::Duration;
+
+use tokio::task::JoinError;
 
 /// Why a benchmark could not run to its end.
 #[derive(Debug, thiserror::Error)]
@@ -45,15 +48,30 @@ pub enum BenchError {
     },
     /// An internal error in the benchmark.
     #[error("internal error in the benchmark: {0}; please report it")]
-    Broken(String),
+    Internal(String),
 }
 
 impl BenchError {
-    pub(crate) fn io(what: impl Into<String>, cause: io::Error) -> Self {
+    /// An I/O error. `what` completes the message "cannot ...".
+    pub fn io(what: impl Into<String>, cause: io::Error) -> Self {
         Self::Io {
             what: what.into(),
             cause,
         }
+    }
+
+    /// A system that did not settle within `max_wait`.
+    pub fn unsettled(system: &str, max_wait: Duration, why: impl Into<String>) -> Self {
+        Self::Unsettled {
+            system: system.to_owned(),
+            after_s: max_wait.as_secs(),
+            why: why.into(),
+        }
+    }
+
+    /// Converts the error of a call to etcd's API. `what` names the call.
+    pub fn etcd(what: &str) -> impl Fn(tonic::Status) -> Self + Copy {
+        move |status| Self::Etcd(format!("{what}: {}", status.message()))
     }
 
     pub(crate) fn call(what: &'static str) -> impl FnOnce(quorate_client::Error) -> Self {
@@ -61,14 +79,8 @@ impl BenchError {
     }
 }
 
-/// Formats an error and its causes as one line.
-#[must_use]
-pub fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
+impl From<JoinError> for BenchError {
+    fn from(error: JoinError) -> Self {
+        Self::Internal(error.to_string())
     }
-    text
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// What happens to the leader in each round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum LeaderFault {
     /// SIGKILL: the process dies immediately.
     Kill,
     /// SIGTERM: an orderly shutdown, as in a rolling restart.
@@ -23,13 +23,13 @@ pub enum Fault {
 pub enum GapRule {
     /// From the fault to the first acknowledgement of a write that was sent after it. The old leader cannot
     /// acknowledge such a write.
-    FaultToAnswer,
+    FaultToAck,
     /// The longest time between two consecutive acknowledgements. Used when the old leader may still respond
     /// after the fault.
     LongestSilence,
 }
 
-impl Fault {
+impl LeaderFault {
     /// All faults, in the order in which they are documented.
     pub const ALL: [Self; 5] = [Self::Kill, Self::Term, Self::Stop, Self::Transfer, Self::None];
 
@@ -51,13 +51,13 @@ impl Fault {
 
     pub(crate) fn gap_rule(self) -> GapRule {
         match self {
-            Self::Kill | Self::Stop => GapRule::FaultToAnswer,
+            Self::Kill | Self::Stop => GapRule::FaultToAck,
             Self::Term | Self::Transfer | Self::None => GapRule::LongestSilence,
         }
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for LeaderFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -68,7 +68,7 @@ impl fmt::Display for Fault {
 #[error("{0:?} is not a fault; use kill, term, stop, transfer or none")]
 pub struct UnknownFault(String);
 
-impl FromStr for Fault {
+impl FromStr for LeaderFault {
     type Err = UnknownFault;
 
     fn from_str(name: &str) -> Result<Self, UnknownFault> {
@@ -83,10 +83,10 @@ mod tests {
 
     #[test]
     fn fault_names_round_trip() {
-        for fault in Fault::ALL {
+        for fault in LeaderFault::ALL {
             assert_eq!(fault.to_string().parse(), Ok(fault));
         }
-        let error = "crash".parse::<Fault>().expect_err("no such fault");
+        let error = "crash".parse::<LeaderFault>().expect_err("no such fault");
         assert_eq!(
             error.to_string(),
             "\"crash\" is not a fault; use kill, term, stop, transfer or none"

@@ -18,9 +18,9 @@ pub struct Gap {
 /// begin at or after `end_ns` are ignored. Returns `None` if no write sent after the fault was acknowledged.
 #[must_use]
 pub fn gap(rule: GapRule, writes: &[Write], fault_ns: u64, injected_ns: u64, end_ns: u64) -> Option<Gap> {
-    let acked_at_ns = first_answer_ns(writes, injected_ns)?;
+    let acked_at_ns = recovered_at_ns(writes, injected_ns)?;
     match rule {
-        GapRule::FaultToAnswer => Some(Gap {
+        GapRule::FaultToAck => Some(Gap {
             from_ns: fault_ns,
             ns: acked_at_ns.saturating_sub(fault_ns),
         }),
@@ -30,7 +30,7 @@ pub fn gap(rule: GapRule, writes: &[Write], fault_ns: u64, injected_ns: u64, end
 
 /// The time of the first acknowledgement of a write that was sent after `fault_ns`.
 #[must_use]
-pub fn first_answer_ns(writes: &[Write], fault_ns: u64) -> Option<u64> {
+pub fn recovered_at_ns(writes: &[Write], fault_ns: u64) -> Option<u64> {
     let later = writes.iter().filter(|write| write.sent_ns > fault_ns);
     later.filter_map(Write::acked_ns).min()
 }
@@ -59,7 +59,7 @@ pub fn longest_silence(writes: &[Write], from_ns: u64, end_ns: u64) -> Option<Ga
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::End;
+    use crate::record::WriteOutcome;
 
     /// Builds writes from (sent, acknowledged) times. An acknowledgement time of 0 means that the write
     /// failed.
@@ -69,10 +69,10 @@ mod tests {
             due_ns: *sent_ns,
             sent_ns: *sent_ns,
             end: match acked_ns {
-                0 => End::Failed {
-                    why: "no answer".to_owned(),
+                0 => WriteOutcome::Failed {
+                    why: "no response".to_owned(),
                 },
-                at_ns => End::Acked {
+                at_ns => WriteOutcome::Acked {
                     at_ns: *at_ns,
                     receipt: 0,
                 },
@@ -83,38 +83,38 @@ mod tests {
 
     #[test]
     fn gap_follows_the_rule() {
-        use GapRule::{FaultToAnswer, LongestSilence};
+        use GapRule::{FaultToAck, LongestSilence};
         type Case<'a> = (&'a str, GapRule, &'a [(u64, u64)], Option<u64>);
         // Injecting the fault begins at 98 and finishes at 100. The measurement ends at 200.
         let cases: &[Case] = &[
-            ("nothing was written", FaultToAnswer, &[], None),
+            ("nothing was written", FaultToAck, &[], None),
             (
                 "nothing was acknowledged",
-                FaultToAnswer,
+                FaultToAck,
                 &[(90, 95), (110, 0)],
                 None,
             ),
             (
                 "a write from before the fault does not count",
-                FaultToAnswer,
+                FaultToAck,
                 &[(99, 105), (110, 130)],
                 Some(32),
             ),
             (
                 "a write sent at the instant of the fault does not count",
-                FaultToAnswer,
+                FaultToAck,
                 &[(100, 105), (110, 130)],
                 Some(32),
             ),
             (
                 "the first acknowledgement counts, not the first write",
-                FaultToAnswer,
+                FaultToAck,
                 &[(110, 150), (120, 140)],
                 Some(42),
             ),
             (
                 "a failure is not an acknowledgement",
-                FaultToAnswer,
+                FaultToAck,
                 &[(110, 0), (120, 160)],
                 Some(62),
             ),
@@ -177,7 +177,7 @@ mod tests {
     fn gap_starts_at_the_fault_or_at_the_last_ack_before_the_silence() {
         let writes = writes(&[(98, 101), (102, 104), (105, 135)]);
         let from_ns = |rule| gap(rule, &writes, 98, 100, 200).map(|gap| gap.from_ns);
-        assert_eq!(from_ns(GapRule::FaultToAnswer), Some(98));
+        assert_eq!(from_ns(GapRule::FaultToAck), Some(98));
         assert_eq!(from_ns(GapRule::LongestSilence), Some(104));
     }
 }

@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::percentile::Percentiles;
-use crate::report::{Each, Outcome, Report, Setting};
+use crate::report::{Environment, FaultResult, Report, RoundFigures};
 
 impl Report {
     /// One newline-terminated line for each system and fault.
@@ -12,57 +12,53 @@ impl Report {
     pub fn json_lines(&self) -> String {
         self.results
             .iter()
-            .map(|result| line(result, &self.setting).to_string() + "\n")
+            .map(|result| line(result, &self.environment).to_string() + "\n")
             .collect()
     }
 }
 
-fn line(result: &Outcome, setting: &Setting) -> Value {
+fn line(result: &FaultResult, environment: &Environment) -> Value {
     let phases = result
         .phases_ms
         .iter()
-        .map(|(name, of)| (name.clone(), percentiles(of)));
+        .map(|(name, of)| (name.clone(), of.json()));
     json!({
         "system": result.system,
         "fault": result.fault,
         "rounds": result.rounds,
-        "gap_ms": result.gap_ms.as_ref().map(percentiles),
-        "calm_rounds": result.calm_rounds,
-        "calm_gap_ms": result.calm_gap_ms.as_ref().map(percentiles),
+        "gap_ms": result.gap_ms.map(Percentiles::json),
+        "calm_rounds": result.stall_free_rounds,
+        "calm_gap_ms": result.stall_free_gap_ms.map(Percentiles::json),
         "phases_ms": phases.collect::<Map<String, Value>>(),
         "writes": result.writes,
         "failed_calls": result.failed_calls,
         "lost": result.lost,
-        "doubled": result.doubled,
+        "doubled": result.duplicated,
         "unrecovered": result.unrecovered,
-        "unrest": result.unrest,
+        "unrest": result.extra_election_rounds,
         "late_sends": result.late_sends,
         "latest_send_ms": result.latest_send_ms,
         "leader_mb": result.leader_mb,
-        "replicas": setting.replicas,
-        "profile": setting.profile,
-        "objects": setting.objects,
-        "ballast_mb": setting.ballast_mb,
-        "load": { "before": setting.load_before, "after": setting.load_after, "cores": setting.cores },
-        "file_system": setting.file_system,
-        "commit": setting.commit,
-        "at_unix_ms": setting.at_unix_ms,
-        "each": result.each.iter().map(each).collect::<Vec<Value>>(),
+        "replicas": environment.replicas,
+        "profile": environment.profile,
+        "objects": environment.objects,
+        "ballast_mb": environment.ballast_mb,
+        "load": { "before": environment.load_before, "after": environment.load_after, "cores": environment.cores },
+        "file_system": environment.file_system,
+        "commit": environment.commit,
+        "at_unix_ms": environment.at_unix_ms,
+        "each": result.each.iter().map(round_json).collect::<Vec<Value>>(),
     })
 }
 
-fn each(round: &Each) -> Value {
+fn round_json(round: &RoundFigures) -> Value {
     let steps = round.steps_ms.iter().map(|(name, ms)| (name.clone(), json!(ms)));
     json!({
         "gap_ms": round.gap_ms,
         "gap_from_ms": round.gap_from_ms,
-        "paused_ms": round.paused_ms,
+        "paused_ms": round.stalled_ms,
         "steps_ms": steps.collect::<Map<String, Value>>(),
     })
-}
-
-fn percentiles(of: &Percentiles) -> Value {
-    json!({ "p50": of.p50, "p90": of.p90, "p99": of.p99, "max": of.max })
 }
 
 #[cfg(test)]
@@ -72,13 +68,13 @@ mod tests {
 
     #[test]
     fn json_line_has_the_expected_fields() {
-        let setting = Setting {
+        let environment = Environment {
             replicas: 3,
             objects: 1_000,
             commit: "abc".to_owned(),
             load_before: Some(0.5),
             cores: 2,
-            ..Setting::default()
+            ..Environment::default()
         };
         let results = vec![
             outcome("quorate", "kill", &[8, 9, 40]),
@@ -86,7 +82,7 @@ mod tests {
         ];
         let lines = Report {
             results,
-            setting,
+            environment,
             aborted: None,
         }
         .json_lines();

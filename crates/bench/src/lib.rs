@@ -3,7 +3,7 @@
 //! [`failover`] measures failover as a client sees it. The client is this process, at normal priority, and
 //! the replicas are separate processes. One write is due every millisecond, whether or not earlier ones have
 //! completed. The *gap* is the time that the client goes without an acknowledgement; the rule for measuring
-//! it depends on the [`Fault`], so that no wait is hidden. After each round, every acknowledged write is
+//! it depends on the [`LeaderFault`], so that no wait is hidden. After each round, every acknowledged write is
 //! verified. The same faults can be injected into a real etcd, in alternating rounds, with a client that
 //! fails over as fast as etcd allows.
 //!
@@ -16,17 +16,18 @@
 //! Pure code (the schedule, records, gaps, percentiles, checks and tables) is kept apart from code that uses
 //! processes, sockets and clocks.
 
+mod checker;
 mod clock;
+mod data_dir;
 mod error;
 mod etcd;
 mod fault;
 mod gap;
+mod host_stats;
 mod http;
 mod json;
-mod judge;
+mod open_loop;
 mod options;
-mod pace;
-mod pauses;
 mod percentile;
 mod phases;
 mod progress;
@@ -36,7 +37,7 @@ mod report;
 mod round;
 mod run;
 mod sessions;
-mod surroundings;
+mod stall_monitor;
 mod system;
 mod table;
 mod timestamps;
@@ -44,11 +45,11 @@ mod worker_pool;
 mod workers;
 
 pub use error::BenchError;
-pub use fault::{Fault, UnknownFault};
+pub use fault::{LeaderFault, UnknownFault};
 pub use options::Options;
 pub use percentile::Percentiles;
 pub use progress::Progress;
-pub use report::{Outcome, Report, Setting};
+pub use report::{Environment, FaultResult, Report};
 pub use run::failover;
 pub use sessions::{SessionOptions, SessionReport, sessions};
 pub use timestamps::{TimestampOptions, TimestampReport, timestamps};
@@ -57,13 +58,13 @@ pub use workers::{WorkerOptions, WorkerReport, workers};
 /// Parts shared with other benchmarks: the clock, schedule, records, percentiles, tables and etcd processes.
 pub mod parts {
     pub use crate::clock::now_ns;
-    pub use crate::error::with_causes;
-    pub use crate::etcd::{Member, Members, Timing};
+    pub use crate::etcd::{Endpoint, Member, Members, Timing, wait_until_settled};
     pub use crate::fault::GapRule;
-    pub use crate::gap::{Gap, first_answer_ns, gap, longest_silence};
-    pub use crate::pace::{OpenLoop, Target};
+    pub use crate::gap::{Gap, gap, longest_silence, recovered_at_ns};
+    pub use crate::host_stats::{cores, cpu_time, file_system, load, peak_resident_bytes, unix_ms};
+    pub use crate::open_loop::{OpenLoop, Target};
     pub use crate::percentile::{milliseconds, nearest_rank};
-    pub use crate::record::{End, Records, Write};
-    pub use crate::surroundings::{cores, file_system, load, unix_ms};
+    pub use crate::record::{Records, Write, WriteOutcome};
+    pub use crate::system::Leadership;
     pub use crate::table::aligned;
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use quorate_types::limits::{COLLECTIONS_MAX, GENERAL_CAPACITY_MAX};
 
 use crate::error::BenchError;
-use crate::fault::Fault;
+use crate::fault::LeaderFault;
 use crate::quorate::ROUND_CAPACITY;
 
 /// Settings of a run.
@@ -19,7 +19,7 @@ pub struct Options {
     pub rounds: u32,
     /// The faults to inject. Their rounds alternate, so that a slow period of the machine affects all of
     /// them.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<LeaderFault>,
     /// The replicas' timeouts: `lan`, `zone` or `region`; `None` leaves the default.
     pub profile: Option<String>,
     /// The directory for data and logs, which is kept afterwards. `None` uses a temporary directory.
@@ -51,10 +51,7 @@ const BALLAST_MB_MAX: u64 = 16_384;
 const ROUNDS_MAX: u32 = 100_000;
 
 impl Options {
-    /// Validates the options.
-    ///
-    /// # Errors
-    /// [`BenchError::Usage`], which names the flag and its valid values.
+    /// Validates the options. The error names the flag and its valid values.
     pub fn check(&self) -> Result<(), BenchError> {
         let reject = |what: String| Err(BenchError::Usage(what));
         if ![3, 5].contains(&self.replicas) {
@@ -103,7 +100,7 @@ mod tests {
             program: "quorate".into(),
             replicas: 3,
             rounds: 1,
-            faults: vec![Fault::Kill],
+            faults: vec![LeaderFault::Kill],
             profile: None,
             directory: None,
             objects: 100_000,

@@ -3,6 +3,8 @@
 //! They use the nearest-rank method, so every figure is a measured value. With few values, p99 equals the
 //! maximum.
 
+use serde_json::{Value, json};
+
 /// The usual percentiles, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Percentiles {
@@ -17,6 +19,12 @@ pub struct Percentiles {
 }
 
 impl Percentiles {
+    /// The percentiles as a JSON object.
+    #[must_use]
+    pub fn json(self) -> Value {
+        json!({ "p50": self.p50, "p90": self.p90, "p99": self.p99, "max": self.max })
+    }
+
     /// Computes the percentiles of durations in nanoseconds. Returns `None` if there are no values.
     #[must_use]
     pub fn of_ns(values: &[u64]) -> Option<Self> {

@@ -52,14 +52,14 @@ pub(crate) fn summary(rounds: &[Steps]) -> Vec<(String, Percentiles)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::End;
+    use crate::record::WriteOutcome;
 
     fn ack(at_ns: u64) -> Write {
         Write {
             sequence: 0,
             due_ns: 0,
             sent_ns: 0,
-            end: End::Acked { at_ns, receipt: 0 },
+            end: WriteOutcome::Acked { at_ns, receipt: 0 },
         }
     }
 

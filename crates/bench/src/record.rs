@@ -2,7 +2,7 @@
 //!
 //! A record holds the times (`CLOCK_MONOTONIC`, in nanoseconds) at which the write was due, was passed to the
 //! client, and was acknowledged. Writes that were never sent are only counted. [`crate::gap`] and
-//! [`crate::judge`] evaluate the records.
+//! [`crate::checker`] evaluate the records.
 
 /// The completed writes of a round.
 #[derive(Debug, Clone, Default)]
@@ -22,12 +22,12 @@ pub struct Write {
     /// When it was handed to the client.
     pub sent_ns: u64,
     /// Its outcome.
-    pub end: End,
+    pub end: WriteOutcome,
 }
 
 /// How a write ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum End {
+pub enum WriteOutcome {
     /// The write was acknowledged.
     Acked {
         /// When the response arrived.
@@ -62,16 +62,16 @@ impl Records {
     /// Sequence and receipt of each acknowledged write.
     pub fn acked(&self) -> impl Iterator<Item = (u64, u64)> {
         self.writes.iter().filter_map(|write| match write.end {
-            End::Acked { receipt, .. } => Some((write.sequence, receipt)),
-            End::Failed { .. } => None,
+            WriteOutcome::Acked { receipt, .. } => Some((write.sequence, receipt)),
+            WriteOutcome::Failed { .. } => None,
         })
     }
 
     /// Sequence and reason of each failed write.
     pub fn failed(&self) -> impl Iterator<Item = (u64, &str)> {
         self.writes.iter().filter_map(|write| match &write.end {
-            End::Failed { why } => Some((write.sequence, why.as_str())),
-            End::Acked { .. } => None,
+            WriteOutcome::Failed { why } => Some((write.sequence, why.as_str())),
+            WriteOutcome::Acked { .. } => None,
         })
     }
 
@@ -95,8 +95,8 @@ impl Write {
     #[must_use]
     pub fn acked_ns(&self) -> Option<u64> {
         match self.end {
-            End::Acked { at_ns, .. } => Some(at_ns),
-            End::Failed { .. } => None,
+            WriteOutcome::Acked { at_ns, .. } => Some(at_ns),
+            WriteOutcome::Failed { .. } => None,
         }
     }
 }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     fn write(due_ns: u64, sent_ns: u64) -> Write {
-        let end = End::Acked {
+        let end = WriteOutcome::Acked {
             at_ns: sent_ns + 1,
             receipt: 0,
         };

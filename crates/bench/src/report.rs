@@ -7,23 +7,23 @@ use crate::percentile::{Percentiles, milliseconds};
 use crate::phases::{Steps, summary};
 use crate::round::Round;
 
-/// The name that stands in the fault column for the results of `--restart-time`.
+/// The text of the fault column in the results of `--restart-time`.
 pub(crate) const RESTART: &str = "restart";
 
 /// Everything that a run measured.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
     /// One for each system and fault.
-    pub results: Vec<Outcome>,
+    pub results: Vec<FaultResult>,
     /// The environment and settings of the run.
-    pub setting: Setting,
+    pub environment: Environment,
     /// Why the run ended early, if it did. The results then cover the rounds completed so far.
     pub aborted: Option<String>,
 }
 
 /// The environment and settings of a run.
 #[derive(Debug, Clone, Default)]
-pub struct Setting {
+pub struct Environment {
     /// Members of each system.
     pub replicas: usize,
     /// The replicas' timeout profile, or `None` for the default.
@@ -48,18 +48,18 @@ pub struct Setting {
 
 /// The figures of one round in milliseconds, for investigating outliers.
 #[derive(Debug, Clone)]
-pub struct Each {
+pub struct RoundFigures {
     /// The gap.
     pub gap_ms: f64,
     /// The start of the gap relative to the fault. Negative if it began before the fault.
     pub gap_from_ms: f64,
     /// The length of the machine's longest stall, or 0 if it did not stall.
-    pub paused_ms: f64,
+    pub stalled_ms: f64,
     /// From the fault to each step of the failover.
     pub steps_ms: Vec<(String, f64)>,
 }
 
-impl Each {
+impl RoundFigures {
     fn of(round: &Round) -> Option<Self> {
         let gap = round.gap?;
         let steps = round.steps.iter();
@@ -70,7 +70,7 @@ impl Each {
             } else {
                 milliseconds(gap.from_ns - round.fault_ns)
             },
-            paused_ms: milliseconds(round.stalled_ns),
+            stalled_ms: milliseconds(round.stalled_ns),
             steps_ms: steps
                 .map(|(name, ns)| (name.clone(), milliseconds(*ns)))
                 .collect(),
@@ -80,7 +80,7 @@ impl Each {
 
 /// The figures of one system under one fault.
 #[derive(Debug, Clone)]
-pub struct Outcome {
+pub struct FaultResult {
     /// `quorate`, or `etcd` followed by its timing.
     pub system: String,
     /// The fault, or `restart`.
@@ -88,13 +88,13 @@ pub struct Outcome {
     /// Rounds that were run.
     pub rounds: u64,
     /// The rounds that recovered, in chronological order.
-    pub each: Vec<Each>,
+    pub each: Vec<RoundFigures>,
     /// The percentiles of their gaps.
     pub gap_ms: Option<Percentiles>,
     /// The number of rounds in which the machine did not stall for 10 ms or more.
-    pub calm_rounds: u64,
+    pub stall_free_rounds: u64,
     /// The percentiles of those rounds alone.
-    pub calm_gap_ms: Option<Percentiles>,
+    pub stall_free_gap_ms: Option<Percentiles>,
     /// Milliseconds from the fault to each step, in order of time.
     pub phases_ms: Vec<(String, Percentiles)>,
     /// Writes that were sent.
@@ -106,11 +106,11 @@ pub struct Outcome {
     /// Acknowledged writes that are missing.
     pub lost: u64,
     /// How many times writes were applied again after the first time.
-    pub doubled: u64,
+    pub duplicated: u64,
     /// Rounds in which no write sent after the fault was acknowledged.
     pub unrecovered: u64,
     /// Rounds that cost more than one term: an election failed, or leadership changed again.
-    pub unrest: u64,
+    pub extra_election_rounds: u64,
     /// Writes that were sent more than one period late, or never.
     pub late_sends: u64,
     /// The longest delay in sending a write, in milliseconds.
@@ -119,29 +119,29 @@ pub struct Outcome {
     pub leader_mb: Option<u64>,
 }
 
-impl Outcome {
+impl FaultResult {
     pub(crate) fn of_rounds(system: &str, fault: &str, rounds: &[Round]) -> Self {
         let gaps_ns: Vec<u64> = rounds.iter().filter_map(Round::gap_ns).collect();
-        let calm: Vec<&Round> = rounds.iter().filter(|round| round.stalled_ns == 0).collect();
-        let calm_gaps_ns: Vec<u64> = calm.iter().filter_map(|round| round.gap_ns()).collect();
+        let stall_free: Vec<&Round> = rounds.iter().filter(|round| round.stalled_ns == 0).collect();
+        let stall_free_gaps_ns: Vec<u64> = stall_free.iter().filter_map(|round| round.gap_ns()).collect();
         let steps: Vec<Steps> = rounds.iter().map(|round| round.steps.clone()).collect();
         let sum = |of: fn(&Round) -> u64| rounds.iter().map(of).sum();
         Self {
             system: system.to_owned(),
             fault: fault.to_owned(),
             rounds: rounds.len() as u64,
-            each: rounds.iter().filter_map(Each::of).collect(),
+            each: rounds.iter().filter_map(RoundFigures::of).collect(),
             gap_ms: Percentiles::of_ns(&gaps_ns),
-            calm_rounds: calm.len() as u64,
-            calm_gap_ms: Percentiles::of_ns(&calm_gaps_ns),
+            stall_free_rounds: stall_free.len() as u64,
+            stall_free_gap_ms: Percentiles::of_ns(&stall_free_gaps_ns),
             phases_ms: summary(&steps),
             writes: sum(|round| round.writes),
             failed_calls: sum(|round| round.failed),
             first_failure: rounds.iter().find_map(|round| round.first_failure.clone()),
             lost: sum(|round| round.anomalies.lost),
-            doubled: sum(|round| round.anomalies.duplicated),
+            duplicated: sum(|round| round.anomalies.duplicated),
             unrecovered: sum(|round| u64::from(round.gap.is_none())),
-            unrest: sum(|round| u64::from(round.had_extra_election)),
+            extra_election_rounds: sum(|round| u64::from(round.had_extra_election)),
             late_sends: sum(|round| round.late),
             latest_send_ms: milliseconds(rounds.iter().map(|round| round.latest_ns).max().unwrap_or(0)),
             leader_mb: rounds.iter().filter_map(|round| round.leader_mb).max(),
@@ -158,7 +158,7 @@ impl Outcome {
 
     /// Whether no write failed, was lost or was duplicated, and every round recovered.
     fn is_clean(&self) -> bool {
-        self.failed_calls == 0 && self.lost == 0 && self.doubled == 0 && self.unrecovered == 0
+        self.failed_calls == 0 && self.lost == 0 && self.duplicated == 0 && self.unrecovered == 0
     }
 }
 
@@ -167,25 +167,31 @@ impl Report {
     /// reported: it has no request ids, so its client's retries can duplicate writes.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        let ours = self
+        let mut quorate = self
             .results
             .iter()
             .filter(|result| result.system == crate::quorate::NAME);
-        self.aborted.is_none() && ours.into_iter().all(Outcome::is_clean)
+        self.aborted.is_none() && quorate.all(FaultResult::is_clean)
     }
 
     /// The ratio of each other system's median gap to Quorate's, as (system, fault, ratio).
     #[must_use]
     pub fn ratios(&self) -> Vec<(String, String, f64)> {
-        let median = |result: &Outcome| result.gap_ms.map(|gap| gap.p50).filter(|p50| *p50 > 0.0);
+        let median = |result: &FaultResult| result.gap_ms.map(|gap| gap.p50).filter(|p50| *p50 > 0.0);
         let others = self
             .results
             .iter()
             .filter(|result| result.system != crate::quorate::NAME);
-        let ratio = |other: &Outcome| {
-            let is_ours = |ours: &&Outcome| ours.system == crate::quorate::NAME && ours.fault == other.fault;
-            let ours = median(self.results.iter().find(is_ours)?)?;
-            Some((other.system.clone(), other.fault.clone(), median(other)? / ours))
+        let ratio = |other: &FaultResult| {
+            let is_quorate = |quorate: &&FaultResult| {
+                quorate.system == crate::quorate::NAME && quorate.fault == other.fault
+            };
+            let quorate = median(self.results.iter().find(is_quorate)?)?;
+            Some((
+                other.system.clone(),
+                other.fault.clone(),
+                median(other)? / quorate,
+            ))
         };
         others.filter_map(ratio).collect()
     }
@@ -194,9 +200,9 @@ impl Report {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::judge::Anomalies;
+    use crate::checker::Anomalies;
 
-    pub(crate) fn outcome(system: &str, fault: &str, gaps_ms: &[u64]) -> Outcome {
+    pub(crate) fn outcome(system: &str, fault: &str, gaps_ms: &[u64]) -> FaultResult {
         let step = |ms: u64| {
             vec![
                 ("detected".to_owned(), ms * 200_000),
@@ -220,7 +226,7 @@ pub(crate) mod tests {
             leader_mb: Some(40),
             ..Round::default()
         };
-        Outcome::of_rounds(system, fault, &gaps_ms.iter().map(round).collect::<Vec<Round>>())
+        FaultResult::of_rounds(system, fault, &gaps_ms.iter().map(round).collect::<Vec<Round>>())
     }
 
     #[test]
@@ -248,21 +254,31 @@ pub(crate) mod tests {
                 ..Round::default()
             },
         ];
-        let result = Outcome::of_rounds("quorate", "kill", &rounds);
+        let result = FaultResult::of_rounds("quorate", "kill", &rounds);
         assert_eq!(
             (
                 result.rounds,
                 result.writes,
                 result.failed_calls,
                 result.lost,
-                result.doubled
+                result.duplicated
             ),
             (2, 30, 1, 2, 3)
         );
-        assert_eq!((result.unrecovered, result.unrest, result.each.len()), (1, 1, 1));
+        assert_eq!(
+            (
+                result.unrecovered,
+                result.extra_election_rounds,
+                result.each.len()
+            ),
+            (1, 1, 1)
+        );
         assert_eq!(result.first_failure.as_deref(), Some("late"));
         assert_eq!(
-            (result.calm_rounds, result.calm_gap_ms.map(|gap| gap.max)),
+            (
+                result.stall_free_rounds,
+                result.stall_free_gap_ms.map(|gap| gap.max)
+            ),
             (1, Some(9.0)),
             "the machine stalled in the other round"
         );
@@ -285,7 +301,7 @@ pub(crate) mod tests {
             ("a lost write", |report| report.results[0].lost = 1, false),
             (
                 "a duplicated write",
-                |report| report.results[0].doubled = 1,
+                |report| report.results[0].duplicated = 1,
                 false,
             ),
             ("no recovery", |report| report.results[0].unrecovered = 1, false),
@@ -299,7 +315,7 @@ pub(crate) mod tests {
                 "a duplicated write in etcd",
                 |report| {
                     let mut etcd = outcome("etcd-10-50", "kill", &[99]);
-                    etcd.doubled = 1;
+                    etcd.duplicated = 1;
                     report.results.push(etcd);
                 },
                 true,

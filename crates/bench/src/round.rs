@@ -4,16 +4,17 @@
 use std::time::Duration;
 
 use quorate_host::entropy::random_fraction;
+use quorate_types::chain;
 use tokio::time::{sleep, timeout};
 
+use crate::checker::Anomalies;
 use crate::clock::{now_ns, ns};
-use crate::error::{BenchError, with_causes};
-use crate::fault::{Fault, GapRule};
-use crate::gap::{Gap, first_ack_from_ns, first_answer_ns, gap};
-use crate::judge::Anomalies;
-use crate::pace::OpenLoop;
-use crate::pauses::StallMonitor;
+use crate::error::BenchError;
+use crate::fault::{GapRule, LeaderFault};
+use crate::gap::{Gap, first_ack_from_ns, gap, recovered_at_ns};
+use crate::open_loop::OpenLoop;
 use crate::phases::{Steps, after_fault};
+use crate::stall_monitor::StallMonitor;
 use crate::system::System;
 
 /// The interval between writes.
@@ -60,7 +61,7 @@ pub(crate) struct Round {
 /// Runs one round of `fault`. The system may take `max_wait` to settle, both before and after the fault.
 pub(crate) async fn run(
     system: &dyn System,
-    fault: Fault,
+    fault: LeaderFault,
     max_wait: Duration,
     monitor: &StallMonitor,
 ) -> Result<Round, BenchError> {
@@ -69,38 +70,36 @@ pub(crate) async fn run(
     let load = OpenLoop::start(target, PERIOD)?;
     let warmed_up = load.wait_for(|records| (records.acked().count() >= WARM_UP_WRITES).then_some(()));
     if timeout(WARM_UP_TIMEOUT, warmed_up).await.ok().flatten().is_none() {
-        return Err(BenchError::Unsettled {
-            system: system.name().to_owned(),
-            after_s: WARM_UP_TIMEOUT.as_secs(),
-            why: format!(
+        return Err(BenchError::unsettled(
+            system.name(),
+            WARM_UP_TIMEOUT,
+            format!(
                 "too few writes were acknowledged during warm-up; first failure: {:?}",
                 first_failure(&load.so_far())
             ),
-        });
+        ));
     }
     monitor.wait_until_quiet().await;
     sleep(JITTER.mul_f64(random_fraction())).await;
     // Find the leader only now: with a 50 ms election timeout, a stall during the warm-up is enough to change
     // it.
     let before = system.settle(max_wait).await?;
-    let leader_mb = system
-        .pid(before.leader)
-        .and_then(crate::surroundings::resident_mb);
+    let leader_mb = system.pid(before.leader).and_then(crate::host_stats::resident_mb);
 
     // The gap starts before the signal is sent, and only a write sent after the signal can end it.
     let fault_ns = now_ns();
     let transfer_error = match system.inject(fault, before.leader).await {
         Ok(()) => None,
         // A failed transfer counts as a failed call, and does not abort the run.
-        Err(error) if fault == Fault::Transfer => Some(with_causes(&error)),
+        Err(error) if fault == LeaderFault::Transfer => Some(chain(&error)),
         Err(error) => return Err(error),
     };
-    let injected_ns = if fault.gap_rule() == GapRule::FaultToAnswer {
+    let injected_ns = if fault.gap_rule() == GapRule::FaultToAck {
         now_ns()
     } else {
         fault_ns
     };
-    let recovered = load.wait_for(|records| first_answer_ns(records.writes(), injected_ns));
+    let recovered = load.wait_for(|records| recovered_at_ns(records.writes(), injected_ns));
     let recovered = timeout(RECOVERY_TIMEOUT, recovered).await.ok().flatten();
     system.ended(fault, before.leader).await?;
     if fault.ends_a_process() {
@@ -108,7 +107,7 @@ pub(crate) async fn run(
     }
     sleep(TAIL).await;
     let end_ns = now_ns();
-    let steps = if recovered.is_some() && fault != Fault::None {
+    let steps = if recovered.is_some() && fault != LeaderFault::None {
         system.steps(before).await?
     } else {
         Vec::new()
@@ -119,7 +118,7 @@ pub(crate) async fn run(
     let next_ack = load.wait_for(|records| first_ack_from_ns(records.writes(), end_ns));
     // A timeout here is not an error: the system then has no credible gap, or fails the check of the records.
     let _ = timeout(RECOVERY_TIMEOUT, next_ack).await;
-    if fault == Fault::Stop {
+    if fault == LeaderFault::Stop {
         sleep(FROZEN_MIN.saturating_sub(Duration::from_nanos(now_ns() - fault_ns))).await;
     }
     system.repair(fault, before.leader)?;
@@ -140,7 +139,7 @@ pub(crate) async fn run(
         failed: records.failed().count() as u64 + u64::from(transfer_error.is_some()),
         first_failure: transfer_error.or_else(|| first_failure(&records)),
         anomalies,
-        had_extra_election: after.term > before.term + u64::from(fault != Fault::None),
+        had_extra_election: after.term > before.term + u64::from(fault != LeaderFault::None),
         // Any stall during the measurement has ended by now, so the monitor has recorded it.
         stalled_ns: monitor.longest_ns(fault_ns, measured_until_ns),
         leader_mb,

@@ -1,22 +1,22 @@
 //! Runs the failover benchmark: starts the systems, fills the catalog, runs the rounds and builds the report.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tempfile::TempDir;
+use futures_util::future::LocalBoxFuture;
+use quorate_types::chain;
 
-use crate::error::{BenchError, with_causes};
+use crate::data_dir::DataDir;
+use crate::error::BenchError;
 use crate::etcd::{self, Timing};
-use crate::fault::Fault;
+use crate::fault::LeaderFault;
+use crate::host_stats;
 use crate::options::Options;
-use crate::pauses::StallMonitor;
 use crate::progress::Progress;
 use crate::quorate::{self, ballast, objects, restart_times};
-use crate::report::{Outcome, Report, Setting};
+use crate::report::{Environment, FaultResult, Report};
 use crate::round::{self, Round};
-use crate::surroundings;
+use crate::stall_monitor::StallMonitor;
 use crate::system::System;
-use futures_util::future::LocalBoxFuture;
 
 /// How long a system may take to settle. Each gigabyte that a restarted member must load adds to it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,8 +29,7 @@ const PROGRESS_EVERY: u32 = 10;
 /// Runs the failover benchmark and reports its progress. Dropping the future kills the processes that it
 /// started.
 ///
-/// # Errors
-/// [`BenchError`] if setup fails. An error during the rounds is recorded in [`Report::aborted`] instead.
+/// It fails only during setup. An error during the rounds is recorded in [`Report::aborted`].
 pub fn failover<'a>(
     options: &'a Options,
     progress: &'a Progress,
@@ -42,67 +41,75 @@ async fn measure_failover(options: &Options, progress: &Progress) -> Result<Repo
     options.check()?;
     let data_dir = DataDir::new(options.directory.as_deref())?;
     let mut report = Report {
-        setting: Setting {
+        environment: Environment {
             replicas: options.replicas,
             profile: options.profile.clone(),
             objects: options.objects,
             ballast_mb: options.ballast_mb,
             commit: options.commit.clone(),
-            cores: surroundings::cores(),
-            load_before: surroundings::load(),
-            file_system: surroundings::file_system(data_dir.path()),
-            ..Setting::default()
+            cores: host_stats::cores(),
+            load_before: host_stats::load(),
+            file_system: host_stats::file_system(data_dir.path()),
+            ..Environment::default()
         },
         ..Report::default()
     };
-    let group = Box::new(quorate::Group::start(options, data_dir.path()).await?);
+    let cluster = Box::new(
+        quorate::QuorateCluster::start(
+            &options.program,
+            options.replicas,
+            options.profile.as_deref(),
+            data_dir.path(),
+        )
+        .await?,
+    );
     progress(format!(
         "started {} replicas in {}",
         options.replicas,
         data_dir.path().display()
     ));
     if options.objects > 0 {
-        objects(&group, options.objects, progress).await?;
+        objects(&cluster, options.objects, progress).await?;
     }
     if options.ballast_mb > 0 {
-        ballast(&group, options.ballast_mb, progress).await?;
+        ballast(&cluster, options.ballast_mb, progress).await?;
     }
     let mut others: Vec<Box<dyn System>> = Vec::new();
     if let Some(program) = &options.compare_etcd {
         for timing in Timing::ALL {
-            let etcd = etcd::Group::start(program, timing, options.replicas, data_dir.path()).await?;
+            let etcd = etcd::EtcdCluster::start(program, timing, options.replicas, data_dir.path()).await?;
             progress(format!("started {}", etcd.name()));
             others.push(Box::new(etcd));
         }
     }
     let monitor = StallMonitor::start(data_dir.path())
         .map_err(|cause| BenchError::io("monitor the host for stalls", cause))?;
-    if let Err(error) = measure(options, &group, &others, &monitor, progress, &mut report).await {
-        report.aborted = Some(with_causes(&error));
+    if let Err(error) = measure(options, &cluster, &others, &monitor, progress, &mut report).await {
+        report.aborted = Some(chain(&error));
     }
-    group.stop().await;
+    cluster.stop().await;
     for other in others {
         other.stop().await;
     }
     data_dir.finish(report.is_clean(), progress);
-    report.setting.load_after = surroundings::load();
-    report.setting.at_unix_ms = surroundings::unix_ms();
+    report.environment.load_after = host_stats::load();
+    report.environment.at_unix_ms = host_stats::unix_ms();
     Ok(report)
 }
 
 async fn measure(
     options: &Options,
-    group: &quorate::Group,
+    cluster: &quorate::QuorateCluster,
     others: &[Box<dyn System>],
     monitor: &StallMonitor,
     progress: &Progress,
     report: &mut Report,
 ) -> Result<(), BenchError> {
     let max_wait = settle_timeout(options.ballast_mb);
-    let systems: Vec<&dyn System> = std::iter::once(group as &dyn System)
+    let systems: Vec<&dyn System> = std::iter::once(cluster as &dyn System)
         .chain(others.iter().map(|other| &**other))
         .collect();
-    let mut series: Vec<(Fault, &dyn System, Vec<Round>)> = Vec::new();
+    let mut series: Vec<(LeaderFault, &dyn System, Vec<Round>)> = Vec::new();
     for fault in &options.faults {
         series.extend(systems.iter().map(|system| (*fault, *system, Vec::new())));
     }
@@ -120,14 +127,14 @@ async fn measure(
     for (fault, system, rounds) in &series {
         report
             .results
-            .push(Outcome::of_rounds(system.name(), fault.name(), rounds));
+            .push(FaultResult::of_rounds(system.name(), fault.name(), rounds));
     }
     result?;
     if options.restart_time {
-        let durations_ns = restart_times(group, RESTARTS, max_wait).await?;
+        let durations_ns = restart_times(cluster, RESTARTS, max_wait).await?;
         report
             .results
-            .push(Outcome::of_restarts(group.name(), durations_ns));
+            .push(FaultResult::of_restarts(cluster.name(), durations_ns));
     }
     Ok(())
 }
@@ -161,69 +168,9 @@ fn settle_timeout(ballast_mb: u64) -> Duration {
     SETTLE_TIMEOUT.saturating_add(SETTLE_TIMEOUT_PER_GB.saturating_mul(gigabytes))
 }
 
-/// The directory for the members' data and logs.
-pub(crate) enum DataDir {
-    /// Removed at the end, unless the run was not clean.
-    Temporary(TempDir),
-    /// Named by the user, and always kept.
-    Given(PathBuf),
-}
-
-impl DataDir {
-    pub(crate) fn new(given: Option<&Path>) -> Result<Self, BenchError> {
-        let Some(given) = given else {
-            let created = TempDir::with_prefix("quorate-bench-");
-            return created
-                .map(Self::Temporary)
-                .map_err(|cause| BenchError::io("make a temporary directory", cause));
-        };
-        let what = || format!("use the directory {}", given.display());
-        std::fs::create_dir_all(given).map_err(|cause| BenchError::io(what(), cause))?;
-        let mut entries = std::fs::read_dir(given).map_err(|cause| BenchError::io(what(), cause))?;
-        if entries.next().is_some() {
-            return Err(BenchError::Usage(format!(
-                "--dir {} is not empty; name another directory",
-                given.display()
-            )));
-        }
-        Ok(Self::Given(given.to_owned()))
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        match self {
-            Self::Temporary(directory) => directory.path(),
-            Self::Given(directory) => directory,
-        }
-    }
-
-    pub(crate) fn finish(self, clean: bool, progress: &Progress) {
-        if let Self::Temporary(directory) = self
-            && !clean
-        {
-            progress(format!(
-                "data and logs are kept in {}",
-                directory.keep().display()
-            ));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn non_empty_directory_is_rejected() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let new = directory.path().join("new");
-        let data_dir = DataDir::new(Some(&new)).expect("is created");
-        assert_eq!(data_dir.path(), new);
-        let error = DataDir::new(Some(directory.path()))
-            .err()
-            .expect("is rejected")
-            .to_string();
-        assert!(error.contains("is not empty"), "{error}");
-    }
 
     #[test]
     fn settle_timeout_grows_with_ballast() {

@@ -16,12 +16,12 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::clock::now_ns;
+use crate::data_dir::DataDir;
 use crate::error::BenchError;
+use crate::host_stats::{self, resident_bytes};
 use crate::http::Metrics;
 use crate::percentile::Percentiles;
 use crate::progress::Progress;
-use crate::run::DataDir;
-use crate::surroundings::{self, resident_bytes};
 use crate::worker_pool::{WorkerPool, WorkerSpec, open_files_max};
 
 /// How long the cluster may take to become ready, at the start and after a kill.
@@ -117,8 +117,6 @@ impl SessionReport {
     /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
-        let of = self.resumed_ms.as_ref();
-        let of = of.map(|of| json!({ "p50": of.p50, "p90": of.p90, "p99": of.p99, "max": of.max }));
         let line = json!({
             "bench": "sessions",
             "sessions": self.options.sessions,
@@ -127,11 +125,11 @@ impl SessionReport {
             "cores": self.cores,
             "workers_cores": self.workers_cores,
             "bytes_per_session": self.bytes_per_session,
-            "resumed_ms": of,
+            "resumed_ms": self.resumed_ms.map(Percentiles::json),
             "resumed_per_100_ms": self.resumed,
             "lost": self.lost,
             "replicas": self.options.replicas,
-            "load": { "before": self.load[0], "after": self.load[1], "cores": surroundings::cores() },
+            "load": { "before": self.load[0], "after": self.load[1], "cores": host_stats::cores() },
             "commit": self.options.commit,
             "at_unix_ms": self.at_unix_ms,
         });
@@ -141,9 +139,6 @@ impl SessionReport {
 
 /// Runs the sessions benchmark and reports its progress. Dropping the future kills the processes that it
 /// started.
-///
-/// # Errors
-/// [`BenchError`].
 pub fn sessions<'a>(
     options: &'a SessionOptions,
     progress: &'a Progress,
@@ -157,7 +152,7 @@ async fn measure_sessions(
 ) -> Result<SessionReport, BenchError> {
     options.check(open_files_max())?;
     let data_dir = DataDir::new(None)?;
-    let load_before = surroundings::load();
+    let load_before = host_stats::load();
     let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
     let cluster = Cluster::start(plan).await?;
     let leader = leader(&cluster).await?;
@@ -189,7 +184,7 @@ async fn measure_sessions(
         .collect();
     let workers: Vec<u32> = pool.pids().collect();
     let all: Vec<u32> = replicas.iter().chain(&workers).copied().collect();
-    let mut cores = surroundings::busy(&all, options.time).await;
+    let mut cores = host_stats::busy(&all, options.time).await;
     let workers_cores = cores.split_off(replicas.len()).iter().sum();
     let bytes = memory(leader).saturating_sub(bytes_before);
     progress(format!("the leader keeps {:.2} cores busy", cores[0]));
@@ -222,15 +217,16 @@ async fn measure_sessions(
         resumed: histogram(&resumed_ns),
         lost,
         options: options.clone(),
-        load: [load_before, surroundings::load()],
-        at_unix_ms: surroundings::unix_ms(),
+        load: [load_before, host_stats::load()],
+        at_unix_ms: host_stats::unix_ms(),
     })
 }
 
 async fn leader(cluster: &Cluster) -> Result<&Process, BenchError> {
     let leader = cluster.ready(READY_TIMEOUT).await?;
     let process = cluster.process_at(&leader.address);
-    process.ok_or_else(|| BenchError::Broken("the leader is not one of the benchmark's replicas".to_owned()))
+    process
+        .ok_or_else(|| BenchError::Internal("the leader is not one of the benchmark's replicas".to_owned()))
 }
 
 fn memory(process: &Process) -> u64 {

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use crate::checker::Anomalies;
 use crate::error::BenchError;
-use crate::fault::Fault;
-use crate::judge::Anomalies;
-use crate::pace::Target;
+use crate::fault::LeaderFault;
+use crate::open_loop::Target;
 use crate::record::Records;
 
-/// The leader's member index and its term.
+/// A leader and its term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leadership {
-    pub(crate) leader: usize,
+pub struct Leadership {
+    /// The member index.
+    pub leader: usize,
     pub(crate) term: u64,
 }
 
@@ -31,17 +32,17 @@ pub(crate) trait System: Send + Sync {
 
     /// Injects `fault` at the member `leader`. Returns as soon as a signal is sent, but waits for a transfer
     /// to complete.
-    fn inject(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
+    fn inject(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
 
     /// Waits for the member's process to exit, if `fault` ends it. Returns immediately for other faults.
-    fn ended(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
+    fn ended(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>>;
 
     /// The steps by which the successor of `leadership` became leader, with their `CLOCK_MONOTONIC` times.
     /// Empty if the system does not report them.
     fn steps(&self, leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>>;
 
     /// Restarts or resumes the member after the fault.
-    fn repair(&self, fault: Fault, leader: usize) -> Result<(), BenchError>;
+    fn repair(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError>;
 
     /// Checks the round's writes, and then deletes them.
     fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>>;

@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use crate::pauses::STALL_MS;
 use crate::percentile::Percentiles;
-use crate::report::{Outcome, RESTART, Report, Setting};
+use crate::report::{Environment, FaultResult, RESTART, Report};
+use crate::stall_monitor::STALL_MS;
 
 const HEAD: [&str; 12] = [
     "system",
@@ -31,7 +31,7 @@ impl Report {
         let rows: Vec<Vec<String>> = self.results.iter().map(row).collect();
         let _ = writeln!(text, "gap in ms, as the client saw it");
         text += &aligned(&HEAD.map(str::to_owned), &rows);
-        self.calm(&mut text);
+        self.stall_free(&mut text);
         self.phases(&mut text);
         let ratios = self.ratios();
         if !ratios.is_empty() {
@@ -45,14 +45,19 @@ impl Report {
             );
         }
         self.remarks(&mut text);
-        let _ = writeln!(text, "\n{}", setting(&self.setting));
+        let _ = writeln!(text, "\n{}", environment(&self.environment));
         text
     }
 
     /// The results without the rounds in which the machine stalled, if there were any.
-    fn calm(&self, text: &mut String) {
-        let has_stalls = |result: &&Outcome| result.calm_rounds < result.rounds;
-        let rows: Vec<Vec<String>> = self.results.iter().filter(has_stalls).map(calm_row).collect();
+    fn stall_free(&self, text: &mut String) {
+        let has_stalls = |result: &&FaultResult| result.stall_free_rounds < result.rounds;
+        let rows: Vec<Vec<String>> = self
+            .results
+            .iter()
+            .filter(has_stalls)
+            .map(stall_free_row)
+            .collect();
         if rows.is_empty() {
             return;
         }
@@ -101,10 +106,10 @@ impl Report {
                     result.unrecovered
                 ));
             }
-            if result.unrest > 0 {
+            if result.extra_election_rounds > 0 {
                 remark(format!(
                     "{system} {fault}: {} rounds took more than one election",
-                    result.unrest
+                    result.extra_election_rounds
                 ));
             }
             if result.late_sends > 0 {
@@ -115,10 +120,10 @@ impl Report {
             }
         }
         if self
-            .setting
+            .environment
             .file_system
             .as_deref()
-            .is_some_and(crate::surroundings::is_memory)
+            .is_some_and(crate::host_stats::is_memory)
         {
             remark(
                 "the data directory is in memory, where fsync costs nothing; use --dir on a disk".to_owned(),
@@ -130,7 +135,7 @@ impl Report {
     }
 }
 
-fn row(result: &Outcome) -> Vec<String> {
+fn row(result: &FaultResult) -> Vec<String> {
     let mut row = vec![
         result.system.clone(),
         result.fault.clone(),
@@ -140,7 +145,7 @@ fn row(result: &Outcome) -> Vec<String> {
     let counts = [
         result.failed_calls,
         result.lost,
-        result.doubled,
+        result.duplicated,
         result.writes,
         result.late_sends,
     ];
@@ -152,13 +157,13 @@ fn row(result: &Outcome) -> Vec<String> {
     row
 }
 
-fn calm_row(result: &Outcome) -> Vec<String> {
+fn stall_free_row(result: &FaultResult) -> Vec<String> {
     let mut row = vec![
         result.system.clone(),
         result.fault.clone(),
-        result.calm_rounds.to_string(),
+        result.stall_free_rounds.to_string(),
     ];
-    row.extend(percentile_cells(result.calm_gap_ms.as_ref()));
+    row.extend(percentile_cells(result.stall_free_gap_ms.as_ref()));
     row
 }
 
@@ -169,19 +174,19 @@ fn percentile_cells(of: Option<&Percentiles>) -> [String; 4] {
     }
 }
 
-fn setting(setting: &Setting) -> String {
+fn environment(environment: &Environment) -> String {
     let known = |load: Option<f64>| load.map_or_else(|| "?".to_owned(), |load| format!("{load:.2}"));
     format!(
         "{} members, profile {}, {} objects, {} MB of ballast; {} cores, load {} before and {} after, data on {}; commit {}",
-        setting.replicas,
-        setting.profile.as_deref().unwrap_or("default"),
-        setting.objects,
-        setting.ballast_mb,
-        setting.cores,
-        known(setting.load_before),
-        known(setting.load_after),
-        setting.file_system.as_deref().unwrap_or("?"),
-        setting.commit,
+        environment.replicas,
+        environment.profile.as_deref().unwrap_or("default"),
+        environment.objects,
+        environment.ballast_mb,
+        environment.cores,
+        known(environment.load_before),
+        known(environment.load_after),
+        environment.file_system.as_deref().unwrap_or("?"),
+        environment.commit,
     )
 }
 
@@ -209,23 +214,27 @@ mod tests {
     fn table_has_the_expected_text() {
         let mut etcd = outcome("etcd-10-50", "kill", &[90]);
         etcd.late_sends = 0;
-        let mut ours = outcome("quorate", "kill", &[8, 9, 40]);
-        ours.late_sends = 0;
-        ours.calm_rounds = 2;
-        ours.calm_gap_ms = Percentiles::of_ns(&[8_000_000, 9_000_000]);
-        let setting = Setting {
+        let mut quorate = outcome("quorate", "kill", &[8, 9, 40]);
+        quorate.late_sends = 0;
+        quorate.stall_free_rounds = 2;
+        quorate.stall_free_gap_ms = Percentiles::of_ns(&[8_000_000, 9_000_000]);
+        let environment = Environment {
             replicas: 3,
             objects: 1_000,
             commit: "abc".to_owned(),
             load_before: Some(0.5),
             cores: 2,
             file_system: Some("tmpfs".to_owned()),
-            ..Setting::default()
+            ..Environment::default()
         };
-        let results = vec![ours, etcd, Outcome::of_restarts("quorate", vec![700_000_000])];
+        let results = vec![
+            quorate,
+            etcd,
+            FaultResult::of_restarts("quorate", vec![700_000_000]),
+        ];
         let report = Report {
             results,
-            setting,
+            environment,
             aborted: Some("the disk is full".to_owned()),
         };
         let want = "\

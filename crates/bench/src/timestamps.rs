@@ -22,11 +22,11 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::data_dir::DataDir;
 use crate::error::BenchError;
+use crate::host_stats;
 use crate::percentile::Percentiles;
 use crate::progress::Progress;
-use crate::run::DataDir;
-use crate::surroundings;
 
 /// How long the cluster may take to become ready, at the start and after a kill.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ pub struct TimestampOptions {
     /// The number of streams, each with one request in flight.
     pub streams: usize,
     /// How many times the leader is killed.
-    pub deaths: u32,
+    pub kills: u32,
     /// The commit that the replicas were built from, recorded in the report.
     pub commit: String,
 }
@@ -98,7 +98,7 @@ impl TimestampReport {
                 let _ = writeln!(
                     text,
                     "{:>12.1} ms without {what} when the leader is killed (median of {}; p90 {:.1}, max {:.1})",
-                    gap.p50, self.options.deaths, gap.p90, gap.max
+                    gap.p50, self.options.kills, gap.p90, gap.max
                 );
             }
         }
@@ -108,7 +108,6 @@ impl TimestampReport {
     /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
-        let gap = |of: &Percentiles| json!({ "p50": of.p50, "p90": of.p90, "p99": of.p99, "max": of.max });
         let line = json!({
             "bench": "timestamps",
             "batched_per_s": self.batched_per_s,
@@ -116,11 +115,11 @@ impl TimestampReport {
             "ids_per_s": self.ids_per_s,
             "id_requests_per_s": self.id_requests_per_s,
             "streams": self.options.streams,
-            "gap_ms": self.gap_ms.as_ref().map(gap),
-            "write_gap_ms": self.write_gap_ms.as_ref().map(gap),
-            "deaths": self.options.deaths,
+            "gap_ms": self.gap_ms.map(Percentiles::json),
+            "write_gap_ms": self.write_gap_ms.map(Percentiles::json),
+            "deaths": self.options.kills,
             "replicas": self.options.replicas,
-            "load": { "before": self.load[0], "after": self.load[1], "cores": surroundings::cores() },
+            "load": { "before": self.load[0], "after": self.load[1], "cores": host_stats::cores() },
             "commit": self.options.commit,
             "at_unix_ms": self.at_unix_ms,
         });
@@ -130,9 +129,6 @@ impl TimestampReport {
 
 /// Runs the timestamps benchmark and reports its progress. Dropping the future kills the processes that it
 /// started.
-///
-/// # Errors
-/// [`BenchError`].
 pub fn timestamps<'a>(
     options: &'a TimestampOptions,
     progress: &'a Progress,
@@ -146,7 +142,7 @@ async fn measure_timestamps(
 ) -> Result<TimestampReport, BenchError> {
     options.check()?;
     let data_dir = DataDir::new(None)?;
-    let load_before = surroundings::load();
+    let load_before = host_stats::load();
     let plan = Plan::new(&options.program, data_dir.path()).replicas(options.replicas);
     let cluster = Cluster::start(plan).await?;
     cluster.ready(READY_TIMEOUT).await?;
@@ -179,12 +175,12 @@ async fn measure_timestamps(
     }
 
     let (mut gaps, mut write_gaps) = (Vec::new(), Vec::new());
-    for kill_number in 1..=options.deaths {
+    for kill_number in 1..=options.kills {
         let [timestamp, write] = kill_and_measure_gaps(&cluster, &client).await?;
         progress(format!(
             "kill {kill_number} of {}: {timestamp:.1?} without a timestamp, {write:.1?} without a write \
              response",
-            options.deaths
+            options.kills
         ));
         gaps.push(crate::clock::ns(timestamp));
         write_gaps.push(crate::clock::ns(write));
@@ -200,8 +196,8 @@ async fn measure_timestamps(
         gap_ms: Percentiles::of_ns(&gaps),
         write_gap_ms: Percentiles::of_ns(&write_gaps),
         options: options.clone(),
-        load: [load_before, surroundings::load()],
-        at_unix_ms: surroundings::unix_ms(),
+        load: [load_before, host_stats::load()],
+        at_unix_ms: host_stats::unix_ms(),
     })
 }
 
@@ -211,7 +207,7 @@ impl TimestampOptions {
         if ![1, 3, 5].contains(&self.replicas) {
             return reject(format!("--replicas is {}; use 1, 3 or 5", self.replicas));
         }
-        if self.replicas == 1 && self.deaths > 0 {
+        if self.replicas == 1 && self.kills > 0 {
             return reject("a single replica cannot fail over; use --deaths 0 or more replicas".to_owned());
         }
         if !(1..=1_000).contains(&self.streams) {
@@ -286,8 +282,9 @@ where
 async fn kill_and_measure_gaps(cluster: &Cluster, client: &Client) -> Result<[Duration; 2], BenchError> {
     let leader = cluster.ready(READY_TIMEOUT).await?;
     let leader = cluster.process_at(&leader.address);
-    let leader = leader
-        .ok_or_else(|| BenchError::Broken("the leader is not one of the benchmark's replicas".to_owned()))?;
+    let leader = leader.ok_or_else(|| {
+        BenchError::Internal("the leader is not one of the benchmark's replicas".to_owned())
+    })?;
     let killed = OnceLock::new();
     let killing = async {
         sleep(KILL_MARGIN).await;
@@ -338,7 +335,7 @@ mod tests {
             replicas: 3,
             time: Duration::from_secs(1),
             streams: 64,
-            deaths: 2,
+            kills: 2,
             commit: "abc".to_owned(),
         }
     }

@@ -131,8 +131,8 @@ impl WorkerPool {
             .spawn()
             .map_err(|cause| BenchError::io(format!("start {}", self.program.display()), cause))?;
         let lines = child.stdout.take();
-        let lines =
-            lines.ok_or_else(|| BenchError::Broken("a worker process has no standard output".to_owned()))?;
+        let lines = lines
+            .ok_or_else(|| BenchError::Internal("a worker process has no standard output".to_owned()))?;
         let reader = self.readers.spawn(read_events(lines, Arc::clone(&self.shared)));
         self.processes.push((child, reader));
         Ok(())
@@ -147,7 +147,7 @@ impl WorkerPool {
             let what = || format!("lower the priority of worker process {pid} with {program}");
             let status = result.map_err(|cause| BenchError::io(what(), cause))?;
             if !status.success() {
-                return Err(BenchError::Broken(format!("cannot {}: {status}", what())));
+                return Err(BenchError::Internal(format!("cannot {}: {status}", what())));
             }
         }
         Ok(())
@@ -182,18 +182,14 @@ impl WorkerPool {
                 format!("of {count} sessions, {ready} are confirmed and {closed} have ended")
             }
         };
-        Err(BenchError::Unsettled {
-            system: "the workers".to_owned(),
-            after_s: max_wait.as_secs(),
-            why,
-        })
+        Err(BenchError::unsettled("the workers", max_wait, why))
     }
 
     /// Sends SIGKILL to the process that was started last.
     pub(crate) async fn kill_last(&mut self) -> Result<(), BenchError> {
         let last = self.processes.pop();
         let (mut last, reader) =
-            last.ok_or_else(|| BenchError::Broken("there is no worker process to kill".to_owned()))?;
+            last.ok_or_else(|| BenchError::Internal("there is no worker process to kill".to_owned()))?;
         reader.abort();
         let killed = last.kill().await;
         killed.map_err(|cause| BenchError::io("kill a worker", cause))

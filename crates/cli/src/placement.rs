@@ -15,7 +15,7 @@ use crate::output::{Format, enum_name, write};
 use crate::sessions::Kind;
 use crate::workers::{WorkId, worker_by_name};
 
-/// The width at selector reasons are wrapped.
+/// The width at which reasons are wrapped.
 const WIDTH: usize = 100;
 
 #[derive(Debug, clap::Args)]

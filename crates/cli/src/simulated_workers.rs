@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use quorate_client::{Client, Worker, WorkerState, v1};
 use quorate_config::value::millis;
-use quorate_workers::{Habits, Name};
+use quorate_workers::{Name, Simulation};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -188,7 +188,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
 impl Arguments {
     fn names(&self) -> Vec<Name> {
         let names = (self.first..).take(self.count as usize).map(|number| {
-            let mut name = Name::usual(self.kind.into(), number as usize);
+            let mut name = Name::with_default_prefix(self.kind.into(), number as usize);
             if let Some(prefix) = &self.name {
                 name.prefix.clone_from(prefix);
             }
@@ -203,20 +203,20 @@ impl Arguments {
         name: Name,
         lines: &mpsc::Sender<Line>,
     ) -> Result<(Worker, Name), Failure> {
-        let habits = Habits {
+        let simulation = Simulation {
             speed: self.speed,
             failure_rate: self.failure_rate,
             memory_bytes: self.memory_mb << 20,
         };
         let (worker_name, sender) = (name.clone(), lines.clone().downgrade());
         let quiet = self.quiet;
-        let on_event = move |(action, work): quorate_workers::News<'_>| {
+        let on_event = move |(activity, assignment): quorate_workers::Event<'_>| {
             if let Some(sender) = sender.upgrade().filter(|_| !quiet) {
                 // Drop the line if the queue is full.
-                let _ = sender.try_send(Line::of_work(&worker_name, action, work));
+                let _ = sender.try_send(Line::of_assignment(&worker_name, activity, assignment));
             }
         };
-        let worker = quorate_workers::start(client, &name, habits, on_event, |worker| {
+        let worker = quorate_workers::start(client, &name, simulation, on_event, |worker| {
             let worker = match &self.zone {
                 Some(zone) => worker.zone(zone),
                 None => worker,

@@ -31,9 +31,7 @@ impl Cluster {
     ///
     /// The ports are saved in a file in the cluster's directory, and reused when a cluster starts there
     /// again. A replica that came back with other ports could not rejoin its cluster.
-    ///
-    /// # Errors
-    /// [`LocalError`]. Replicas that were already started are killed.
+    /// After an error, the replicas that were already started are killed.
     ///
     /// # Panics
     /// When the plan has more than five replicas, or outside a tokio runtime.
@@ -67,9 +65,6 @@ impl Cluster {
 
     /// Starts one more replica, which joins the cluster. Its [`Process::node`] is 0, because the cluster
     /// assigns its id.
-    ///
-    /// # Errors
-    /// [`LocalError`].
     ///
     /// # Panics
     /// When there are five already, or outside a tokio runtime.
@@ -120,17 +115,12 @@ impl Cluster {
     }
 
     /// A client of the cluster with default settings.
-    ///
-    /// # Errors
-    /// None in practice, because the seeds are valid.
     pub fn client(&self) -> Result<Client, LocalError> {
         Ok(Client::connect(self.seeds())?)
     }
 
     /// Waits until a leader responds and every running replica knows that leader.
-    ///
-    /// # Errors
-    /// [`LocalError::Ended`] as soon as a replica exits, or [`LocalError::NotReady`] after `max_wait`.
+    /// Fails as soon as a replica exits, or after `max_wait`.
     pub async fn ready(&self, max_wait: Duration) -> Result<Leader, LocalError> {
         let client = Client::builder(self.seeds()).deadline(max_wait).connect()?;
         let ready = self.wait_ready(&client, max_wait).await;

@@ -17,9 +17,6 @@ const ATTEMPTS: usize = 200;
 
 /// Finds `count` consecutive free ports on 127.0.0.1. They are also suitable for processes that run beside a
 /// cluster.
-///
-/// # Errors
-/// [`LocalError::Ports`].
 pub fn free(count: usize) -> Result<Vec<u16>, LocalError> {
     let error = LocalError::Ports { wanted: count };
     let Some(last_start) = u16::try_from(count)

@@ -153,15 +153,11 @@ impl Process {
         self.state.borrow().clone()
     }
 
-    /// Starts the replica, with the same ports and data as before.
+    /// Starts the replica, with the same ports and data as before. Fails if it is already running.
     ///
     /// Linux sends the parent-death signal when the parent *thread* exits, so the process dies with the
     /// thread that calls this. Call it from one that lives as long as the program: the main thread or a
     /// worker of the runtime.
-    ///
-    /// # Errors
-    /// [`LocalError::Running`] if it is already running; [`LocalError::Spawn`] or [`LocalError::File`] if the
-    /// process or its log cannot be created.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -223,33 +219,21 @@ impl Process {
     }
 
     /// Sends SIGKILL. Any later signal fails as if the replica were not running.
-    ///
-    /// # Errors
-    /// [`LocalError::NotRunning`] or [`LocalError::Signal`].
     pub fn kill(&self) -> Result<(), LocalError> {
         self.signal(Signal::KILL, None)
     }
 
     /// Sends SIGTERM, which requests a graceful shutdown.
-    ///
-    /// # Errors
-    /// See [`Self::kill`].
     pub fn terminate(&self) -> Result<(), LocalError> {
         self.signal(Signal::TERM, None)
     }
 
     /// Pauses the process with SIGSTOP.
-    ///
-    /// # Errors
-    /// See [`Self::kill`].
     pub fn pause(&self) -> Result<(), LocalError> {
         self.signal(Signal::STOP, Some(State::Paused))
     }
 
     /// Resumes the process with SIGCONT after [`Self::pause`].
-    ///
-    /// # Errors
-    /// See [`Self::kill`].
     pub fn resume(&self) -> Result<(), LocalError> {
         self.signal(Signal::CONT, Some(State::Running))
     }

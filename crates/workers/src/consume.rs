@@ -12,7 +12,7 @@ use quorate_client::{Client, Error, Fence, v1};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use crate::start::{Deed, News, Written};
+use crate::event::{Activity, Event, Written};
 
 /// The interval between passes over a channel that still has sealed segments.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,7 +49,7 @@ impl Consumers {
         assignment: &v1::Assignment,
         on_event: &Arc<H>,
     ) where
-        H: Fn(News<'_>) + Send + Sync + 'static,
+        H: Fn(Event<'_>) + Send + Sync + 'static,
     {
         if let Some(channel_id) = channel_id_of(assignment) {
             let channel = Channel {
@@ -83,7 +83,7 @@ struct Channel<H> {
     on_event: Arc<H>,
 }
 
-impl<H: Fn(News<'_>)> Channel<H> {
+impl<H: Fn(Event<'_>)> Channel<H> {
     async fn consume(self) {
         // Stop once no segment is sealed. Sealing another one changes the assignment, which starts a new
         // consumer. Errors are retried by the next pass.
@@ -138,7 +138,7 @@ impl<H: Fn(News<'_>)> Channel<H> {
             }],
         });
         if self.save(saved).await? {
-            (self.on_event)((Deed::Wrote(written), &self.assignment));
+            (self.on_event)((Activity::Wrote(written), &self.assignment));
         }
         Ok(())
     }

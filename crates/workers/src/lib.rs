@@ -6,9 +6,11 @@
 //! and traffic between workers is not simulated.
 
 mod consume;
-mod labour;
+mod event;
 mod memory;
+mod simulation;
 mod start;
 
-pub use labour::{Habits, Labour};
-pub use start::{Deed, Name, News, Written, start};
+pub use event::{Activity, Event, Written};
+pub use simulation::Simulation;
+pub use start::{Name, start};

@@ -8,8 +8,9 @@ use quorate_host::entropy;
 use tokio::time::sleep;
 
 use crate::consume::Consumers;
-use crate::labour::{Habits, Labour};
+use crate::event::{Activity, Event};
 use crate::memory::Memory;
+use crate::simulation::{Outcome, Simulation};
 
 /// How long releasing an assignment takes.
 const RELEASE_TIME: Duration = Duration::from_millis(2);
@@ -31,7 +32,7 @@ pub struct Name {
 impl Name {
     /// The default name for a worker of this kind: `proxy-1`, `query-1`, `data-1` or `index-1`.
     #[must_use]
-    pub fn usual(kind: v1::WorkerKind, number: usize) -> Self {
+    pub fn with_default_prefix(kind: v1::WorkerKind, number: usize) -> Self {
         let prefix = match kind {
             v1::WorkerKind::Unspecified => "worker",
             v1::WorkerKind::Proxy => "proxy",
@@ -53,48 +54,16 @@ impl std::fmt::Display for Name {
     }
 }
 
-/// What a worker did with an assignment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deed {
-    /// The worker holds the assignment. An index task is held while the index is built.
-    Took,
-    /// The worker wrote rows from a channel, and the cluster accepted them.
-    Wrote(Written),
-    /// The worker built an index.
-    Built,
-    /// The worker released the assignment.
-    Left,
-    /// The assignment failed.
-    Failed,
-}
-
-/// Rows of a segment that were written to a binlog.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
-    /// The segment's id.
-    pub segment_id: u64,
-    /// The binlog's id.
-    pub binlog_id: u64,
-    /// The number of rows.
-    pub rows: u64,
-}
-
-/// A worker's event, and the assignment that it concerns.
-pub type News<'a> = (Deed, &'a v1::Assignment);
-
 /// Starts a worker that reports what it does to `on_event`. Its number places it in one of three zones.
 /// `configure` can change the zone and the worker's other settings.
-///
-/// # Errors
-/// See [`WorkerBuilder::start`].
 pub async fn start(
     client: &Client,
     name: &Name,
-    habits: Habits,
-    on_event: impl Fn(News<'_>) + Send + Sync + 'static,
+    simulation: Simulation,
+    on_event: impl Fn(Event<'_>) + Send + Sync + 'static,
     configure: impl FnOnce(WorkerBuilder) -> WorkerBuilder,
 ) -> Result<Worker, Error> {
-    let memory = Arc::new(Memory::new(habits.memory_bytes));
+    let memory = Arc::new(Memory::new(simulation.memory_bytes));
     let on_event = Arc::new(on_event);
     let (assign_memory, revoke_memory) = (Arc::clone(&memory), memory);
     let consumers = Arc::new(Consumers::default());
@@ -110,33 +79,37 @@ pub async fn start(
         format!("{name}.simulated:19530"),
     )
     .zone(format!("zone-{}", (name.number + 2) % 3 + 1))
-    .capacity("memory_mb", habits.memory_bytes >> 20)
+    .capacity("memory_mb", simulation.memory_bytes >> 20)
     .on_assign(move |assignment, fence| {
         let (memory, on_event) = (Arc::clone(&assign_memory), Arc::clone(&assign_events));
         let (consumers, data_client) = (Arc::clone(&assign_consumers), data_client.clone());
         async move {
             if assignment.work.unwrap_or_default().kind() == v1::WorkKind::IndexTask {
-                on_event((Deed::Took, &assignment));
+                on_event((Activity::Accepted, &assignment));
             }
-            let taken = run_assignment(&assignment, &habits, &memory).await;
-            let deed = match &taken {
-                Ok(Taken::Held) => Deed::Took,
-                Ok(Taken::Built(_)) => Deed::Built,
-                Err(_) => Deed::Failed,
+            let taken = run_assignment(&assignment, &simulation, &memory).await;
+            let activity = match &taken {
+                Ok(Taken::Held) => Activity::Accepted,
+                Ok(Taken::Built(_)) => Activity::Built,
+                Err(_) => Activity::Failed,
             };
-            if deed == Deed::Took {
+            if activity == Activity::Accepted {
                 consumers.start(&data_client, fence, &assignment, &on_event);
             }
-            on_event((deed, &assignment));
+            on_event((activity, &assignment));
             Ok(taken?)
         }
     })
     .on_lead(move |shard, _| {
         let on_event = Arc::clone(&lead_events);
         async move {
-            let result = lead_shard(&shard, &habits).await;
-            let deed = if result.is_ok() { Deed::Took } else { Deed::Failed };
-            on_event((deed, shard.assignment()));
+            let result = lead_shard(&shard, &simulation).await;
+            let activity = if result.is_ok() {
+                Activity::Accepted
+            } else {
+                Activity::Failed
+            };
+            on_event((activity, shard.assignment()));
             result.map_err(Into::into)
         }
     })
@@ -146,26 +119,26 @@ pub async fn start(
         async move {
             sleep(RELEASE_TIME).await;
             memory.release(&assignment);
-            on_event((Deed::Left, &assignment));
+            on_event((Activity::Released, &assignment));
         }
     });
     configure(worker).start().await
 }
 
 /// Simulates a shard leader loading the segments that no other worker serves.
-async fn lead_shard(shard: &Shard, habits: &Habits) -> Result<(), String> {
+async fn lead_shard(shard: &Shard, simulation: &Simulation) -> Result<(), String> {
     let view = shard.view();
     let is_local = |segment: &ViewedSegment<'_>| matches!(segment.place, Place::Growing | Place::Leader);
     let rows = view.segments().filter(is_local).map(|segment| segment.rows).sum();
     drop(view);
-    let labour = Labour::of(
+    let outcome = Outcome::of(
         v1::WorkKind::QueryChannel,
         rows,
-        habits,
+        simulation,
         entropy::random_fraction(),
     );
-    sleep(labour.lasts).await;
-    if labour.fails {
+    sleep(outcome.duration).await;
+    if outcome.fails {
         Err(FAILURE.to_owned())
     } else {
         Ok(())
@@ -174,15 +147,15 @@ async fn lead_shard(shard: &Shard, habits: &Habits) -> Result<(), String> {
 
 async fn run_assignment(
     assignment: &v1::Assignment,
-    habits: &Habits,
+    simulation: &Simulation,
     memory: &Memory,
 ) -> Result<Taken, String> {
     memory.reserve(assignment)?;
     let work = assignment.work.unwrap_or_default();
     let rows = assignment.segment.as_ref().map_or(0, |segment| segment.rows);
-    let labour = Labour::of(work.kind(), rows, habits, entropy::random_fraction());
-    sleep(labour.lasts).await;
-    if labour.fails {
+    let outcome = Outcome::of(work.kind(), rows, simulation, entropy::random_fraction());
+    sleep(outcome.duration).await;
+    if outcome.fails {
         memory.release(assignment);
         return Err(FAILURE.to_owned());
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_client::{Client, v1};
-use quorate_workers::{Habits, Name};
+use quorate_workers::{Name, Simulation};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -54,12 +54,12 @@ async fn search_always_finds_each_row_exactly_once() {
     let client = cluster.client().unwrap().with_deadline(LONG);
     let nodes = Arc::new(Nodes::default());
     nodes.is_degraded.store(true, Ordering::SeqCst);
-    let name = Name::usual(v1::WorkerKind::DataNode, 1);
-    let habits = Habits {
+    let name = Name::with_default_prefix(v1::WorkerKind::DataNode, 1);
+    let simulation = Simulation {
         speed: 20.0,
-        ..Habits::default()
+        ..Simulation::default()
     };
-    let _data = quorate_workers::start(&client, &name, habits, |_| {}, |worker| worker)
+    let _data = quorate_workers::start(&client, &name, simulation, |_| {}, |worker| worker)
         .await
         .unwrap();
     let mut workers = BTreeMap::new();

@@ -19,14 +19,15 @@ use quorate_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use quorate_bench::BenchError;
+use quorate_bench::parts::peak_resident_bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::options::Options;
-use crate::plan::SystemKind;
 use crate::system::{System, channel};
-pub(crate) use report::{json_rows, table};
+use report::Step;
+pub(crate) use report::{Round, json_rows, table};
 use writer::Writer;
 
 const PREFIX: Bytes = Bytes::from_static(b"bulk/");
@@ -38,31 +39,10 @@ const PUTS_PER_TXN: usize = 128;
 const FILLERS: usize = 16;
 const LISTS: usize = 4;
 /// The writer continues for this long after each step.
-const AFTERWARDS: Duration = Duration::from_millis(500);
+const TAIL: Duration = Duration::from_millis(500);
 /// Quorate frees compacted history after it has responded. The writer runs for at least this long per key, to
 /// cover that.
 const FREEING_PER_KEY: Duration = Duration::from_micros(8);
-
-const STEPS: [&str; 3] = ["lists", "delete", "compaction"];
-
-/// One step of one round.
-#[derive(Debug, Clone, Copy)]
-struct Step {
-    took: Duration,
-    longest_wait: Duration,
-}
-
-/// One round of one system.
-#[derive(Debug)]
-pub(crate) struct Round {
-    which: SystemKind,
-    keys: usize,
-    /// In the order of [`STEPS`].
-    steps: [Step; 3],
-    elections: u64,
-    /// The highest peak memory of any member.
-    peak_bytes: u64,
-}
 
 /// Adds each round to `rounds` as it finishes.
 pub(crate) async fn run(
@@ -75,19 +55,17 @@ pub(crate) async fn run(
             let mut systems = options.systems();
             let first = round % systems.len();
             systems.rotate_left(first);
-            for which in systems {
-                let name = format!("bulk-{keys}-{round}-{}", which.name());
+            for kind in systems {
+                let name = format!("bulk-{keys}-{round}-{}", kind.name());
                 let directory = directory.join(&name);
-                let system = System::start(which, options.program(which)?, &directory).await?;
+                let system = System::start(kind, options.program(kind)?, &directory).await?;
                 let measured = measure(&system, keys).await;
                 system.stop().await;
                 eprintln!("{name}: {measured:.0?}");
                 rounds.push(measured?);
                 // The data can be gigabytes. A failed round returns above, and so keeps its logs.
-                std::fs::remove_dir_all(&directory).map_err(|cause| BenchError::Io {
-                    what: "remove a round's data".to_owned(),
-                    cause,
-                })?;
+                std::fs::remove_dir_all(&directory)
+                    .map_err(|cause| BenchError::io("remove a round's data", cause))?;
             }
         }
     }
@@ -101,12 +79,8 @@ async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
     };
     let filler = client().await?;
     let fillers = (0..FILLERS).map(|number| fill(filler.clone(), number, keys));
-    try_join_all(fillers)
-        .await
-        .map_err(|status| failed("fill", &status))?;
-    let (term, _) = count(client().await?)
-        .await
-        .map_err(|status| failed("count", &status))?;
+    try_join_all(fillers).await.map_err(BenchError::etcd("fill"))?;
+    let (term, _) = count(client().await?).await.map_err(BenchError::etcd("count"))?;
 
     let mut listers = Vec::new();
     for _ in 0..LISTS {
@@ -118,23 +92,21 @@ async fn measure(system: &System, keys: usize) -> Result<Round, BenchError> {
     let freeing = FREEING_PER_KEY.mul_f64(keys as f64);
     let compaction = step(system, "compact", freeing, compact(client().await?)).await?;
 
-    let (last_term, left) = count(client().await?)
-        .await
-        .map_err(|status| failed("count", &status))?;
+    let (last_term, left) = count(client().await?).await.map_err(BenchError::etcd("count"))?;
     if left != 0 {
-        return Err(BenchError::Broken(format!(
+        return Err(BenchError::Internal(format!(
             "{left} keys are left after the delete"
         )));
     }
     Ok(Round {
-        which: system.which,
+        kind: system.kind,
         keys,
         steps: [lists, delete, compaction],
         elections: last_term - term,
         peak_bytes: system
             .pids()
             .into_iter()
-            .filter_map(peak_bytes)
+            .filter_map(peak_resident_bytes)
             .max()
             .unwrap_or(0),
     })
@@ -152,9 +124,9 @@ async fn step(
     let done = work.await;
     let took = began.elapsed();
     sleep_until(began + at_least).await;
-    sleep(AFTERWARDS).await;
+    sleep(TAIL).await;
     let longest_wait = writer.stop().await?;
-    done.map_err(|status| failed(name, &status))?;
+    done.map_err(BenchError::etcd(name))?;
     Ok(Step { took, longest_wait })
 }
 
@@ -176,7 +148,7 @@ async fn fill(mut client: KvClient<Channel>, filler: usize, keys: usize) -> Resu
     Ok(())
 }
 
-fn everything() -> RangeRequest {
+fn whole_prefix() -> RangeRequest {
     RangeRequest {
         key: PREFIX,
         range_end: PREFIX_END,
@@ -188,14 +160,14 @@ fn everything() -> RangeRequest {
 async fn count(mut client: KvClient<Channel>) -> Result<(u64, i64), Status> {
     let request = RangeRequest {
         count_only: true,
-        ..everything()
+        ..whole_prefix()
     };
     let response = client.range(request).await?.into_inner();
     Ok((response.header.unwrap_or_default().raft_term, response.count))
 }
 
 async fn list(mut client: KvClient<Channel>, keys: usize) -> Result<(), Status> {
-    match client.range(everything()).await?.get_ref().kvs.len() {
+    match client.range(whole_prefix()).await?.get_ref().kvs.len() {
         listed if listed == keys => Ok(()),
         listed => Err(Status::internal(format!("{listed} of {keys} keys were listed"))),
     }
@@ -225,15 +197,4 @@ async fn compact(mut client: KvClient<Channel>) -> Result<(), Status> {
         physical: true,
     };
     client.compact(request).await.map(drop)
-}
-
-fn failed(what: &str, status: &Status) -> BenchError {
-    BenchError::Etcd(format!("{what}: {}", status.message()))
-}
-
-/// The highest resident memory of a process so far.
-fn peak_bytes(pid: u32) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    Some(peak.split_whitespace().next()?.parse::<u64>().ok()? * 1_024)
 }

@@ -6,9 +6,29 @@ use std::time::Duration;
 use quorate_bench::parts::aligned;
 use serde_json::{Value, json};
 
-use super::{Round, STEPS};
 use crate::figures::median;
 use crate::plan::SystemKind;
+
+const STEPS: [&str; 3] = ["lists", "delete", "compaction"];
+
+/// One step of one round.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Step {
+    pub(super) took: Duration,
+    pub(super) longest_wait: Duration,
+}
+
+/// One round of one system.
+#[derive(Debug)]
+pub(crate) struct Round {
+    pub(super) kind: SystemKind,
+    pub(super) keys: usize,
+    /// In the order of [`STEPS`].
+    pub(super) steps: [Step; 3],
+    pub(super) elections: u64,
+    /// The highest peak memory of any member.
+    pub(super) peak_bytes: u64,
+}
 
 const HEAD: [&str; 8] = [
     "keys",
@@ -28,33 +48,33 @@ fn millis(time: Duration) -> f64 {
 pub(crate) fn table(rounds: &[Round]) -> String {
     let mut rows = Vec::new();
     for keys in rounds.iter().map(|round| round.keys).collect::<BTreeSet<_>>() {
-        let rounds_of = |which| {
+        let rounds_of = |kind| {
             rounds
                 .iter()
-                .filter(move |round| (round.keys, round.which) == (keys, which))
+                .filter(move |round| (round.keys, round.kind) == (keys, kind))
         };
         let median_of =
-            |which, figure: &dyn Fn(&Round) -> f64| median(&rounds_of(which).map(figure).collect::<Vec<_>>());
+            |kind, figure: &dyn Fn(&Round) -> f64| median(&rounds_of(kind).map(figure).collect::<Vec<_>>());
         for (step, name) in STEPS.into_iter().enumerate() {
-            let wait = |which| median_of(which, &|round| millis(round.steps[step].longest_wait));
-            for which in [SystemKind::Etcd, SystemKind::Quorate] {
-                let Some(wait_ms) = wait(which) else {
+            let wait = |kind| median_of(kind, &|round| millis(round.steps[step].longest_wait));
+            for kind in [SystemKind::Etcd, SystemKind::Quorate] {
+                let Some(wait_ms) = wait(kind) else {
                     continue;
                 };
-                let etcd = wait(SystemKind::Etcd).filter(|_| which == SystemKind::Quorate);
+                let etcd = wait(SystemKind::Etcd).filter(|_| kind == SystemKind::Quorate);
                 let rounded = |figure: Option<f64>| format!("{:.0}", figure.unwrap_or_default());
                 rows.push(vec![
                     keys.to_string(),
                     name.to_owned(),
-                    which.name().to_owned(),
+                    kind.name().to_owned(),
                     rounded(Some(wait_ms)),
                     etcd.map_or_else(|| "-".to_owned(), |etcd| format!("{:.2}x", wait_ms / etcd)),
-                    rounded(median_of(which, &|round| millis(round.steps[step].took))),
-                    rounds_of(which)
+                    rounded(median_of(kind, &|round| millis(round.steps[step].took))),
+                    rounds_of(kind)
                         .map(|round| round.elections)
                         .sum::<u64>()
                         .to_string(),
-                    rounded(median_of(which, &|round| round.peak_bytes as f64 / 1e6)),
+                    rounded(median_of(kind, &|round| round.peak_bytes as f64 / 1e6)),
                 ]);
             }
         }
@@ -65,19 +85,19 @@ pub(crate) fn table(rounds: &[Round]) -> String {
 }
 
 /// One JSON object for each step of each round.
-pub(crate) fn json_rows(rounds: &[Round], setting: &Value) -> Vec<Value> {
+pub(crate) fn json_rows(rounds: &[Round], environment: &Value) -> Vec<Value> {
     let mut rows = Vec::new();
     for round in rounds {
         rows.extend(STEPS.iter().zip(round.steps).map(|(name, step)| {
             json!({
                 "op": format!("bulk-{name}"),
                 "keys": round.keys,
-                "system": round.which.name(),
+                "system": round.kind.name(),
                 "longest_wait_ms": millis(step.longest_wait),
                 "took_ms": millis(step.took),
                 "elections": round.elections,
                 "peak_bytes": round.peak_bytes,
-                "setting": setting,
+                "setting": environment,
             })
         }));
     }
@@ -86,13 +106,13 @@ pub(crate) fn json_rows(rounds: &[Round], setting: &Value) -> Vec<Value> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Step;
+
     use super::*;
 
     #[test]
     fn the_ratio_is_of_medians() {
-        let round = |(which, wait_ms)| Round {
-            which,
+        let round = |(kind, wait_ms)| Round {
+            kind,
             keys: 10,
             steps: [Step {
                 took: Duration::from_secs(1),

@@ -27,7 +27,7 @@ impl Writer {
         let addresses = addresses.to_vec();
         let thread = spawn_blocking(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.map_err(|error| BenchError::Broken(error.to_string()))?;
+            let runtime = runtime.map_err(|cause| BenchError::io("start the writer's runtime", cause))?;
             runtime.block_on(write(&addresses, ready, stopped))
         });
         // If the writer failed, `stop` returns the error.
@@ -38,9 +38,7 @@ impl Writer {
     /// Waits for the put in flight, and returns the longest wait.
     pub(super) async fn stop(self) -> Result<Duration, BenchError> {
         drop(self.stop);
-        self.thread
-            .await
-            .map_err(|error| BenchError::Broken(error.to_string()))?
+        self.thread.await?
     }
 }
 

@@ -9,11 +9,11 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_bench::BenchError;
 use quorate_bench::parts::{
-    GapRule, OpenLoop, Records, Target, first_answer_ns, gap, longest_silence, now_ns,
+    GapRule, OpenLoop, Records, Target, gap, longest_silence, now_ns, recovered_at_ns,
 };
 use tokio::time::{sleep, timeout};
 
-use super::{Endpoints, Kills};
+use super::results::{Endpoints, KillResults};
 use crate::load::VALUE_BYTES;
 use crate::system::System;
 
@@ -30,14 +30,14 @@ const TAIL: Duration = Duration::from_millis(500);
 /// The timeout of a put, such as a real program would set.
 const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn run(systems: &[System], rounds: u32) -> Result<Vec<Kills>, BenchError> {
+pub(super) async fn run(systems: &[System], rounds: u32) -> Result<Vec<KillResults>, BenchError> {
     let pairs = systems.iter().flat_map(|system| {
-        Endpoints::BOTH.map(|known_endpoints| (system, Kills::new(system.which, known_endpoints)))
+        Endpoints::BOTH.map(|known_endpoints| (system, KillResults::new(system.kind, known_endpoints)))
     });
-    let mut pairs: Vec<(&System, Kills)> = pairs.collect();
+    let mut pairs: Vec<(&System, KillResults)> = pairs.collect();
     for number in 0..rounds {
         for (system, kills) in &mut pairs {
-            let (name, client) = (kills.which.name(), kills.known_endpoints.name());
+            let (name, client) = (kills.kind.name(), kills.known_endpoints.name());
             eprintln!("kill {} of {rounds}: {name}, {client}", number + 1);
             round(system, kills).await?;
         }
@@ -45,7 +45,7 @@ pub(super) async fn run(systems: &[System], rounds: u32) -> Result<Vec<Kills>, B
     Ok(pairs.into_iter().map(|(_, kills)| kills).collect())
 }
 
-async fn round(system: &System, kills: &mut Kills) -> Result<(), BenchError> {
+async fn round(system: &System, kills: &mut KillResults) -> Result<(), BenchError> {
     let leader = system.settle().await?;
     let endpoints = endpoints(system.addresses(), leader, kills.known_endpoints);
     let client = Client::connect(&endpoints, None).await;
@@ -57,16 +57,19 @@ async fn round(system: &System, kills: &mut Kills) -> Result<(), BenchError> {
     let load = OpenLoop::start(Arc::new(puts), PERIOD)?;
     let warmed_up = load.wait_for(|records| (records.acked().count() >= WARM_UP_PUTS).then_some(()));
     if timeout(WARM_UP_TIMEOUT, warmed_up).await.ok().flatten().is_none() {
-        return Err(BenchError::Unsettled {
-            system: kills.which.name().to_owned(),
-            after_s: WARM_UP_TIMEOUT.as_secs(),
-            why: format!("puts do not flow: {:?}", load.so_far().failed().next()),
-        });
+        return Err(BenchError::unsettled(
+            kills.kind.name(),
+            WARM_UP_TIMEOUT,
+            format!(
+                "too few puts were acknowledged during warm-up; first failure: {:?}",
+                load.so_far().failed().next()
+            ),
+        ));
     }
     let fault_ns = now_ns();
     system.kill(leader)?;
     let killed_ns = now_ns();
-    let first_ack = load.wait_for(|records| first_answer_ns(records.writes(), killed_ns));
+    let first_ack = load.wait_for(|records| recovered_at_ns(records.writes(), killed_ns));
     let recovered = timeout(RECOVERY_TIMEOUT, first_ack)
         .await
         .ok()
@@ -90,10 +93,10 @@ fn endpoints(addresses: &[String], leader: usize, known_endpoints: Endpoints) ->
     }
 }
 
-fn record_round(kills: &mut Kills, records: &Records, (fault_ns, killed_ns, end_ns): (u64, u64, u64)) {
+fn record_round(kills: &mut KillResults, records: &Records, (fault_ns, killed_ns, end_ns): (u64, u64, u64)) {
     let writes = records.writes();
     kills.rounds += 1;
-    let waited = gap(GapRule::FaultToAnswer, writes, fault_ns, killed_ns, end_ns);
+    let waited = gap(GapRule::FaultToAck, writes, fault_ns, killed_ns, end_ns);
     kills.gaps_ns.extend(waited.map(|gap| gap.ns));
     let silence = longest_silence(writes, fault_ns, end_ns);
     kills.silences_ns.extend(silence.map(|gap| gap.ns));
@@ -124,7 +127,7 @@ impl Target for Puts {
             match timeout(PUT_TIMEOUT, put).await {
                 Ok(Ok(_)) => Ok(sequence),
                 Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err(format!("no answer within {} s", PUT_TIMEOUT.as_secs())),
+                Err(_) => Err(format!("no response within {} s", PUT_TIMEOUT.as_secs())),
             }
         }
         .boxed()
@@ -133,7 +136,7 @@ impl Target for Puts {
 
 #[cfg(test)]
 mod tests {
-    use quorate_bench::parts::{End, Write};
+    use quorate_bench::parts::{Write, WriteOutcome};
 
     use super::*;
     use crate::plan::SystemKind;
@@ -168,17 +171,17 @@ mod tests {
                 due_ns: sent * ms,
                 sent_ns: sent * ms,
                 end: match at {
-                    Some(at) => End::Acked {
+                    Some(at) => WriteOutcome::Acked {
                         at_ns: at * ms,
                         receipt: 0,
                     },
-                    None => End::Failed {
+                    None => WriteOutcome::Failed {
                         why: "gone".to_owned(),
                     },
                 },
             });
         }
-        let mut kills = Kills::new(SystemKind::Etcd, Endpoints::All);
+        let mut kills = KillResults::new(SystemKind::Etcd, Endpoints::All);
         record_round(&mut kills, &records, (100 * ms, 101 * ms, 200 * ms));
         assert_eq!(kills.gaps_ns, [30 * ms]);
         assert_eq!(kills.slowest_ns, [301 * ms]);

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::Caller;
+use super::closed_loop::Caller;
 use super::kv::connections_of;
 
 /// The number of leases, which are divided among the clients.
@@ -54,8 +54,8 @@ pub(super) async fn grant(channels: &[Channel]) -> Result<Vec<i64>, BenchError> 
     }
     let mut leases = Vec::new();
     while let Some(joined) = tasks.join_next().await {
-        let granted = joined.map_err(|error| BenchError::Broken(error.to_string()))?;
-        leases.extend(granted.map_err(|status| failed("grant leases", &status))?);
+        let granted = joined?;
+        leases.extend(granted.map_err(BenchError::etcd("grant leases"))?);
     }
     Ok(leases)
 }
@@ -75,10 +75,10 @@ pub(super) async fn callers(
         ));
     }
     while let Some(joined) = tasks.join_next().await {
-        let opened = joined.map_err(|error| BenchError::Broken(error.to_string()))?;
+        let opened = joined?;
         let opened =
             opened.map_err(|_| BenchError::Etcd("a stream of keepalives does not open".to_owned()))?;
-        callers.push(opened.map_err(|status| failed("open a stream of keepalives", &status))?);
+        callers.push(opened.map_err(BenchError::etcd("open a stream of keepalives"))?);
     }
     Ok(callers)
 }
@@ -125,8 +125,4 @@ impl Caller for KeepAliveCaller {
         sent.map_err(|_| Status::unavailable("the stream is gone"))?;
         stream.read_response().await
     }
-}
-
-fn failed(what: &str, status: &Status) -> BenchError {
-    BenchError::Etcd(format!("{what}: {}", status.message()))
 }

@@ -30,7 +30,7 @@ pub(super) fn key(client: usize, iteration: usize) -> Bytes {
 pub(super) const LISTED_KEYS: usize = 100;
 
 /// The start and end of the range of [`LISTED_KEYS`] keys that contains this call's key.
-pub(super) fn listed(client: usize, iteration: usize) -> (Bytes, Bytes) {
+pub(super) fn listed_range(client: usize, iteration: usize) -> (Bytes, Bytes) {
     let key = key(client, iteration);
     let prefix = key.slice(..key.len() - 2);
     let end = [&prefix[..], b":"].concat();
@@ -60,8 +60,8 @@ pub(super) async fn fill(channels: &[Channel]) -> Result<(), BenchError> {
         });
     }
     while let Some(joined) = tasks.join_next().await {
-        let filled = joined.map_err(|error| BenchError::Broken(error.to_string()))?;
-        filled.map_err(|status| BenchError::Etcd(format!("write the keys: {}", status.message())))?;
+        let filled = joined?;
+        filled.map_err(BenchError::etcd("write the keys"))?;
     }
     Ok(())
 }

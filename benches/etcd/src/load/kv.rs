@@ -8,9 +8,9 @@ use quorate_api::etcdserverpb::{
 };
 use tonic::Status;
 
-use super::Caller;
+use super::closed_loop::Caller;
+use super::h2_connection::Connection;
 use super::keys::{key, value};
-use super::line::Connection;
 use crate::plan::Op;
 
 /// A client that sends one kind of KV request over raw HTTP/2 connections.

@@ -23,7 +23,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::{VALUE_BYTES, join_clients, window};
+use super::closed_loop::{join_clients, window};
+use super::keys::VALUE_BYTES;
 use crate::figures::{Measurement, Results, Sample};
 use crate::system::System;
 
@@ -60,9 +61,9 @@ pub(super) async fn measure(
     let (puts, put_count) = watch::channel(None);
     let mut tasks = JoinSet::new();
     while let Some(joined) = opening.join_next().await {
-        let opened = joined.map_err(|error| BenchError::Broken(error.to_string()))?;
+        let opened = joined?;
         let opened = opened.map_err(|_| BenchError::Etcd("watches are not created".to_owned()))?;
-        let stream = opened.map_err(|status| BenchError::Etcd(format!("watch: {}", status.message())))?;
+        let stream = opened.map_err(BenchError::etcd("watch"))?;
         tasks.spawn(stream.events(put_count.clone()));
     }
     let period = Duration::from_secs(1) / u32::try_from(puts_per_second(watchers)).unwrap_or(1);

@@ -11,13 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all, select_all};
+use futures_util::future::{BoxFuture, select_all};
+use quorate_api::etcdserverpb::PutRequest;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::wire::{Endpoint, PutRequest, StatusResponse};
-use crate::pace::Target;
+use super::endpoint::{Endpoint, is_leader};
+use crate::open_loop::Target;
 
 /// The interval between status requests while the leader is unknown.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
@@ -116,7 +117,8 @@ impl Client {
         let Some(endpoint) = self.endpoints.get(leader.member) else {
             return Attempt::LeaderChanged;
         };
-        let put = endpoint.put(request.clone());
+        let mut kv = endpoint.kv();
+        let put = kv.put(request.clone());
         tokio::pin!(put);
         let response = loop {
             tokio::select! {
@@ -150,17 +152,13 @@ impl Drop for Client {
 
 impl Target for Puts {
     fn write(&self, sequence: u64) -> BoxFuture<'static, Result<u64, String>> {
-        let (client, key) = (Arc::clone(&self.client), key(&self.prefix, sequence));
-        async move {
-            client
-                .put(PutRequest {
-                    key,
-                    value: b"written".to_vec(),
-                })
-                .await
-                .map(|()| sequence)
-        }
-        .boxed()
+        let client = Arc::clone(&self.client);
+        let request = PutRequest {
+            key: key(&self.prefix, sequence).into(),
+            value: "written".into(),
+            ..PutRequest::default()
+        };
+        async move { client.put(request).await.map(|()| sequence) }.boxed()
     }
 }
 
@@ -204,7 +202,7 @@ async fn find_leader(endpoints: &[Endpoint]) -> (usize, u64) {
         async move {
             loop {
                 if let Ok(Ok(status)) = timeout(PROBE_TIMEOUT, endpoint.status()).await
-                    && status.is_leader()
+                    && is_leader(&status)
                 {
                     return (member, status.raft_term);
                 }
@@ -214,13 +212,4 @@ async fn find_leader(endpoints: &[Endpoint]) -> (usize, u64) {
         .boxed()
     };
     select_all(endpoints.iter().enumerate().map(query)).await.0
-}
-
-/// Requests the status of all members concurrently. A request that fails or times out yields `None`.
-pub(super) async fn statuses(endpoints: &[Endpoint], max_wait: Duration) -> Vec<Option<StatusResponse>> {
-    let query = |endpoint: &Endpoint| {
-        let endpoint = endpoint.clone();
-        async move { timeout(max_wait, endpoint.status()).await.ok()?.ok() }
-    };
-    join_all(endpoints.iter().map(query)).await
 }

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use super::Timing;
+use super::timing::Timing;
 use crate::error::BenchError;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,9 +39,6 @@ pub struct Member {
 
 impl Members {
     /// Configures a cluster with this many members, without starting them.
-    ///
-    /// # Errors
-    /// If the directory cannot be created, or no free ports are found.
     pub fn new(program: &Path, timing: Timing, members: usize, directory: &Path) -> Result<Self, BenchError> {
         let directory = directory.join(timing.name());
         std::fs::create_dir_all(&directory)
@@ -98,13 +95,10 @@ impl Members {
     }
 
     /// The member with this index.
-    ///
-    /// # Errors
-    /// If the index is out of range.
     pub fn get(&self, member: usize) -> Result<&Member, BenchError> {
         self.members
             .get(member)
-            .ok_or_else(|| BenchError::Broken(format!("there is no etcd member {member}")))
+            .ok_or_else(|| BenchError::Internal(format!("there is no etcd member {member}")))
     }
 
     /// Kills all members. Their data is not needed, so there is no graceful shutdown.
@@ -118,14 +112,7 @@ impl Members {
 }
 
 impl Member {
-    pub(super) fn name(&self) -> &str {
-        &self.name
-    }
-
     /// Starts the member, with its data from any earlier run.
-    ///
-    /// # Errors
-    /// When the program cannot be run.
     pub fn start(&self) -> Result<(), BenchError> {
         let failed = |cause| BenchError::io(format!("start etcd member {}", self.name), cause);
         let log = OpenOptions::new()
@@ -157,9 +144,6 @@ impl Member {
     }
 
     /// Sends SIGKILL to the member.
-    ///
-    /// # Errors
-    /// If the member is not running.
     pub fn kill(&self) -> Result<(), BenchError> {
         self.signal(Signal::KILL)
     }
@@ -170,10 +154,7 @@ impl Member {
         self.child().as_ref().and_then(Child::id)
     }
 
-    /// Waits until the process has exited.
-    ///
-    /// # Errors
-    /// If the process does not exit in time. It is then killed.
+    /// Waits until the process has exited. After a timeout, kills it and fails.
     pub async fn ended(&self) -> Result<(), BenchError> {
         let Some(mut child) = self.child().take() else {
             return Ok(());

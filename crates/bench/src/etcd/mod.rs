@@ -1,38 +1,14 @@
 //! Runs a real etcd for comparison: its processes, and a client that fails over as fast as etcd allows.
 
 mod client;
-mod group;
+mod cluster;
+mod endpoint;
 mod members;
 #[cfg(test)]
 mod tests;
-mod wire;
+mod timing;
 
-pub(crate) use group::Group;
+pub(crate) use cluster::EtcdCluster;
+pub use endpoint::{Endpoint, wait_until_settled};
 pub use members::{Member, Members};
-
-/// etcd's heartbeat interval and election timeout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Timing {
-    /// etcd's defaults: heartbeat 100 ms, election 1,000 ms.
-    Default,
-    /// The fastest practical settings: heartbeat 10 ms, election 50 ms.
-    Fast,
-}
-
-impl Timing {
-    pub(crate) const ALL: [Self; 2] = [Self::Default, Self::Fast];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Default => "etcd-100-1000",
-            Self::Fast => "etcd-10-50",
-        }
-    }
-
-    fn flags(self) -> &'static [&'static str] {
-        match self {
-            Self::Default => &[],
-            Self::Fast => &["--heartbeat-interval=10", "--election-timeout=50"],
-        }
-    }
-}
+pub use timing::Timing;

@@ -5,10 +5,10 @@ use std::io::{Write, stderr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Group, Timing};
-use crate::fault::Fault;
-use crate::pauses::StallMonitor;
+use super::{EtcdCluster, Timing};
+use crate::fault::LeaderFault;
 use crate::round;
+use crate::stall_monitor::StallMonitor;
 use crate::system::System;
 
 fn program() -> Option<PathBuf> {
@@ -32,27 +32,27 @@ fn program() -> Option<PathBuf> {
 async fn etcd_recovers_from_each_fault() {
     let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let group = Group::start(&program, Timing::Default, 3, directory.path())
+    let cluster = EtcdCluster::start(&program, Timing::Default, 3, directory.path())
         .await
         .expect("etcd starts");
     let monitor = StallMonitor::start(directory.path()).expect("starts");
-    for fault in Fault::ALL {
-        let round = round::run(&group, fault, Duration::from_secs(60), &monitor)
+    for fault in LeaderFault::ALL {
+        let round = round::run(&cluster, fault, Duration::from_secs(60), &monitor)
             .await
             .expect("a round");
         eprintln!("{fault}: {round:?}");
         assert!(round.gap.is_some(), "{fault}: {round:?}");
         assert_eq!((round.failed, round.anomalies.lost), (0, 0), "{fault}: {round:?}");
     }
-    Box::new(group).stop().await;
+    Box::new(cluster).stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_accepts_the_fast_timing_flags() {
     let Some(program) = program() else { return };
     let directory = tempfile::tempdir().expect("a directory");
-    let group = Group::start(&program, Timing::Fast, 3, directory.path())
+    let cluster = EtcdCluster::start(&program, Timing::Fast, 3, directory.path())
         .await
         .expect("etcd starts and elects a leader");
-    Box::new(group).stop().await;
+    Box::new(cluster).stop().await;
 }

@@ -11,7 +11,8 @@ use quorate_types::limits::{PROPERTIES_MAX, PROPERTY_VALUE_BYTES_MAX};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::group::{Group, create_database};
+use super::catalog::{create_database, small_collection};
+use super::cluster::QuorateCluster;
 use crate::error::BenchError;
 use crate::progress::{Progress, ProgressMeter};
 
@@ -25,12 +26,16 @@ const LARGE_IN_FLIGHT: usize = 16;
 const VALUE_BYTES: u64 = PROPERTY_VALUE_BYTES_MAX as u64;
 
 /// Creates `objects` objects: half of them collections, the other half their default partitions.
-pub(crate) async fn objects(group: &Group, objects: u64, progress: &Progress) -> Result<(), BenchError> {
+pub(crate) async fn objects(
+    cluster: &QuorateCluster,
+    objects: u64,
+    progress: &Progress,
+) -> Result<(), BenchError> {
     let collections = objects.div_ceil(2);
     let make = |number: u64| small_collection(OBJECTS_DATABASE, format!("c{number}"));
     let meter = ProgressMeter::new(progress, "preloading objects", objects);
     fill(
-        group.control(),
+        cluster.control(),
         OBJECTS_DATABASE,
         collections,
         SMALL_IN_FLIGHT,
@@ -41,12 +46,16 @@ pub(crate) async fn objects(group: &Group, objects: u64, progress: &Progress) ->
 }
 
 /// Creates collections with `megabytes` of properties.
-pub(crate) async fn ballast(group: &Group, megabytes: u64, progress: &Progress) -> Result<(), BenchError> {
+pub(crate) async fn ballast(
+    cluster: &QuorateCluster,
+    megabytes: u64,
+    progress: &Progress,
+) -> Result<(), BenchError> {
     let collections = ballast_collections(megabytes);
     let meter = ProgressMeter::new(progress, "loading ballast, MB", megabytes);
     let report_progress = |done: u64| meter.show(megabytes * done / collections);
     fill(
-        group.control(),
+        cluster.control(),
         BALLAST_DATABASE,
         collections,
         LARGE_IN_FLIGHT,
@@ -70,31 +79,6 @@ fn ballast_collections(megabytes: u64) -> u64 {
         collections += 1;
     }
     collections
-}
-
-/// A minimal collection, with a primary key and a vector field.
-pub(crate) fn small_collection(database: &str, name: String) -> v1::CreateCollectionRequest {
-    let key = v1::Field {
-        name: "id".to_owned(),
-        data_type: v1::DataType::Int64.into(),
-        primary_key: true,
-        ..Default::default()
-    };
-    let vector = v1::Field {
-        name: "vector".to_owned(),
-        data_type: v1::DataType::FloatVector.into(),
-        dimension: 128,
-        ..Default::default()
-    };
-    v1::CreateCollectionRequest {
-        database: database.to_owned(),
-        name,
-        schema: Some(v1::Schema {
-            fields: vec![key, vector],
-            dynamic_fields: false,
-        }),
-        ..Default::default()
-    }
 }
 
 /// A ballast collection. All values differ, so that they cannot be shared or deduplicated.
@@ -130,7 +114,7 @@ async fn fill(
     for number in 0..count {
         let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit
-            .map_err(|_| BenchError::Broken("the semaphore that limits writes was closed".to_owned()))?;
+            .map_err(|_| BenchError::Internal("the semaphore that limits writes was closed".to_owned()))?;
         let response = writes.send(make(number)).await.map_err(BenchError::call(WHAT))?;
         responses.spawn(async move {
             let result = response.await.map(drop);
@@ -138,21 +122,17 @@ async fn fill(
             result
         });
         while let Some(result) = responses.try_join_next() {
-            check_join(result)?.map_err(BenchError::call(WHAT))?;
+            result?.map_err(BenchError::call(WHAT))?;
             done += 1;
             show(done);
         }
     }
     while let Some(result) = responses.join_next().await {
-        check_join(result)?.map_err(BenchError::call(WHAT))?;
+        result?.map_err(BenchError::call(WHAT))?;
         done += 1;
         show(done);
     }
     Ok(())
-}
-
-fn check_join<T>(joined: Result<T, tokio::task::JoinError>) -> Result<T, BenchError> {
-    joined.map_err(|error| BenchError::Broken(error.to_string()))
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::group::Group;
+use super::cluster::QuorateCluster;
 use crate::clock::now_ns;
 use crate::error::BenchError;
-use crate::fault::Fault;
+use crate::fault::LeaderFault;
 use crate::http::get;
 use crate::system::System;
 
@@ -19,27 +19,27 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Gracefully restarts a follower `times` times, and returns the nanoseconds from each start until it was
 /// ready.
 pub(crate) async fn restart_times(
-    group: &Group,
+    cluster: &QuorateCluster,
     times: u32,
     max_wait: Duration,
 ) -> Result<Vec<u64>, BenchError> {
     let mut durations_ns = Vec::new();
     for _ in 0..times {
-        let leadership = group.settle(max_wait).await?;
+        let leadership = cluster.settle(max_wait).await?;
         let follower = usize::from(leadership.leader == 0);
-        group.inject(Fault::Term, follower).await?;
-        group.ended(Fault::Term, follower).await?;
+        cluster.inject(LeaderFault::Term, follower).await?;
+        cluster.ended(LeaderFault::Term, follower).await?;
         let started_ns = now_ns();
-        group.repair(Fault::Term, follower)?;
-        ready(group, follower, max_wait).await?;
+        cluster.repair(LeaderFault::Term, follower)?;
+        ready(cluster, follower, max_wait).await?;
         durations_ns.push(now_ns() - started_ns);
     }
-    group.settle(max_wait).await?;
+    cluster.settle(max_wait).await?;
     Ok(durations_ns)
 }
 
-async fn ready(group: &Group, member: usize, max_wait: Duration) -> Result<(), BenchError> {
-    let process = group.process(member)?;
+async fn ready(cluster: &QuorateCluster, member: usize, max_wait: Duration) -> Result<(), BenchError> {
+    let process = cluster.process(member)?;
     let (address, started) = (process.http_address(), Instant::now());
     loop {
         let reason = match timeout(REQUEST_TIMEOUT, readyz_status_line(&address)).await {
@@ -49,11 +49,11 @@ async fn ready(group: &Group, member: usize, max_wait: Duration) -> Result<(), B
             Err(_) => "no response".to_owned(),
         };
         if started.elapsed() > max_wait {
-            return Err(BenchError::Unsettled {
-                system: group.name().to_owned(),
-                after_s: max_wait.as_secs(),
-                why: format!("replica {} is not ready: {reason}", process.name()),
-            });
+            return Err(BenchError::unsettled(
+                cluster.name(),
+                max_wait,
+                format!("replica {} is not ready: {reason}", process.name()),
+            ));
         }
         sleep(POLL_INTERVAL).await;
     }

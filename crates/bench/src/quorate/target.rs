@@ -1,19 +1,17 @@
 //! The writes of a round.
 //!
 //! Writes alternate between allocating an id and creating a partition. Both take one id from the cluster's
-//! counter (see [`crate::judge`]). The number of partitions is limited per collection and in total, so each
+//! counter (see [`crate::checker`]). The number of partitions is limited per collection and in total, so each
 //! round has its own few collections, which are dropped after the check. Once they are full, the remaining
 //! writes only allocate ids.
-
-use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_client::{Writes, v1};
 use quorate_types::limits::PARTITIONS_PER_COLLECTION_MAX;
 
-use crate::judge::{Acked, History};
-use crate::pace::Target;
+use crate::checker::{Acked, History};
+use crate::open_loop::Target;
 use crate::record::Records;
 
 /// The database of the benchmark's own collections.
@@ -130,12 +128,6 @@ impl Target for Stream {
         }
         .map(|result: Result<u64, quorate_client::Error>| result.map_err(|error| error.to_string()))
         .boxed()
-    }
-}
-
-impl Stream {
-    pub(super) fn target(layout: Layout, writes: Writes) -> Arc<dyn Target> {
-        Arc::new(Self { layout, writes })
     }
 }
 

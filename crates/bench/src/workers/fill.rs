@@ -153,11 +153,11 @@ async fn flush(client: &Client) -> Result<(), BenchError> {
             return Ok(());
         }
         if started.elapsed() > FLUSH_TIMEOUT {
-            return Err(BenchError::Unsettled {
-                system: "the data nodes".to_owned(),
-                after_s: FLUSH_TIMEOUT.as_secs(),
-                why: "some segments are not flushed".to_owned(),
-            });
+            return Err(BenchError::unsettled(
+                "the data nodes",
+                FLUSH_TIMEOUT,
+                "some segments are not flushed",
+            ));
         }
         sleep(POLL_INTERVAL).await;
     }

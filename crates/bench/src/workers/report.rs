@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-use super::WorkerOptions;
+use super::options::WorkerOptions;
+use crate::host_stats;
 use crate::percentile::Percentiles;
-use crate::surroundings;
 use crate::table::aligned;
 
 /// The results of the workers benchmark.
@@ -17,7 +17,7 @@ pub struct WorkerReport {
     /// The same for the full cluster.
     pub(super) filled: Option<Percentiles>,
     /// The total of failed calls, lost writes, duplicated writes and unrecovered rounds.
-    pub(super) wrong: u64,
+    pub(super) failures: u64,
     /// Seconds from starting the workers until every segment was indexed and served.
     pub(super) fill_s: u64,
     /// The leader's memory per segment in bytes, counting only the growth after the workers joined.
@@ -25,9 +25,9 @@ pub struct WorkerReport {
     /// The leader's memory per worker without assignments, in bytes.
     pub(super) bytes_per_worker: u64,
     /// The fraction of a core that planning uses with no changes, and with 100 changes per second.
-    pub(super) planning: [f64; 2],
+    pub(super) planner_cpu: [f64; 2],
     /// Segments of the query node that was killed.
-    pub(super) left: u64,
+    pub(super) victim_segments: u64,
     /// Milliseconds from that node's death until all its segments were reassigned.
     pub(super) reassigned_ms: f64,
     /// The part of that time which was the grace period, in milliseconds.
@@ -41,7 +41,7 @@ impl WorkerReport {
     /// Whether every round recovered, no call failed, and no write was lost or duplicated.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        self.wrong == 0
+        self.failures == 0
     }
 
     /// Formats the report as text.
@@ -63,10 +63,10 @@ impl WorkerReport {
             self.fill_s,
             self.bytes_per_segment,
             self.bytes_per_worker,
-            100.0 * self.planning[0],
-            100.0 * self.planning[1],
+            100.0 * self.planner_cpu[0],
+            100.0 * self.planner_cpu[1],
             self.reassigned_ms,
-            self.left,
+            self.victim_segments,
             self.grace_ms,
         );
         let row = |name: &str, of: &Percentiles| {
@@ -90,10 +90,6 @@ impl WorkerReport {
     /// Formats the report as one newline-terminated line of JSON.
     #[must_use]
     pub fn json_line(&self) -> String {
-        let gap = |of: &Option<Percentiles>| {
-            of.as_ref()
-                .map(|of| json!({ "p50": of.p50, "p90": of.p90, "p99": of.p99, "max": of.max }))
-        };
         let line: Value = json!({
             "bench": "workers",
             "collections": self.options.collections,
@@ -103,16 +99,16 @@ impl WorkerReport {
             "fill_s": self.fill_s,
             "bytes_per_segment": self.bytes_per_segment,
             "bytes_per_worker": self.bytes_per_worker,
-            "planning_idle": self.planning[0],
-            "planning_busy": self.planning[1],
-            "left": self.left,
+            "planning_idle": self.planner_cpu[0],
+            "planning_busy": self.planner_cpu[1],
+            "left": self.victim_segments,
             "reassigned_ms": self.reassigned_ms,
             "grace_ms": self.grace_ms,
-            "gap_ms": { "empty": gap(&self.empty), "filled": gap(&self.filled) },
+            "gap_ms": { "empty": self.empty.map(Percentiles::json), "filled": self.filled.map(Percentiles::json) },
             "rounds": self.options.rounds,
-            "wrong": self.wrong,
+            "wrong": self.failures,
             "replicas": self.options.replicas,
-            "load": { "before": self.load[0], "after": self.load[1], "cores": surroundings::cores() },
+            "load": { "before": self.load[0], "after": self.load[1], "cores": host_stats::cores() },
             "commit": self.options.commit,
             "at_unix_ms": self.at_unix_ms,
         });
@@ -122,7 +118,7 @@ impl WorkerReport {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::options;
+    use super::super::options::tests::options;
     use super::*;
 
     #[test]
@@ -130,12 +126,12 @@ mod tests {
         let report = WorkerReport {
             empty: Percentiles::of_ns(&[6_000_000]),
             filled: Percentiles::of_ns(&[7_000_000, 8_000_000]),
-            wrong: 0,
+            failures: 0,
             fill_s: 9,
             bytes_per_segment: 599,
             bytes_per_worker: 40_000,
-            planning: [0.001, 0.04],
-            left: 50,
+            planner_cpu: [0.001, 0.04],
+            victim_segments: 50,
             reassigned_ms: 1_234.0,
             grace_ms: 1_000.0,
             options: options(),

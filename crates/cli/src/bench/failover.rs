@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_bench::{Fault, Options};
+use quorate_bench::{LeaderFault, Options};
 use tracing_subscriber::EnvFilter;
 
 use super::harness::{ResultFlags, program, progress, run_interruptible};
@@ -19,7 +19,7 @@ pub(super) struct Arguments {
         value_delimiter = ',',
         default_value = "kill"
     )]
-    faults: Vec<Fault>,
+    faults: Vec<LeaderFault>,
 
     /// Number of rounds per fault
     #[arg(long, default_value_t = 20)]

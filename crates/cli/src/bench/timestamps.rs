@@ -37,7 +37,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), Failure> {
         replicas: arguments.replicas,
         time: Duration::from_secs(arguments.seconds),
         streams: arguments.streams,
-        deaths: arguments.deaths,
+        kills: arguments.deaths,
         commit: arguments.result.commit.clone(),
     };
     let report = run_interruptible(Box::pin(quorate_bench::timestamps(&options, &progress()))).await?;

@@ -2,12 +2,11 @@
 
 use quorate_client::v1;
 
-/// An input to [`super::state::State`].
+/// An input to [`super::state::State`]. `replica` and `number` are the indexes of a replica and a worker.
 #[derive(Debug, Clone)]
 pub(super) enum Event {
     /// The observed state of a replica's process.
     Process {
-        /// The replica's index.
         replica: usize,
         /// The process id, if the process exists.
         pid: Option<u32>,
@@ -15,37 +14,30 @@ pub(super) enum Event {
     },
     /// The result of a status request.
     Status {
-        /// The replica's index.
         replica: usize,
         response: Result<Box<v1::StatusResponse>, String>,
     },
     /// The leader that the client knows of, if any.
     Leader(Option<LeaderTerm>),
-    /// A write was sent.
     WriteSent,
-    /// A write was acknowledged.
     WriteAcknowledged,
     /// A write failed with this error.
     WriteFailed(String),
-    /// A read succeeded.
     ReadCompleted,
     /// A read failed with this error.
     ReadFailed(String),
     /// A worker's session changed state.
     Worker {
-        /// The worker's index.
         number: usize,
         session: Session,
     },
     /// A worker's assignments changed.
     Assignments {
-        /// The worker's index.
         number: usize,
         held: AssignmentCounts,
     },
     /// The user acted on a replica.
     Action {
-        /// The replica's index.
         replica: usize,
         action: Action,
     },

@@ -13,7 +13,7 @@ use crossterm::event::{Event as Terminal, KeyEventKind};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::sync::mpsc;
 
-use super::verbs::{self, Command};
+use super::command::{self, Command};
 
 /// The capacity of the input queue.
 const QUEUE: usize = 64;
@@ -87,7 +87,7 @@ fn read_keys(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
             Ok(false) => continue,
             Ok(true) => match crossterm::event::read() {
                 Ok(Terminal::Key(key)) if key.kind != KeyEventKind::Release => {
-                    verbs::key(key.code, key.modifiers).map(UserInput::Command)
+                    command::parse_key(key.code, key.modifiers).map(UserInput::Command)
                 }
                 Ok(Terminal::Resize(..)) => Some(UserInput::Resized),
                 Ok(_) => None,
@@ -129,7 +129,7 @@ fn read_lines(sender: &mpsc::Sender<UserInput>, should_stop: &AtomicBool) {
             lines.take(&bytes[..read])
         };
         for line in complete {
-            let input = match verbs::line(&line) {
+            let input = match command::parse_line(&line) {
                 Ok(None) => continue,
                 Ok(Some(command)) => UserInput::Command(command),
                 Err(help) => UserInput::Invalid(help),

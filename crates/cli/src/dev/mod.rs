@@ -1,24 +1,26 @@
 //! `quorate dev`: runs a local cluster with workers and load, so that a user can watch it and make it fail.
 //!
 //! On exit it stops every process, removes its temporary directory and restores the terminal. It displays
-//! only what clients and replicas report. The `verbs`, `state` and `screen` modules read no clock and do no
+//! only what clients and replicas report. The `command`, `state` and `screen` modules read no clock and do no
 //! I/O. It does not simulate network faults; for measurements, see `quorate bench`.
 
 mod arguments;
+mod cluster_dir;
+mod command;
 mod event;
-mod face;
-mod hands;
+#[cfg(test)]
+mod example;
+mod format;
 mod input;
-mod moment;
+mod monotonic_time;
 mod output;
-mod place;
 mod poll;
+mod process_control;
 mod run;
 mod screen;
 mod state;
 mod terminal;
-mod verbs;
-mod words;
+mod ui;
 mod workload;
 
 pub(crate) use arguments::Arguments;

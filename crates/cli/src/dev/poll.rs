@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::event::{Event, LeaderTerm};
-use super::moment::MonotonicTime;
+use super::monotonic_time::MonotonicTime;
 
 /// The interval between status requests to one replica.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -16,15 +16,15 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::arguments::Arguments;
+use super::cluster_dir::{ClusterDir, ClusterDirError};
+use super::command::{Command, HELP, Target};
 use super::event::{Action, Event, Stage, Tone};
-use super::face::{self, Ui};
-use super::hands::ProcessControl;
 use super::input::UserInput;
-use super::moment::MonotonicTime;
-use super::place::{ClusterDir, ClusterDirError};
+use super::monotonic_time::MonotonicTime;
 use super::poll::{self, Events, emit};
+use super::process_control::ProcessControl;
 use super::state::{self, Settings, State};
-use super::verbs::{Command, HELP, Target};
+use super::ui::{self, Ui};
 use super::workload::{catalog, reads, rows, workers, writes};
 use crate::exit::Failure;
 use crate::signals::Signals;
@@ -129,10 +129,9 @@ async fn run_cluster(
     result
 }
 
-/// Ends all processes.
-async fn stop(cluster: Cluster, at_once: bool, signals: &mut Signals) {
-    if at_once {
-        // Their data is about to be deleted.
+/// Stops the replicas: gracefully, unless their data is about to be deleted.
+async fn stop(cluster: Cluster, is_data_discarded: bool, signals: &mut Signals) {
+    if is_data_discarded {
         kill(&cluster);
         cluster.stop(STOP_TIMEOUT).await;
         return;
@@ -267,7 +266,7 @@ impl<'a> Runner<'a> {
                     if self.handle_input(input, is_ready) {
                         return Ok(());
                     }
-                    face::refresh(self.ui, self.state);
+                    ui::refresh(self.ui, self.state);
                 }
                 taken = self.event_receiver.recv_many(&mut batch, BATCH) => {
                     debug_assert!(taken > 0, "this task keeps a sender");
@@ -282,7 +281,7 @@ impl<'a> Runner<'a> {
                 }
                 _ = ticker.tick() => {
                     self.processes.poll(self.cluster, self.state);
-                    face::refresh(self.ui, self.state);
+                    ui::refresh(self.ui, self.state);
                 }
                 Some(Err(error)) = self.tasks.join_next() => return Err(task_failure(&error)),
                 Some(Err(error)) = self.workers.join_next() => return Err(task_failure(&error)),
@@ -339,24 +338,24 @@ impl<'a> Runner<'a> {
         match command {
             Command::Quit => return true,
             Command::Select(index) => self.state.select(index),
-            Command::Step(by) => self.state.step(by),
+            Command::MoveSelection(by) => self.state.move_selection(by),
             Command::Help => self.add_message(Tone::Plain, HELP.to_owned()),
             Command::Status => {
                 self.ui.print_messages(self.state);
                 self.ui.report(self.state);
             }
-            Command::Do(..) | Command::Transfer(_) if !is_ready => {
+            Command::Act(..) | Command::Transfer(_) if !is_ready => {
                 self.add_message(Tone::Bad, "not yet: the cluster is still starting".to_owned());
             }
             Command::KillWorker => match self.state.workers.busiest() {
                 Some(number) => self.kill_worker(number),
                 None => self.add_message(Tone::Bad, "no worker has an assignment".to_owned()),
             },
-            Command::Do(Action::Kill, Target::Named(name)) if self.state.workers.named(&name).is_some() => {
+            Command::Act(Action::Kill, Target::Named(name)) if self.state.workers.named(&name).is_some() => {
                 let number = self.state.workers.named(&name);
                 number.into_iter().for_each(|number| self.kill_worker(number));
             }
-            Command::Do(action, target) => match self.state.index_of(&target) {
+            Command::Act(action, target) => match self.state.index_of(&target) {
                 Ok(index) => self.processes.act(self.cluster, self.state, action, index),
                 Err(why) => self.add_message(Tone::Bad, why),
             },
@@ -435,7 +434,7 @@ async fn prepare(cluster: &Cluster, client: Client, events: Events) -> Result<St
 
 fn set_stage(ui: &mut Ui, state: &mut State, stage: Stage) {
     state.apply(MonotonicTime::now(), Event::Stage(stage));
-    face::refresh(ui, state);
+    ui::refresh(ui, state);
 }
 
 fn task_failure(error: &tokio::task::JoinError) -> Failure {

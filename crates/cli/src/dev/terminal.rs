@@ -83,7 +83,7 @@ pub(super) fn frame(lines: &[Line], colours: bool) -> Vec<u8> {
 }
 
 /// False if `NO_COLOR` is set.
-pub(super) fn wants_colours() -> bool {
+pub(super) fn uses_colours() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 

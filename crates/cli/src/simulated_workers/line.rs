@@ -4,7 +4,7 @@
 
 use quorate_client::v1;
 use quorate_host::{Clock, SystemClock};
-use quorate_workers::{Deed, Name, Written};
+use quorate_workers::{Activity, Name, Written};
 use serde::Serialize;
 
 use crate::output::enum_name;
@@ -76,13 +76,13 @@ impl Line {
         Self { left, ..self }
     }
 
-    pub(super) fn of_work(name: &Name, action: Deed, assignment: &v1::Assignment) -> Self {
-        let (event, written) = match action {
-            Deed::Took => ("took", None),
-            Deed::Wrote(written) => ("wrote", Some(written)),
-            Deed::Built => ("built", None),
-            Deed::Left => ("left", None),
-            Deed::Failed => ("failed", None),
+    pub(super) fn of_assignment(name: &Name, activity: Activity, assignment: &v1::Assignment) -> Self {
+        let (event, written) = match activity {
+            Activity::Accepted => ("took", None),
+            Activity::Wrote(written) => ("wrote", Some(written)),
+            Activity::Built => ("built", None),
+            Activity::Released => ("left", None),
+            Activity::Failed => ("failed", None),
         };
         let work_id = assignment.work.unwrap_or_default();
         let channel = assignment.channel.clone().unwrap_or_default();
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn line_as_text_and_json() {
-        let name = Name::usual(v1::WorkerKind::DataNode, 1);
+        let name = Name::with_default_prefix(v1::WorkerKind::DataNode, 1);
         let work = v1::Assignment {
             work: Some(v1::Work {
                 kind: v1::WorkKind::DataChannel.into(),
@@ -152,7 +152,7 @@ mod tests {
             generation: 2,
             ..Default::default()
         };
-        let line = Line::of_work(&name, Deed::Took, &work);
+        let line = Line::of_assignment(&name, Activity::Accepted, &work);
         assert_eq!(line.text(), "data-1 took data channel q-dml_3_446v0\n");
         let json = json_line(&line).expect("JSON");
         let want = r#"{"worker":"data-1","event":"took","work":{"kind":"data_channel","collection_id":446,"#;
@@ -162,7 +162,7 @@ mod tests {
             binlog_id: 12,
             rows: 500,
         };
-        let line = Line::of_work(&name, Deed::Wrote(written), &work);
+        let line = Line::of_assignment(&name, Activity::Wrote(written), &work);
         assert_eq!(
             line.text(),
             "data-1 wrote 500 rows of segment 9 from data channel q-dml_3_446v0\n"

@@ -2,17 +2,17 @@
 //!
 //! Control characters are replaced, so a line cannot contain terminal escape sequences.
 
-use super::super::event::Tone;
+use crate::dev::event::Tone;
 
 /// A sequence of text pieces, each with its own tone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in super::super) struct Line {
-    pub(in super::super) pieces: Vec<(Tone, String)>,
+pub(in crate::dev) struct Line {
+    pub(in crate::dev) pieces: Vec<(Tone, String)>,
 }
 
 impl Line {
     /// A line of one piece.
-    pub(in super::super) fn of(tone: Tone, text: impl AsRef<str>) -> Self {
+    pub(in crate::dev) fn of(tone: Tone, text: impl AsRef<str>) -> Self {
         Self::default().then(tone, text)
     }
 
@@ -48,7 +48,7 @@ impl Line {
     }
 
     /// The text without styles.
-    pub(in super::super) fn plain(&self) -> String {
+    pub(in crate::dev) fn plain(&self) -> String {
         let text: String = self.pieces.iter().map(|(_, text)| text.as_str()).collect();
         text.trim_end().to_owned()
     }

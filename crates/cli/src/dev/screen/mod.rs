@@ -7,9 +7,9 @@ mod line;
 mod table;
 
 use super::event::{Stage, Tone};
-use super::moment::MonotonicTime;
+use super::format::{clock, count, short};
+use super::monotonic_time::MonotonicTime;
 use super::state::{Message, State};
-use super::words::{clock, count, short};
 
 pub(super) use line::Line;
 
@@ -29,14 +29,14 @@ const KEYS: &str = "1-5  k kill  K leader  w worker  s stop  c cont  t term  r s
 
 /// Renders the whole screen.
 pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
-    let mut lines = head(state);
-    lines.push(seeds(state, width));
+    let mut lines = header(state);
+    lines.push(endpoints(state, width));
     lines.push(Line::default());
     lines.extend(table::table(state, width, true));
     lines.extend(selected(state));
     lines.push(warnings(state));
     lines.extend(load(state));
-    lines.push(work(state, width));
+    lines.push(assignments(state, width));
     lines.push(Line::default());
     lines.extend(failover(state, width));
     lines.push(Line::default());
@@ -60,10 +60,10 @@ pub(super) fn screen(state: &State, width: usize, height: usize) -> Vec<Line> {
 
 /// Renders the `status` report of line mode: the state without the messages and the key help.
 pub(super) fn report(state: &State, width: usize) -> Vec<Line> {
-    let mut lines = head(state);
+    let mut lines = header(state);
     lines.extend(table::table(state, width, false));
     lines.extend(load(state));
-    lines.push(work(state, width));
+    lines.push(assignments(state, width));
     lines.extend(failover(state, usize::MAX));
     lines.extend(Some(warnings(state)).filter(|line| line.width() > 0));
     lines
@@ -75,7 +75,7 @@ pub(super) fn message_line(state: &State, message: &Message) -> Line {
     Line::of(Tone::Dim, format!("{since:8.3}  ")).then(message.tone, &message.text)
 }
 
-fn head(state: &State) -> Vec<Line> {
+fn header(state: &State) -> Vec<Line> {
     let settings = &state.settings;
     let up = clock(state.now.since(settings.started_at));
     let what = match state.replicas.len() {
@@ -124,7 +124,7 @@ fn leader(state: &State) -> Line {
 }
 
 /// As many endpoints as fit; a client needs only one.
-fn seeds(state: &State, width: usize) -> Line {
+fn endpoints(state: &State, width: usize) -> Line {
     let mut text = String::new();
     for replica in &state.replicas {
         let next = &replica.info.client_address;
@@ -153,7 +153,7 @@ fn warnings(state: &State) -> Line {
     let running = state
         .replicas
         .iter()
-        .filter_map(|replica| Some((replica, replica.fresh(state.now)?)));
+        .filter_map(|replica| Some((replica, replica.fresh_status(state.now)?)));
     let texts = running.flat_map(|(replica, status)| {
         let name = &replica.info.name;
         status.warnings.iter().map(move |text| format!("{name}: {text}"))
@@ -206,7 +206,7 @@ fn load(state: &State) -> Vec<Line> {
 }
 
 /// The assignment counts of as many workers as fit: `CHANNELS+SEGMENTS`, or the tasks of an index node.
-fn work(state: &State, width: usize) -> Line {
+fn assignments(state: &State, width: usize) -> Line {
     let mut text = String::new();
     for (name, held) in state.workers.held() {
         let segments = match held.segments {

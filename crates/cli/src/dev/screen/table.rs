@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::super::event::{RunState, Tone};
-use super::super::state::{Replica, State};
-use super::super::words::clock;
 use super::line::{Line, left, right};
+use crate::dev::event::{RunState, Tone};
+use crate::dev::format::clock;
+use crate::dev::state::{Replica, State};
 
 /// The narrowest screen that fits the wide table.
 const WIDE: usize = 116;
@@ -76,7 +76,7 @@ fn row(state: &State, replica: &Replica, index: usize, selected: bool, wide: boo
     let Some((_, status)) = &replica.status else {
         return line;
     };
-    let tone = if replica.fresh(state.now).is_some() {
+    let tone = if replica.fresh_status(state.now).is_some() {
         Tone::Plain
     } else {
         Tone::Dim

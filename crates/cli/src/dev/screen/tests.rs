@@ -1,13 +1,11 @@
 //! Tests of the rendered screen.
 
-use super::super::event::{Action, AssignmentCounts, Event, LeaderTerm, RunState, Session};
-use super::super::state::{ReplicaInfo, Settings};
-use super::*;
 use quorate_client::v1;
 
-fn ms(ms: u64) -> MonotonicTime {
-    MonotonicTime(ms * 1_000_000)
-}
+use super::*;
+use crate::dev::event::{Action, AssignmentCounts, Event, RunState, Session};
+use crate::dev::example::{action_event, leader_event, ms, process_event, status_event, worker_event};
+use crate::dev::state::{ReplicaInfo, Settings};
 
 fn state(replicas: usize) -> State {
     let mut state = State::new(Settings {
@@ -67,10 +65,7 @@ fn status(node: u64, role: v1::Role, index: u64) -> Event {
         ..Default::default()
     };
     let replica = usize::try_from(node - 1).expect("the node id is small");
-    Event::Status {
-        replica,
-        response: Ok(Box::new(response)),
-    }
+    status_event(replica, response)
 }
 
 /// The state after a minute, with a killed leader and a paused follower.
@@ -78,25 +73,12 @@ fn after_failover(replicas: usize) -> State {
     let mut state = state(replicas);
     for replica in 0..replicas {
         let pid = u32::try_from(replica).ok().map(|pid| 4_000 + pid);
-        state.apply(
-            ms(1),
-            Event::Process {
-                replica,
-                pid,
-                run_state: RunState::Running,
-            },
-        );
+        state.apply(ms(1), process_event(replica, pid, RunState::Running));
     }
-    state.apply(ms(500), Event::Leader(Some(LeaderTerm { node: 1, term: 1 })));
+    state.apply(ms(500), leader_event(1, 1));
     state.apply(ms(600), Event::Stage(Stage::Running));
     for number in 0..4 {
-        state.apply(
-            ms(700),
-            Event::Worker {
-                number,
-                session: Session::Ready { epoch: 1 },
-            },
-        );
+        state.apply(ms(700), worker_event(number, Session::Ready { epoch: 1 }));
     }
     // Worker 0 is a proxy, and has no assignments.
     for (number, channels, segments, tasks) in [(1, 7, 24, 0), (2, 7, 0, 0), (3, 0, 0, 2)] {
@@ -112,44 +94,18 @@ fn after_failover(replicas: usize) -> State {
         state.apply(ms(at), Event::WriteSent);
         state.apply(ms(at), Event::WriteAcknowledged);
     }
-    state.apply(
-        ms(61_000),
-        Event::Action {
-            replica: 0,
-            action: Action::Kill,
-        },
-    );
+    state.apply(ms(61_000), action_event(0, Action::Kill));
     let ended = RunState::Exited("signal: 9 (SIGKILL)".to_owned());
-    state.apply(
-        ms(61_001),
-        Event::Process {
-            replica: 0,
-            pid: None,
-            run_state: ended,
-        },
-    );
-    state.apply(ms(61_011), Event::Leader(Some(LeaderTerm { node: 2, term: 2 })));
+    state.apply(ms(61_001), process_event(0, None, ended));
+    state.apply(ms(61_011), leader_event(2, 2));
     state.apply(ms(61_013), Event::WriteAcknowledged);
-    state.apply(
-        ms(61_014),
-        Event::Worker {
-            number: 3,
-            session: Session::Jeopardy,
-        },
-    );
+    state.apply(ms(61_014), worker_event(3, Session::Jeopardy));
     state.apply(ms(61_990), status(2, v1::Role::Leader, 12_345));
     for node in 3..=replicas {
         let node = u64::try_from(node).expect("the node id is small");
         state.apply(ms(61_990), status(node, v1::Role::Follower, 12_340));
     }
-    state.apply(
-        ms(61_995),
-        Event::Process {
-            replica: 2,
-            pid: Some(4_002),
-            run_state: RunState::Paused,
-        },
-    );
+    state.apply(ms(61_995), process_event(2, Some(4_002), RunState::Paused));
     state.apply(ms(62_000), Event::Tick);
     state
 }
@@ -252,11 +208,7 @@ fn second_line_shows_the_leader_or_the_stage() {
     let cases = [
         (None, "leader b  term 2  for 0:00  failovers 1"),
         (
-            Some(Event::Process {
-                replica: 1,
-                pid: Some(4_001),
-                run_state: RunState::Paused,
-            }),
+            Some(process_event(1, Some(4_001), RunState::Paused)),
             "leader b does not respond  term 2  for 0:01  failovers 1",
         ),
         (Some(Event::Leader(None)), "no leader for 500 ms"),
@@ -283,13 +235,7 @@ fn warnings_are_shown_until_the_status_is_stale() {
         warnings: vec!["node 1 cannot be reached".to_owned()],
         ..Default::default()
     };
-    state.apply(
-        ms(62_000),
-        Event::Status {
-            replica: 1,
-            response: Ok(Box::new(response)),
-        },
-    );
+    state.apply(ms(62_000), status_event(1, response));
     let line = |state: &State| rendered(state, 80, 24)[9].clone();
     assert_eq!(line(&state), "    ! b: node 1 cannot be reached");
     state.apply(ms(70_000), Event::Tick);

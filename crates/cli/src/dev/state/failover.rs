@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::super::event::{Action, LeaderTerm};
-use super::super::moment::MonotonicTime;
-use super::super::words::short;
 use super::load::{Gap, Load};
+use crate::dev::event::{Action, LeaderTerm};
+use crate::dev::format::short;
+use crate::dev::monotonic_time::MonotonicTime;
 
 /// A failover settles no sooner than this after the new leader is known, so that the gap in writes has ended.
 const SETTLES_AFTER: Duration = Duration::from_millis(400);
@@ -26,25 +26,25 @@ const LOOK_BACK: Duration = Duration::from_secs(2);
 
 /// What is known of one leader change.
 #[derive(Debug, Clone)]
-pub(in super::super) struct Failover {
+pub(in crate::dev) struct Failover {
     /// The node id of the previous leader.
-    pub(in super::super) from: u64,
+    pub(in crate::dev) from: u64,
     /// The new leader.
-    pub(in super::super) to: LeaderTerm,
+    pub(in crate::dev) to: LeaderTerm,
     /// When the client learned of the new leader.
-    pub(in super::super) seen: MonotonicTime,
+    pub(in crate::dev) seen: MonotonicTime,
     /// The user's action that caused the change, and its time.
-    pub(in super::super) cause: Option<(MonotonicTime, Action)>,
+    pub(in crate::dev) cause: Option<(MonotonicTime, Action)>,
     /// The new leader's report of its election.
-    pub(in super::super) election: Option<Election>,
+    pub(in crate::dev) election: Option<Election>,
     /// The longest gap between acknowledged writes. Set when the failover settles.
-    pub(in super::super) gap: Option<Gap>,
+    pub(in crate::dev) gap: Option<Gap>,
     /// When the failover settled.
-    pub(in super::super) settled: Option<MonotonicTime>,
+    pub(in crate::dev) settled: Option<MonotonicTime>,
     /// How many worker sessions had been fenced before the failover.
     pub(super) fenced_before: u64,
     /// How many worker sessions were fenced during the failover.
-    pub(in super::super) fenced: u64,
+    pub(in crate::dev) fenced: u64,
     /// The leader changed again before this failover settled.
     superseded: bool,
     /// Only gaps that end after this time count.
@@ -53,13 +53,13 @@ pub(in super::super) struct Failover {
 
 /// An election, as the new leader's status reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Election {
+pub(in crate::dev) struct Election {
     /// Why there was an election.
-    pub(in super::super) reason: v1::LeaderChangeReason,
+    pub(in crate::dev) reason: v1::LeaderChangeReason,
     /// The time from the new leader's first sign that the old leader was gone.
-    pub(in super::super) took: Duration,
+    pub(in crate::dev) took: Duration,
     /// The name and time of each step.
-    pub(in super::super) phases: Vec<(String, MonotonicTime)>,
+    pub(in crate::dev) phases: Vec<(String, MonotonicTime)>,
 }
 
 impl Election {
@@ -126,7 +126,7 @@ impl Failover {
     }
 
     /// The reason in one word: the one that the new leader reported, or else the user's action.
-    pub(in super::super) fn reason(&self) -> &'static str {
+    pub(in crate::dev) fn reason(&self) -> &'static str {
         use v1::LeaderChangeReason as Reason;
         match self.election.as_ref().map(|election| election.reason) {
             None | Some(Reason::Unspecified) => {
@@ -141,7 +141,7 @@ impl Failover {
     }
 
     /// Describes how long clients waited.
-    pub(in super::super) fn waited(&self) -> String {
+    pub(in crate::dev) fn waited(&self) -> String {
         match (self.gap, self.settled) {
             (Some(gap), _) => format!(
                 "clients waited {} between two acknowledged writes",
@@ -154,7 +154,7 @@ impl Failover {
     }
 
     /// Describes the steps since the cause. Empty if none are known.
-    pub(in super::super) fn steps(&self) -> String {
+    pub(in crate::dev) fn steps(&self) -> String {
         let phases = self.election.iter().flat_map(|election| &election.phases);
         let mut steps: Vec<(&str, MonotonicTime)> = phases.map(|(name, at)| (name.as_str(), *at)).collect();
         if let Some(gap) = self.gap {

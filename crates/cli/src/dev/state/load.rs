@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::super::moment::MonotonicTime;
+use crate::dev::monotonic_time::MonotonicTime;
 
 /// How many of the latest gaps are kept: about 20 seconds of the load.
 const GAPS_MAX: usize = 4_096;
@@ -13,26 +13,22 @@ const RATE_WINDOW: Duration = Duration::from_secs(2);
 
 /// Counters of reads and writes, and the latest gaps.
 #[derive(Debug, Default)]
-pub(in super::super) struct Load {
-    /// Writes that were sent.
-    pub(in super::super) sent: u64,
-    /// Writes that were acknowledged.
-    pub(in super::super) acknowledged: u64,
-    /// Writes that failed.
-    pub(in super::super) failed: u64,
+pub(in crate::dev) struct Load {
+    pub(in crate::dev) sent: u64,
+    pub(in crate::dev) acknowledged: u64,
+    pub(in crate::dev) failed: u64,
     /// Reads that succeeded.
-    pub(in super::super) reads: u64,
-    pub(in super::super) reads_failed: u64,
-    /// When the last write was acknowledged.
-    pub(in super::super) last_acknowledged: Option<MonotonicTime>,
+    pub(in crate::dev) reads: u64,
+    pub(in crate::dev) reads_failed: u64,
+    pub(in crate::dev) last_acknowledged: Option<MonotonicTime>,
     gaps: VecDeque<Gap>,
 }
 
 /// The time between two consecutive acknowledgements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) struct Gap {
-    pub(in super::super) end: MonotonicTime,
-    pub(in super::super) length: Duration,
+pub(in crate::dev) struct Gap {
+    pub(in crate::dev) end: MonotonicTime,
+    pub(in crate::dev) length: Duration,
 }
 
 impl Load {
@@ -52,12 +48,12 @@ impl Load {
     }
 
     /// The number of writes in flight.
-    pub(in super::super) fn waiting(&self) -> u64 {
+    pub(in crate::dev) fn waiting(&self) -> u64 {
         self.sent.saturating_sub(self.acknowledged + self.failed)
     }
 
     /// Acknowledged writes per second, over the last [`RATE_WINDOW`].
-    pub(in super::super) fn rate(&self, now: MonotonicTime) -> f64 {
+    pub(in crate::dev) fn rate(&self, now: MonotonicTime) -> f64 {
         let since = now.before(RATE_WINDOW);
         let recent = self.gaps.iter().rev().take_while(|gap| gap.end > since).count();
         recent as f64 / RATE_WINDOW.as_secs_f64()
@@ -77,10 +73,7 @@ impl Load {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn ms(ms: u64) -> MonotonicTime {
-        MonotonicTime(ms * 1_000_000)
-    }
+    use crate::dev::example::ms;
 
     #[test]
     fn longest_gap_is_chosen_among_those_that_overlap_the_range() {

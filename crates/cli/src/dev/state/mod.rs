@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use quorate_client::v1;
 
+use super::command::Target;
 use super::event::{Action, Event, LeaderTerm, RunState, Session, Stage, Tone};
-use super::moment::MonotonicTime;
-use super::verbs::Target;
+use super::monotonic_time::MonotonicTime;
 
 pub(super) use failover::Failover;
 pub(super) use load::Load;
@@ -135,7 +135,7 @@ impl State {
                         .collect();
                     format!(
                         "there is no replica {:?}; the replicas are {}",
-                        super::verbs::printable_prefix(name),
+                        super::command::printable_prefix(name),
                         names.join(", ")
                     )
                 })
@@ -151,7 +151,7 @@ impl State {
     }
 
     /// Moves the selection by `by` rows, and wraps around.
-    pub(super) fn step(&mut self, by: isize) {
+    pub(super) fn move_selection(&mut self, by: isize) {
         let length = self.replicas.len().max(1);
         self.selected = (self.selected + length).saturating_add_signed(by) % length;
     }
@@ -161,7 +161,7 @@ impl State {
         let replica = self
             .index_of_node(node)
             .and_then(|index| self.replicas.get(index));
-        replica.is_some_and(|replica| replica.fresh(self.now).is_some())
+        replica.is_some_and(|replica| replica.fresh_status(self.now).is_some())
     }
 
     /// The name of the replica with this node id.
@@ -284,11 +284,11 @@ impl State {
                 format!("replica {name} was stopped by a fault: {}", status.fault),
             ));
         }
-        let takes_part = matches!(
+        let is_participating = matches!(
             status.role(),
             v1::Role::Leader | v1::Role::Follower | v1::Role::Learner
         );
-        if takes_part && !replica.announced && replica.run_state == RunState::Running {
+        if is_participating && !replica.announced && replica.run_state == RunState::Running {
             replica.announced = true;
             if replica.starts > 1 {
                 let role = replica::role_name(status.role());
@@ -418,7 +418,7 @@ impl State {
     }
 
     fn on_session(&mut self, at: MonotonicTime, number: usize, session: Session) {
-        if self.workers.changed(number, session) {
+        if self.workers.set_session(number, session) {
             let workers = self.workers.len();
             self.add_message(
                 at,

@@ -4,34 +4,34 @@ use std::time::Duration;
 
 use quorate_client::v1;
 
-use super::super::event::RunState;
-use super::super::moment::MonotonicTime;
+use crate::dev::event::RunState;
+use crate::dev::monotonic_time::MonotonicTime;
 
 /// A status older than this is stale.
 const STATUS_AGE_MAX: Duration = Duration::from_millis(1_500);
 
 /// The identity and addresses of a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct ReplicaInfo {
-    pub(in super::super) node: u64,
-    pub(in super::super) name: String,
+pub(in crate::dev) struct ReplicaInfo {
+    pub(in crate::dev) node: u64,
+    pub(in crate::dev) name: String,
     /// `host:port` for clients.
-    pub(in super::super) client_address: String,
+    pub(in crate::dev) client_address: String,
     /// `host:port` of its console.
-    pub(in super::super) http_address: String,
+    pub(in crate::dev) http_address: String,
     /// The path of its log file.
-    pub(in super::super) log: String,
+    pub(in crate::dev) log: String,
 }
 
 /// What is known of one replica.
 #[derive(Debug)]
-pub(in super::super) struct Replica {
-    pub(in super::super) info: ReplicaInfo,
-    pub(in super::super) run_state: RunState,
+pub(in crate::dev) struct Replica {
+    pub(in crate::dev) info: ReplicaInfo,
+    pub(in crate::dev) run_state: RunState,
     /// The process id, if the process exists.
-    pub(in super::super) pid: Option<u32>,
+    pub(in crate::dev) pid: Option<u32>,
     /// The latest status, and when it arrived.
-    pub(in super::super) status: Option<(MonotonicTime, Box<v1::StatusResponse>)>,
+    pub(in crate::dev) status: Option<(MonotonicTime, Box<v1::StatusResponse>)>,
     /// The current process has been seen as a leader, follower or learner.
     pub(super) announced: bool,
     /// How many times the process has been started.
@@ -51,14 +51,14 @@ impl Replica {
     }
 
     /// The latest status, if it is recent and the process is running.
-    pub(in super::super) fn fresh(&self, now: MonotonicTime) -> Option<&v1::StatusResponse> {
+    pub(in crate::dev) fn fresh_status(&self, now: MonotonicTime) -> Option<&v1::StatusResponse> {
         let (at, status) = self.status.as_ref()?;
         (now.since(*at) < STATUS_AGE_MAX && matches!(self.run_state, RunState::Running)).then_some(status)
     }
 
     /// The text of the ROLE column.
-    pub(in super::super) fn role(&self, now: MonotonicTime) -> &'static str {
-        match (&self.run_state, self.fresh(now)) {
+    pub(in crate::dev) fn role(&self, now: MonotonicTime) -> &'static str {
+        match (&self.run_state, self.fresh_status(now)) {
             (RunState::NotStarted | RunState::Exited(_), _) => "-",
             (_, Some(status)) => role_name(status.role()),
             (RunState::Paused, None) => "silent",
@@ -67,7 +67,7 @@ impl Replica {
     }
 
     /// The text of the PROCESS column.
-    pub(in super::super) fn process(&self) -> String {
+    pub(in crate::dev) fn process(&self) -> String {
         match &self.run_state {
             RunState::NotStarted => "not started".to_owned(),
             RunState::Running => self

@@ -1,10 +1,7 @@
 //! Tests that feed sequences of events to the state.
 
 use super::*;
-
-fn ms(ms: u64) -> MonotonicTime {
-    MonotonicTime(ms * 1_000_000)
-}
+use crate::dev::example::{action_event, leader_event, ms, process_event, status_event, worker_event};
 
 fn replica_info(node: u64) -> ReplicaInfo {
     ReplicaInfo {
@@ -28,16 +25,9 @@ fn cluster(workers: usize) -> State {
     state.apply(ms(1), Event::Stage(Stage::Running));
     for replica in 0..3 {
         let pid = u32::try_from(replica).ok().map(|pid| pid + 100);
-        state.apply(
-            ms(1),
-            Event::Process {
-                replica,
-                pid,
-                run_state: RunState::Running,
-            },
-        );
+        state.apply(ms(1), process_event(replica, pid, RunState::Running));
     }
-    state.apply(ms(2), Event::Leader(Some(LeaderTerm { node: 1, term: 1 })));
+    state.apply(ms(2), leader_event(1, 1));
     state.take_unprinted();
     state
 }
@@ -70,10 +60,7 @@ fn status_after_election(node: u64, term: u64) -> Event {
         ..Default::default()
     };
     let replica = usize::try_from(node - 1).expect("the node id is small");
-    Event::Status {
-        replica,
-        response: Ok(Box::new(response)),
-    }
+    status_event(replica, response)
 }
 
 #[test]
@@ -84,23 +71,10 @@ fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
         state.apply(ms(at), Event::WriteAcknowledged);
     }
     let leader = state.index_of(&Target::Leader).expect("there is one");
-    state.apply(
-        ms(1_000),
-        Event::Action {
-            replica: leader,
-            action: Action::Kill,
-        },
-    );
+    state.apply(ms(1_000), action_event(leader, Action::Kill));
     assert_eq!(new_messages(&mut state), ["kill -9 a (the leader)"]);
     let ended = RunState::Exited("signal: 9 (SIGKILL)".to_owned());
-    state.apply(
-        ms(1_001),
-        Event::Process {
-            replica: 0,
-            pid: None,
-            run_state: ended,
-        },
-    );
+    state.apply(ms(1_001), process_event(0, None, ended));
     assert_eq!(
         new_messages(&mut state),
         ["replica a exited: signal: 9 (SIGKILL)", "no leader"]
@@ -111,7 +85,7 @@ fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
         "the loss of the leader was already reported"
     );
     assert!(state.index_of(&Target::Leader).is_err());
-    state.apply(ms(1_010), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
+    state.apply(ms(1_010), leader_event(3, 2));
     assert_eq!(new_messages(&mut state), ["leader c, term 2 (was a)"]);
     state.apply(ms(1_012), Event::WriteAcknowledged);
     state.apply(ms(1_100), status_after_election(3, 2));
@@ -132,7 +106,7 @@ fn killed_leader_is_reported_from_the_kill_to_the_write_gap() {
 #[test]
 fn report_of_another_election_is_ignored() {
     let mut state = cluster(0);
-    state.apply(ms(1_010), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
+    state.apply(ms(1_010), leader_event(3, 2));
     for event in [status_after_election(3, 1), status_after_election(2, 2)] {
         state.apply(ms(1_020), event);
         assert_eq!(
@@ -165,14 +139,14 @@ fn superseded_failover_is_reported_before_the_next_leader() {
         let mut state = cluster(0);
         state.apply(ms(1_000), Event::WriteAcknowledged);
         if let Some(action) = action {
-            state.apply(ms(1_005), Event::Action { replica: 0, action });
+            state.apply(ms(1_005), action_event(0, action));
         }
-        state.apply(ms(1_010), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
+        state.apply(ms(1_010), leader_event(3, 2));
         if is_written {
             state.apply(ms(1_020), Event::WriteAcknowledged);
         }
         state.take_unprinted();
-        state.apply(ms(1_100), Event::Leader(Some(LeaderTerm { node: 2, term: 3 })));
+        state.apply(ms(1_100), leader_event(2, 3));
         let want = [
             format!("failover a -> c, term 2, {want}"),
             "leader b, term 3 (was c)".to_owned(),
@@ -206,8 +180,8 @@ fn only_a_recent_action_on_the_leader_counts_as_the_cause() {
     ];
     for (name, replica, action, later, want) in cases {
         let mut state = cluster(0);
-        state.apply(ms(1_000), Event::Action { replica, action });
-        state.apply(ms(later), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
+        state.apply(ms(1_000), action_event(replica, action));
+        state.apply(ms(later), leader_event(3, 2));
         let cause = state.failover.as_ref().and_then(|failover| failover.cause);
         assert_eq!(cause.map(|(_, action)| action), want, "{name}");
     }
@@ -217,7 +191,7 @@ fn only_a_recent_action_on_the_leader_counts_as_the_cause() {
 fn elections_during_startup_are_not_failovers() {
     let mut state = cluster(0);
     state.apply(ms(3), Event::Stage(Stage::Starting("waiting".to_owned())));
-    state.apply(ms(4), Event::Leader(Some(LeaderTerm { node: 1, term: 2 })));
+    state.apply(ms(4), leader_event(1, 2));
     assert_eq!(new_messages(&mut state), ["waiting", "leader a, term 2"]);
     assert_eq!((state.failovers, state.failover.is_none()), (0, true));
 }
@@ -239,11 +213,7 @@ fn status_restores_a_leader_that_kept_its_term() {
     let mut state = cluster(0);
     state.apply(
         ms(10),
-        Event::Process {
-            replica: 0,
-            pid: None,
-            run_state: RunState::Exited("exit status: 0".to_owned()),
-        },
+        process_event(0, None, RunState::Exited("exit status: 0".to_owned())),
     );
     let leads = |term| {
         let topology = Some(v1::Topology {
@@ -255,10 +225,7 @@ fn status_restores_a_leader_that_kept_its_term() {
             topology,
             ..Default::default()
         };
-        Event::Status {
-            replica: 0,
-            response: Ok(Box::new(response)),
-        }
+        status_event(0, response)
     };
     state.apply(ms(20), leads(7));
     assert_eq!(state.leader, None, "only the client reports a new term");
@@ -279,10 +246,7 @@ fn restarted_replica_is_reported_once() {
             role: v1::Role::Follower.into(),
             ..Default::default()
         };
-        Event::Status {
-            replica: 1,
-            response: Ok(Box::new(response)),
-        }
+        status_event(1, response)
     };
     state.apply(ms(10), follower());
     assert!(
@@ -291,32 +255,15 @@ fn restarted_replica_is_reported_once() {
     );
     state.apply(
         ms(20),
-        Event::Process {
-            replica: 1,
-            pid: None,
-            run_state: RunState::Exited("exit status: 0".to_owned()),
-        },
+        process_event(1, None, RunState::Exited("exit status: 0".to_owned())),
     );
     state.apply(ms(30), follower());
-    state.apply(
-        ms(40),
-        Event::Process {
-            replica: 1,
-            pid: Some(7),
-            run_state: RunState::Running,
-        },
-    );
+    state.apply(ms(40), process_event(1, Some(7), RunState::Running));
     let forming = v1::StatusResponse {
         role: v1::Role::Forming.into(),
         ..Default::default()
     };
-    state.apply(
-        ms(50),
-        Event::Status {
-            replica: 1,
-            response: Ok(Box::new(forming)),
-        },
-    );
+    state.apply(ms(50), status_event(1, forming));
     state.apply(ms(60), follower());
     state.apply(ms(70), follower());
     let want = [
@@ -332,29 +279,11 @@ fn sessions_fenced_during_a_failover_are_counted() {
     let mut state = cluster(2);
     let ready = Session::Ready { epoch: 1 };
     for number in 0..2 {
-        state.apply(
-            ms(10),
-            Event::Worker {
-                number,
-                session: ready,
-            },
-        );
+        state.apply(ms(10), worker_event(number, ready));
     }
-    state.apply(
-        ms(20),
-        Event::Worker {
-            number: 0,
-            session: Session::Fenced,
-        },
-    );
-    state.apply(ms(30), Event::Leader(Some(LeaderTerm { node: 3, term: 2 })));
-    state.apply(
-        ms(40),
-        Event::Worker {
-            number: 1,
-            session: Session::Fenced,
-        },
-    );
+    state.apply(ms(20), worker_event(0, Session::Fenced));
+    state.apply(ms(30), leader_event(3, 2));
+    state.apply(ms(40), worker_event(1, Session::Fenced));
     assert_eq!(state.failover.as_ref().map(|failover| failover.fenced), Some(1));
     assert_eq!(new_messages(&mut state)[0], "all 2 workers have their sessions");
 }
@@ -363,10 +292,13 @@ fn sessions_fenced_during_a_failover_are_counted() {
 fn failure_messages_are_rate_limited() {
     let mut state = cluster(0);
     for at in 10..100 {
-        state.apply(ms(at), Event::WriteFailed(format!("no answer within {at} ms")));
+        state.apply(ms(at), Event::WriteFailed(format!("no response within {at} ms")));
     }
     state.apply(ms(5_010), Event::ReadFailed("refused".to_owned()));
-    let want = ["a write failed: no answer within 10 ms", "a read failed: refused"];
+    let want = [
+        "a write failed: no response within 10 ms",
+        "a read failed: refused",
+    ];
     assert_eq!(new_messages(&mut state), want);
     assert_eq!((state.load.failed, state.load.reads_failed), (90, 1));
 }
@@ -396,7 +328,7 @@ fn replicas_are_found_and_selected() {
         .expect_err("no replica has this name");
     assert_eq!(unknown, "there is no replica \"z?\"; the replicas are a, b, c");
     for (by, want) in [(1, 1), (1, 2), (1, 0), (-1, 2)] {
-        state.step(by);
+        state.move_selection(by);
         assert_eq!(state.index_of(&Target::Selected), Ok(want));
     }
     state.select(9);

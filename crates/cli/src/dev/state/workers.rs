@@ -1,25 +1,25 @@
 //! The workers' session states and assignment counts.
 
-use super::super::event::{AssignmentCounts, Session};
-use super::super::workload::workers::name;
+use crate::dev::event::{AssignmentCounts, Session};
+use crate::dev::workload::workers::name;
 
 /// The state of every worker, by index.
 #[derive(Debug, Default)]
-pub(in super::super) struct Workers {
+pub(in crate::dev) struct Workers {
     workers: Vec<(Session, AssignmentCounts)>,
     /// How many sessions have been fenced since the start.
-    pub(in super::super) fenced: u64,
+    pub(in crate::dev) fenced: u64,
     /// Some worker was not ready after the last session change.
     any_unready: bool,
 }
 
 /// How many sessions are in which state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in super::super) struct Counts {
-    pub(in super::super) connecting: usize,
-    pub(in super::super) ready: usize,
-    pub(in super::super) jeopardy: usize,
-    pub(in super::super) fenced: usize,
+pub(in crate::dev) struct Counts {
+    pub(in crate::dev) connecting: usize,
+    pub(in crate::dev) ready: usize,
+    pub(in crate::dev) jeopardy: usize,
+    pub(in crate::dev) fenced: usize,
 }
 
 impl Workers {
@@ -32,7 +32,7 @@ impl Workers {
     }
 
     /// Records a session's state. Returns true if this makes all workers ready.
-    pub(super) fn changed(&mut self, number: usize, session: Session) -> bool {
+    pub(super) fn set_session(&mut self, number: usize, session: Session) -> bool {
         let Some((known, _)) = self.workers.get_mut(number) else {
             return false;
         };
@@ -52,7 +52,7 @@ impl Workers {
         }
     }
 
-    pub(in super::super) fn counts(&self) -> Counts {
+    pub(in crate::dev) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for (session, _) in &self.workers {
             match session {
@@ -66,17 +66,17 @@ impl Workers {
     }
 
     /// How many workers there are.
-    pub(in super::super) fn len(&self) -> usize {
+    pub(in crate::dev) fn len(&self) -> usize {
         self.workers.len()
     }
 
     /// The index of the worker with this name.
-    pub(in super::super) fn named(&self, text: &str) -> Option<usize> {
+    pub(in crate::dev) fn named(&self, text: &str) -> Option<usize> {
         (0..self.len()).find(|number| name(*number).to_string() == text)
     }
 
     /// The worker with the most assignments, or `None` if no worker has any.
-    pub(in super::super) fn busiest(&self) -> Option<usize> {
+    pub(in crate::dev) fn busiest(&self) -> Option<usize> {
         let busy = self.workers.iter().enumerate();
         let busy = busy.filter(|(_, (_, held))| held.total() > 0);
         // Reversed, so that the first worker wins a tie.
@@ -85,7 +85,7 @@ impl Workers {
     }
 
     /// The name and assignment counts of every worker except the proxies, sorted by kind and number.
-    pub(in super::super) fn held(&self) -> Vec<(String, AssignmentCounts)> {
+    pub(in crate::dev) fn held(&self) -> Vec<(String, AssignmentCounts)> {
         let mut names: Vec<_> = self
             .workers
             .iter()
@@ -121,7 +121,7 @@ mod tests {
             (7, ready, false),
         ];
         for (number, (worker, session, want)) in steps.into_iter().enumerate() {
-            assert_eq!(workers.changed(worker, session), want, "step {number}");
+            assert_eq!(workers.set_session(worker, session), want, "step {number}");
         }
         assert_eq!(workers.fenced, 1);
         assert_eq!(

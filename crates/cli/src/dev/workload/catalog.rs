@@ -2,14 +2,14 @@
 
 use quorate_client::{Client, Error, v1};
 
-pub(in super::super) const DATABASE: &str = "demo";
+pub(in crate::dev) const DATABASE: &str = "demo";
 /// The alias of [`COLLECTION`] that the read and write loads use.
-pub(in super::super) const ALIAS: &str = "news";
+pub(in crate::dev) const ALIAS: &str = "news";
 /// The collection in which the write load creates and drops partitions.
-pub(in super::super) const COLLECTION: &str = "articles";
+pub(in crate::dev) const COLLECTION: &str = "articles";
 
 /// A collection of the demo.
-struct Demo {
+struct DemoCollection {
     name: &'static str,
     description: &'static str,
     shards: u32,
@@ -20,8 +20,8 @@ struct Demo {
     aliases: &'static [&'static str],
 }
 
-const DEMOS: [Demo; 3] = [
-    Demo {
+const DEMO_COLLECTIONS: [DemoCollection; 3] = [
+    DemoCollection {
         name: COLLECTION,
         description: "newspaper articles by month",
         shards: 2,
@@ -30,7 +30,7 @@ const DEMOS: [Demo; 3] = [
         partitions: &["2026-10", "2026-11"],
         aliases: &[ALIAS, "press"],
     },
-    Demo {
+    DemoCollection {
         name: "pictures",
         description: "pictures, searchable by content",
         shards: 4,
@@ -39,7 +39,7 @@ const DEMOS: [Demo; 3] = [
         partitions: &["public"],
         aliases: &["gallery"],
     },
-    Demo {
+    DemoCollection {
         name: "products",
         description: "products of many shops",
         shards: 1,
@@ -52,11 +52,11 @@ const DEMOS: [Demo; 3] = [
 
 /// The names of the collections.
 pub(super) fn collections() -> impl Iterator<Item = &'static str> {
-    DEMOS.iter().map(|demo| demo.name)
+    DEMO_COLLECTIONS.iter().map(|demo| demo.name)
 }
 
 /// Creates whatever is missing, and returns a summary of the catalog.
-pub(in super::super) async fn create(client: &Client) -> Result<String, Error> {
+pub(in crate::dev) async fn create(client: &Client) -> Result<String, Error> {
     let root = client.root();
     let database = v1::CreateDatabaseRequest {
         name: DATABASE.to_owned(),
@@ -64,7 +64,7 @@ pub(in super::super) async fn create(client: &Client) -> Result<String, Error> {
     };
     ignore_already_exists(root.create_database(database).await)?;
     let (mut partitions, mut aliases) = (0, 0);
-    for demo in &DEMOS {
+    for demo in &DEMO_COLLECTIONS {
         ignore_already_exists(root.create_collection(demo.request()).await)?;
         for name in demo.partitions {
             let partition = v1::CreatePartitionRequest {
@@ -89,7 +89,7 @@ pub(in super::super) async fn create(client: &Client) -> Result<String, Error> {
     }
     Ok(format!(
         "demo catalog: database {DATABASE} with {} collections, {aliases} aliases, {partitions} named partitions",
-        DEMOS.len()
+        DEMO_COLLECTIONS.len()
     ))
 }
 
@@ -107,7 +107,7 @@ pub(super) fn ignore_already_exists<T>(result: Result<T, Error>) -> Result<(), E
     }
 }
 
-impl Demo {
+impl DemoCollection {
     fn request(&self) -> v1::CreateCollectionRequest {
         let field = |name: &str, data_type: v1::DataType| v1::Field {
             name: name.to_owned(),

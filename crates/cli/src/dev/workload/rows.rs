@@ -10,9 +10,9 @@ use quorate_client::{Client, Error, v1};
 use quorate_host::entropy;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::super::event::{Event, Tone};
-use super::super::poll::{Events, emit};
 use super::catalog::{DATABASE, collections};
+use crate::dev::event::{Event, Tone};
+use crate::dev::poll::{Events, emit};
 
 /// The interval between batches of rows.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -25,17 +25,17 @@ const SEGMENTS_MAX: usize = 12;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A collection to write to.
-struct Sink {
+struct InsertTarget {
     id: u64,
     shards: u32,
     partitions: Vec<u64>,
 }
 
 /// Inserts rows until the event receiver is gone.
-pub(in super::super) async fn run(client: Client, events: Events) {
+pub(in crate::dev) async fn run(client: Client, events: Events) {
     let client = client.with_deadline(REQUEST_TIMEOUT);
-    let sinks = match prepare(&client).await {
-        Ok(sinks) => sinks,
+    let targets = match prepare(&client).await {
+        Ok(targets) => targets,
         Err(error) => {
             let text = format!("cannot index and load the demo collections: {error}");
             // This fails only during shutdown.
@@ -51,10 +51,10 @@ pub(in super::super) async fn run(client: Client, events: Events) {
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for batch in 0.. {
         ticker.tick().await;
-        let sink = &sinks[batch % sinks.len()];
-        let mut result = insert_batch(&client, sink).await;
+        let target = &targets[batch % targets.len()];
+        let mut result = insert_batch(&client, target).await;
         if batch % FLUSH_EVERY == FLUSH_EVERY - 1 {
-            result = result.and(flush_and_trim(&client, &sinks[batch / FLUSH_EVERY % sinks.len()]).await);
+            result = result.and(flush_and_trim(&client, &targets[batch / FLUSH_EVERY % targets.len()]).await);
         }
         if let Err(error) = result
             && !emit(
@@ -69,8 +69,8 @@ pub(in super::super) async fn run(client: Client, events: Events) {
 }
 
 /// Indexes and loads the collections, and looks up their shards and partitions.
-async fn prepare(client: &Client) -> Result<Vec<Sink>, Error> {
-    let mut sinks = Vec::new();
+async fn prepare(client: &Client) -> Result<Vec<InsertTarget>, Error> {
+    let mut targets = Vec::new();
     for name in collections() {
         let (database, collection) = (DATABASE.to_owned(), name.to_owned());
         let index = v1::CreateIndexRequest {
@@ -96,24 +96,24 @@ async fn prepare(client: &Client) -> Result<Vec<Sink>, Error> {
         let described = described.collection.unwrap_or_default();
         let partitions = client.root().list_partitions_all(&database, &collection);
         let partitions = partitions.map_ok(|partition| partition.id);
-        sinks.push(Sink {
+        targets.push(InsertTarget {
             id: described.id,
             shards: u32::try_from(described.shards.len()).unwrap_or(1).max(1),
             // The write load creates and drops the other partitions.
             partitions: partitions.take(2).try_collect().await?,
         });
     }
-    Ok(sinks)
+    Ok(targets)
 }
 
 /// Reserves space for a batch of rows, which the shard's data node then writes.
-async fn insert_batch(client: &Client, sink: &Sink) -> Result<(), Error> {
+async fn insert_batch(client: &Client, target: &InsertTarget) -> Result<(), Error> {
     let random = entropy::random_u64();
-    let index = usize::try_from(random >> 32).unwrap_or_default() % sink.partitions.len().max(1);
+    let index = usize::try_from(random >> 32).unwrap_or_default() % target.partitions.len().max(1);
     let wanted = v1::WantedRows {
-        collection_id: sink.id,
-        partition_id: sink.partitions.get(index).copied().unwrap_or_default(),
-        shard: (random as u32) % sink.shards,
+        collection_id: target.id,
+        partition_id: target.partitions.get(index).copied().unwrap_or_default(),
+        shard: (random as u32) % target.shards,
         rows: ROWS,
     };
     let request = v1::AssignSegmentRequest {
@@ -124,14 +124,14 @@ async fn insert_batch(client: &Client, sink: &Sink) -> Result<(), Error> {
 }
 
 /// Flushes the growing segments, and drops the oldest flushed ones.
-async fn flush_and_trim(client: &Client, sink: &Sink) -> Result<(), Error> {
+async fn flush_and_trim(client: &Client, target: &InsertTarget) -> Result<(), Error> {
     let flush = v1::FlushRequest {
-        collection_id: sink.id,
+        collection_id: target.id,
         ..Default::default()
     };
     client.data().flush(flush).await?;
     let list = v1::ListSegmentsRequest {
-        collection_id: sink.id,
+        collection_id: target.id,
         states: vec![v1::SegmentState::Flushed.into()],
         ..Default::default()
     };
@@ -141,7 +141,7 @@ async fn flush_and_trim(client: &Client, sink: &Sink) -> Result<(), Error> {
         return Ok(());
     }
     let drop_old = v1::DropSegmentsRequest {
-        collection_id: sink.id,
+        collection_id: target.id,
         segment_ids: flushed.iter().take(old).map(|segment| segment.id).collect(),
         request: None,
     };

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use quorate_client::{Client, Worker, WorkerState, v1};
-use quorate_workers::{Habits, Name};
+use quorate_workers::{Name, Simulation};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::super::event::{AssignmentCounts, Event, Session, Tone};
-use super::super::poll::{Events, emit};
+use crate::dev::event::{AssignmentCounts, Event, Session, Tone};
+use crate::dev::poll::{Events, emit};
 
 /// The delay before another attempt to open a session.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -33,16 +33,16 @@ const KINDS: [v1::WorkerKind; 4] = [
 ];
 
 /// The name of the worker at index `number`.
-pub(in super::super) fn name(number: usize) -> Name {
-    Name::usual(KINDS[number % KINDS.len()], number / KINDS.len() + 1)
+pub(in crate::dev) fn name(number: usize) -> Name {
+    Name::with_default_prefix(KINDS[number % KINDS.len()], number / KINDS.len() + 1)
 }
 
 /// Tells the workers to shut down or to simulate a crash.
 #[derive(Debug, Clone, Default)]
-pub(in super::super) struct Control {
-    pub(in super::super) is_shutting_down: bool,
+pub(in crate::dev) struct Control {
+    pub(in crate::dev) is_shutting_down: bool,
     /// How many times each worker has been killed.
-    pub(in super::super) kills: Vec<u64>,
+    pub(in crate::dev) kills: Vec<u64>,
 }
 
 /// One worker's receiver of [`Control`].
@@ -85,7 +85,7 @@ impl ControlReceiver {
 }
 
 /// Runs and restarts one worker, until shutdown or until the event receiver is gone.
-pub(in super::super) async fn run(
+pub(in crate::dev) async fn run(
     client: Client,
     number: usize,
     events: Events,
@@ -102,7 +102,7 @@ pub(in super::super) async fn run(
         let starting = quorate_workers::start(
             &client,
             &name,
-            Habits::default(),
+            Simulation::default(),
             |_| {},
             |worker| worker.resource_group("default"),
         );

@@ -8,10 +8,10 @@ use futures_util::stream::FuturesUnordered;
 use quorate_client::{Client, Error, v1};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::super::event::Event;
-use super::super::moment::MonotonicTime;
-use super::super::poll::{Events, emit};
 use super::catalog::{ALIAS, COLLECTION, DATABASE, ignore_already_exists};
+use crate::dev::event::Event;
+use crate::dev::monotonic_time::MonotonicTime;
+use crate::dev::poll::{Events, emit};
 
 /// 200 writes a second. This is also the resolution of the measured gaps.
 const INTERVAL: Duration = Duration::from_millis(5);
@@ -22,7 +22,7 @@ const IN_FLIGHT_MAX: usize = 512;
 const PARTITIONS: u64 = 8;
 
 /// Writes until the event receiver is gone.
-pub(in super::super) async fn run(client: Client, events: Events) {
+pub(in crate::dev) async fn run(client: Client, events: Events) {
     let client = client.with_deadline(REQUEST_TIMEOUT);
     let mut ticker = interval(INTERVAL);
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);

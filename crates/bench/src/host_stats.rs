@@ -40,17 +40,32 @@ pub(crate) fn resident_mb(pid: u32) -> Option<u64> {
 
 /// A process's resident memory, in bytes.
 pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
-    parse_resident_bytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
+    status_bytes(pid, "VmRSS:")
 }
 
-fn parse_resident_bytes(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+/// The highest resident memory of a process so far, in bytes.
+#[must_use]
+pub fn peak_resident_bytes(pid: u32) -> Option<u64> {
+    status_bytes(pid, "VmHWM:")
+}
+
+fn status_bytes(pid: u32, field: &str) -> Option<u64> {
+    parse_bytes(
+        &std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?,
+        field,
+    )
+}
+
+fn parse_bytes(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
     let kilobytes: u64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kilobytes * 1_024)
 }
 
-/// A process's user and system time so far, with a resolution of 10 ms.
-fn cpu_time(pid: u32) -> Option<Duration> {
+/// The user and system time so far of all threads of a process, even exited ones, with a resolution of 10 ms.
+/// It excludes child processes and kernel threads.
+#[must_use]
+pub fn cpu_time(pid: u32) -> Option<Duration> {
     parse_cpu_time(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
@@ -109,13 +124,17 @@ mod tests {
         assert_eq!(first_number("0.52 0.58 0.59 1/467 12345\n"), Some(0.52));
         assert_eq!(first_number(""), None);
         assert_eq!(
-            parse_resident_bytes("Name:\tx\nVmHWM:\t 9 kB\nVmRSS:\t 1050624 kB\n"),
+            parse_bytes("Name:\tx\nVmHWM:\t 9 kB\nVmRSS:\t 1050624 kB\n", "VmRSS:"),
             Some(1_050_624 << 10)
         );
         let stat = "7 (a (b) c) S 1 7 7 0 -1 4194560 9 0 0 0 120 34 0 0 20 0 3 0 99 1 2 3";
         assert_eq!(parse_cpu_time(stat), Some(Duration::from_millis(1_540)));
         assert_eq!(parse_cpu_time("7 (a"), None);
-        assert_eq!(parse_resident_bytes("Name:\tx\n"), None);
+        assert_eq!(
+            parse_cpu_time("7 (etcd) S 1 7 7 0 -1 4194560 100 0 0 0 250"),
+            None
+        );
+        assert_eq!(parse_bytes("Name:\tx\n", "VmRSS:"), None);
     }
 
     #[test]

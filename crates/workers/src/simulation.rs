@@ -15,7 +15,7 @@ const DURATION_MAX: Duration = Duration::from_secs(3_600);
 
 /// The speed, reliability and memory of a simulated worker.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Habits {
+pub struct Simulation {
     /// Relative speed. 1 resembles a small server. At 0, every assignment takes the maximum of one hour.
     pub speed: f64,
     /// The fraction of assignments that fail, from 0 to 1.
@@ -24,7 +24,7 @@ pub struct Habits {
     pub memory_bytes: u64,
 }
 
-impl Default for Habits {
+impl Default for Simulation {
     fn default() -> Self {
         Self {
             speed: 1.0,
@@ -36,29 +36,27 @@ impl Default for Habits {
 
 /// The simulated outcome of an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Labour {
-    /// How long the assignment takes.
-    pub lasts: Duration,
+pub(crate) struct Outcome {
+    pub(crate) duration: Duration,
     /// Whether it fails after that time.
-    pub fails: bool,
+    pub(crate) fails: bool,
 }
 
-impl Labour {
+impl Outcome {
     /// The outcome of an assignment with this many rows. `chance` is a random number in `[0, 1)`.
-    #[must_use]
-    pub fn of(kind: v1::WorkKind, rows: u64, habits: &Habits, chance: f64) -> Self {
+    pub(crate) fn of(kind: v1::WorkKind, rows: u64, simulation: &Simulation, chance: f64) -> Self {
         let per_s = if kind == v1::WorkKind::IndexTask {
             ROWS_INDEXED_PER_S
         } else {
             ROWS_LOADED_PER_S
         };
         #[expect(clippy::cast_precision_loss, reason = "it is a simulation")]
-        let seconds = DURATION_MIN.as_secs_f64().max(rows as f64 / per_s) / habits.speed;
+        let seconds = DURATION_MIN.as_secs_f64().max(rows as f64 / per_s) / simulation.speed;
         Self {
-            lasts: Duration::try_from_secs_f64(seconds)
+            duration: Duration::try_from_secs_f64(seconds)
                 .unwrap_or(DURATION_MAX)
                 .min(DURATION_MAX),
-            fails: chance < habits.failure_rate,
+            fails: chance < simulation.failure_rate,
         }
     }
 }
@@ -79,13 +77,13 @@ mod tests {
             ("never", QuerySegment, 1, 0.0, 3_600_000),
         ];
         for (name, kind, rows, speed, want_ms) in cases {
-            let habits = Habits {
+            let simulation = Simulation {
                 speed,
-                ..Habits::default()
+                ..Simulation::default()
             };
-            let labour = Labour::of(kind, rows, &habits, 0.0);
+            let outcome = Outcome::of(kind, rows, &simulation, 0.0);
             assert_eq!(
-                (labour.lasts.as_millis(), labour.fails),
+                (outcome.duration.as_millis(), outcome.fails),
                 (want_ms, false),
                 "{name}"
             );
@@ -94,11 +92,11 @@ mod tests {
 
     #[test]
     fn failures_follow_the_failure_rate() {
-        let habits = Habits {
+        let simulation = Simulation {
             failure_rate: 0.25,
-            ..Habits::default()
+            ..Simulation::default()
         };
-        let fails = |chance| Labour::of(v1::WorkKind::Unspecified, 0, &habits, chance).fails;
+        let fails = |chance| Outcome::of(v1::WorkKind::Unspecified, 0, &simulation, chance).fails;
         assert_eq!(
             [fails(0.0), fails(0.24), fails(0.25), fails(0.9)],
             [true, true, false, false]

@@ -17,7 +17,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::clock::now_ns;
 use crate::error::BenchError;
-use crate::record::{End, Records, Write};
+use crate::record::{Records, Write, WriteOutcome};
 
 /// The capacity of the queue of ticks, about four seconds' worth if the runtime stalls. Further ticks are
 /// counted as skipped.
@@ -64,9 +64,6 @@ struct Timer {
 
 impl OpenLoop {
     /// Starts the loop. The first write is due immediately.
-    ///
-    /// # Errors
-    /// If the timer thread cannot be started.
     pub fn start(target: Arc<dyn Target>, period: Duration) -> Result<Self, BenchError> {
         let (ticks, due) = mpsc::channel(QUEUED_TICKS_MAX);
         let timer = Timer::start(period, ticks)?;
@@ -100,14 +97,9 @@ impl OpenLoop {
     }
 
     /// Stops sending, waits for the writes in flight, and returns all records.
-    ///
-    /// # Errors
-    /// When the timer or the dispatcher panicked.
     pub async fn finish(mut self) -> Result<Records, BenchError> {
         let skipped = self.timer.join().await?;
-        (&mut self.dispatcher)
-            .await
-            .map_err(|error| BenchError::Broken(error.to_string()))?;
+        (&mut self.dispatcher).await?;
         let mut records = std::mem::take(&mut *self.lock());
         records.skip(skipped);
         Ok(records)
@@ -159,7 +151,7 @@ impl Timer {
         let joined = spawn_blocking(move || thread.join()).await;
         match joined {
             Ok(Ok(skipped)) => Ok(skipped),
-            _ => Err(BenchError::Broken("the timer's thread panicked".to_owned())),
+            _ => Err(BenchError::Internal("the timer's thread panicked".to_owned())),
         }
     }
 }
@@ -226,8 +218,8 @@ async fn execute(target: Arc<dyn Target>, tick: Tick) -> Write {
     let result = target.write(tick.sequence).await;
     let at_ns = now_ns();
     let end = match result {
-        Ok(receipt) => End::Acked { at_ns, receipt },
-        Err(why) => End::Failed { why },
+        Ok(receipt) => WriteOutcome::Acked { at_ns, receipt },
+        Err(why) => WriteOutcome::Failed { why },
     };
     Write {
         sequence: tick.sequence,

@@ -11,13 +11,12 @@ use quorate_client::{Client, Writes, v1};
 use quorate_local::{Cluster, Plan, Process, State};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fill::small_collection;
+use super::catalog::{create_database, small_collection};
 use super::target::{DATABASE, Layout, Stream, row_name};
+use crate::checker::Anomalies;
 use crate::error::BenchError;
-use crate::fault::Fault;
-use crate::judge::Anomalies;
-use crate::options::Options;
-use crate::pace::Target;
+use crate::fault::LeaderFault;
+use crate::open_loop::Target;
 use crate::record::Records;
 use crate::system::{Leadership, System};
 
@@ -35,7 +34,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running Quorate cluster and its clients.
-pub(crate) struct Group {
+pub(crate) struct QuorateCluster {
     cluster: Cluster,
     /// The client for preparing and checking rounds, and for status requests.
     control: Client,
@@ -53,11 +52,16 @@ struct Round {
     id_before: u64,
 }
 
-impl Group {
+impl QuorateCluster {
     /// Starts the replicas and waits until they serve.
-    pub(crate) async fn start(options: &Options, directory: &Path) -> Result<Self, BenchError> {
-        let mut plan = Plan::new(&options.program, directory.join(NAME)).replicas(options.replicas);
-        if let Some(profile) = &options.profile {
+    pub(crate) async fn start(
+        program: &Path,
+        replicas: usize,
+        profile: Option<&str>,
+        directory: &Path,
+    ) -> Result<Self, BenchError> {
+        let mut plan = Plan::new(program, directory.join(NAME)).replicas(replicas);
+        if let Some(profile) = profile {
             plan = plan.profile(profile);
         }
         let cluster = Cluster::start(plan).await?;
@@ -91,7 +95,7 @@ impl Group {
 
     pub(crate) fn process(&self, member: usize) -> Result<&Process, BenchError> {
         let process = self.cluster.processes().get(member);
-        process.ok_or_else(|| BenchError::Broken(format!("there is no replica {member}")))
+        process.ok_or_else(|| BenchError::Internal(format!("there is no replica {member}")))
     }
 
     /// Returns the leader if the cluster has settled, or else the reason why it has not. All replicas must
@@ -150,11 +154,7 @@ impl Group {
                 Err(why) => why,
             };
             if started.elapsed() > max_wait {
-                return Err(BenchError::Unsettled {
-                    system: NAME.to_owned(),
-                    after_s: max_wait.as_secs(),
-                    why,
-                });
+                return Err(BenchError::unsettled(NAME, max_wait, why));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -175,7 +175,8 @@ impl Group {
             layout: layout.clone(),
             id_before,
         });
-        Ok(Stream::target(layout, self.writes.clone()))
+        let writes = self.writes.clone();
+        Ok(Arc::new(Stream { layout, writes }))
     }
 
     async fn allocate_id(&self) -> Result<u64, BenchError> {
@@ -191,7 +192,7 @@ impl Group {
     async fn check_round(&self, records: &Records) -> Result<Anomalies, BenchError> {
         let round = self.round.lock().unwrap_or_else(PoisonError::into_inner).take();
         let round =
-            round.ok_or_else(|| BenchError::Broken("a round was checked before it started".to_owned()))?;
+            round.ok_or_else(|| BenchError::Internal("a round was checked before it started".to_owned()))?;
         let id_after = self.allocate_id().await?;
         let mut listed = Vec::new();
         for collection in round.layout.collections() {
@@ -267,29 +268,18 @@ impl Group {
 }
 
 fn shutdown_error(process: &Process, what: &str) -> BenchError {
-    BenchError::Unsettled {
-        system: NAME.to_owned(),
-        after_s: SHUTDOWN_TIMEOUT.as_secs(),
-        why: format!(
+    BenchError::unsettled(
+        NAME,
+        SHUTDOWN_TIMEOUT,
+        format!(
             "replica {} was sent SIGTERM and {what}; its log is {}",
             process.name(),
             process.log_path().display()
         ),
-    }
+    )
 }
 
-pub(crate) async fn create_database(client: &Client, name: &str) -> Result<(), BenchError> {
-    let request = v1::CreateDatabaseRequest {
-        name: name.to_owned(),
-        ..Default::default()
-    };
-    let created = client.root().create_database(request).await;
-    created
-        .map(drop)
-        .map_err(BenchError::call("create a database for the benchmark"))
-}
-
-impl System for Group {
+impl System for QuorateCluster {
     fn name(&self) -> &str {
         NAME
     }
@@ -302,15 +292,15 @@ impl System for Group {
         self.begin_round().boxed()
     }
 
-    fn inject(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+    fn inject(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             let process = self.process(leader)?;
             match fault {
-                Fault::Kill => Ok(process.kill()?),
-                Fault::Term => Ok(process.terminate()?),
-                Fault::Stop => Ok(process.pause()?),
-                Fault::None => Ok(()),
-                Fault::Transfer => {
+                LeaderFault::Kill => Ok(process.kill()?),
+                LeaderFault::Term => Ok(process.terminate()?),
+                LeaderFault::Stop => Ok(process.pause()?),
+                LeaderFault::None => Ok(()),
+                LeaderFault::Transfer => {
                     let moved = self.control.cluster().transfer_leadership(None).await;
                     moved.map(drop).map_err(BenchError::call("transfer leadership"))
                 }
@@ -319,15 +309,15 @@ impl System for Group {
         .boxed()
     }
 
-    fn ended(&self, fault: Fault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+    fn ended(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
         async move {
             match fault {
-                Fault::Term => self.wait_for_clean_exit(self.process(leader)?).await,
-                Fault::Kill => {
+                LeaderFault::Term => self.wait_for_clean_exit(self.process(leader)?).await,
+                LeaderFault::Kill => {
                     self.process(leader)?.exited().await;
                     Ok(())
                 }
-                Fault::Stop | Fault::Transfer | Fault::None => Ok(()),
+                LeaderFault::Stop | LeaderFault::Transfer | LeaderFault::None => Ok(()),
             }
         }
         .boxed()
@@ -337,12 +327,12 @@ impl System for Group {
         self.next_leader_steps(leadership).boxed()
     }
 
-    fn repair(&self, fault: Fault, leader: usize) -> Result<(), BenchError> {
+    fn repair(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError> {
         let process = self.process(leader)?;
         match fault {
-            Fault::Kill | Fault::Term => Ok(process.start()?),
-            Fault::Stop => Ok(process.resume()?),
-            Fault::Transfer | Fault::None => Ok(()),
+            LeaderFault::Kill | LeaderFault::Term => Ok(process.start()?),
+            LeaderFault::Stop => Ok(process.resume()?),
+            LeaderFault::Transfer | LeaderFault::None => Ok(()),
         }
     }
 

@@ -4,7 +4,7 @@ use std::io;
 
 use super::event::Tone;
 use super::input::{Input, UserInput};
-use super::moment::MonotonicTime;
+use super::monotonic_time::MonotonicTime;
 use super::output::Output;
 use super::screen::{self, Line};
 use super::state::State;
@@ -39,7 +39,7 @@ impl Ui {
             input: Input::keys(),
             output: Output::frames(),
             raw,
-            colours: terminal::wants_colours(),
+            colours: terminal::uses_colours(),
         })
     }
 

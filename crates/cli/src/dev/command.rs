@@ -14,7 +14,7 @@ pub(super) const HELP: &str = "kill|pause|resume|stop|start NAME|leader, kill wo
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command {
     /// Act on a replica. Never holds [`Action::Transfer`].
-    Do(Action, Target),
+    Act(Action, Target),
     /// Kill the worker with the most assignments.
     KillWorker,
     /// Transfer leadership to this replica, or else to the most up-to-date one.
@@ -22,7 +22,7 @@ pub(super) enum Command {
     /// Select the replica at this index.
     Select(usize),
     /// Move the selection by this many rows.
-    Step(isize),
+    MoveSelection(isize),
     /// Print a status report.
     Status,
     /// List the commands.
@@ -40,9 +40,9 @@ pub(super) enum Target {
 }
 
 /// Parses a line. Returns `None` for an empty one.
-pub(super) fn line(text: &str) -> Result<Option<Command>, String> {
+pub(super) fn parse_line(text: &str) -> Result<Option<Command>, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
-    let action = |action, name: &str| Ok(Some(Command::Do(action, target(name))));
+    let action = |action, name: &str| Ok(Some(Command::Act(action, target(name))));
     match words.as_slice() {
         [] => Ok(None),
         ["kill", "worker"] => Ok(Some(Command::KillWorker)),
@@ -67,17 +67,17 @@ pub(super) fn line(text: &str) -> Result<Option<Command>, String> {
 }
 
 /// Returns the command that a key is bound to, if any.
-pub(super) fn key(code: KeyCode, modifiers: KeyModifiers) -> Option<Command> {
+pub(super) fn parse_key(code: KeyCode, modifiers: KeyModifiers) -> Option<Command> {
     if modifiers.contains(KeyModifiers::CONTROL) {
         return (code == KeyCode::Char('c')).then_some(Command::Quit);
     }
-    let action = |action| Some(Command::Do(action, Target::Selected));
+    let action = |action| Some(Command::Act(action, Target::Selected));
     match code {
         KeyCode::Char(digit @ '1'..='5') => Some(Command::Select(usize::from(digit as u8 - b'1'))),
-        KeyCode::Up => Some(Command::Step(-1)),
-        KeyCode::Down => Some(Command::Step(1)),
+        KeyCode::Up => Some(Command::MoveSelection(-1)),
+        KeyCode::Down => Some(Command::MoveSelection(1)),
         KeyCode::Char('k') => action(Action::Kill),
-        KeyCode::Char('K') => Some(Command::Do(Action::Kill, Target::Leader)),
+        KeyCode::Char('K') => Some(Command::Act(Action::Kill, Target::Leader)),
         KeyCode::Char('w') => Some(Command::KillWorker),
         KeyCode::Char('s') => action(Action::Pause),
         KeyCode::Char('c') => action(Action::Resume),
@@ -112,16 +112,16 @@ mod tests {
         let cases = [
             ("", None),
             ("   ", None),
-            ("kill a", Some(Command::Do(Action::Kill, named("a")))),
+            ("kill a", Some(Command::Act(Action::Kill, named("a")))),
             (
                 "  kill   leader ",
-                Some(Command::Do(Action::Kill, Target::Leader)),
+                Some(Command::Act(Action::Kill, Target::Leader)),
             ),
             ("kill worker", Some(Command::KillWorker)),
-            ("pause b", Some(Command::Do(Action::Pause, named("b")))),
-            ("resume b", Some(Command::Do(Action::Resume, named("b")))),
-            ("stop c", Some(Command::Do(Action::Terminate, named("c")))),
-            ("start c", Some(Command::Do(Action::Start, named("c")))),
+            ("pause b", Some(Command::Act(Action::Pause, named("b")))),
+            ("resume b", Some(Command::Act(Action::Resume, named("b")))),
+            ("stop c", Some(Command::Act(Action::Terminate, named("c")))),
+            ("start c", Some(Command::Act(Action::Start, named("c")))),
             ("transfer", Some(Command::Transfer(None))),
             ("transfer b", Some(Command::Transfer(Some(named("b"))))),
             ("status", Some(Command::Status)),
@@ -129,7 +129,7 @@ mod tests {
             ("quit", Some(Command::Quit)),
         ];
         for (text, want) in cases {
-            assert_eq!(line(text), Ok(want), "{text:?}");
+            assert_eq!(parse_line(text), Ok(want), "{text:?}");
         }
     }
 
@@ -147,7 +147,7 @@ mod tests {
             (&long, "x\"; the commands are"),
         ];
         for (text, want) in cases {
-            let error = line(text).expect_err(want);
+            let error = parse_line(text).expect_err(want);
             assert!(error.contains(want), "{error}");
             assert!(error.len() < 250, "{error}");
         }
@@ -155,14 +155,14 @@ mod tests {
 
     #[test]
     fn keys_map_to_commands() {
-        let selected = |action| Some(Command::Do(action, Target::Selected));
+        let selected = |action| Some(Command::Act(action, Target::Selected));
         let cases = [
             ('1', Some(Command::Select(0))),
             ('5', Some(Command::Select(4))),
             ('6', None),
             ('0', None),
             ('k', selected(Action::Kill)),
-            ('K', Some(Command::Do(Action::Kill, Target::Leader))),
+            ('K', Some(Command::Act(Action::Kill, Target::Leader))),
             ('w', Some(Command::KillWorker)),
             ('s', selected(Action::Pause)),
             ('c', selected(Action::Resume)),
@@ -174,16 +174,19 @@ mod tests {
         ];
         for (character, want) in cases {
             assert_eq!(
-                key(KeyCode::Char(character), KeyModifiers::NONE),
+                parse_key(KeyCode::Char(character), KeyModifiers::NONE),
                 want,
                 "{character}"
             );
         }
         assert_eq!(
-            key(KeyCode::Char('c'), KeyModifiers::CONTROL),
+            parse_key(KeyCode::Char('c'), KeyModifiers::CONTROL),
             Some(Command::Quit)
         );
-        assert_eq!(key(KeyCode::Char('k'), KeyModifiers::CONTROL), None);
-        assert_eq!(key(KeyCode::Up, KeyModifiers::NONE), Some(Command::Step(-1)));
+        assert_eq!(parse_key(KeyCode::Char('k'), KeyModifiers::CONTROL), None);
+        assert_eq!(
+            parse_key(KeyCode::Up, KeyModifiers::NONE),
+            Some(Command::MoveSelection(-1))
+        );
     }
 }

@@ -108,8 +108,8 @@ impl StallMonitor {
         Ok(Self {
             shared,
             threads: vec![
-                named("nap").spawn(move || sleeper.probe(sleep_once, Duration::ZERO))?,
-                named("byte").spawn(move || writer.probe(sync_byte, SYNC_INTERVAL))?,
+                named("sleep-probe").spawn(move || sleeper.probe(sleep_once, Duration::ZERO))?,
+                named("sync-probe").spawn(move || writer.probe(sync_byte, SYNC_INTERVAL))?,
             ],
         })
     }

@@ -90,7 +90,7 @@ impl Connection {
         match status {
             Some(status) if status.code() == tonic::Code::Ok => {}
             Some(status) => return Err(status),
-            None => return Err(Status::unknown("the answer has no status")),
+            None => return Err(Status::unknown("the response has no status")),
         }
         let message = frame.get(PREFIX_BYTES..).unwrap_or_default();
         Response::decode(message).map_err(|error| Status::internal(error.to_string()))

@@ -7,15 +7,15 @@ use quorate_api::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::Caller;
-use super::keys::{LISTED_KEYS, key, listed, value};
+use super::closed_loop::Caller;
+use super::keys::{LISTED_KEYS, key, listed_range, value};
 use super::kv::{connections_of, get, put, txn};
 use crate::plan::Op;
 
 const PUTS_PER_TXN: usize = 32;
 const LARGE_VALUE_BYTES: usize = 64 * 1024;
 
-pub(super) struct GeneralCaller {
+pub(super) struct TonicCaller {
     op: Op,
     number: usize,
     /// If there are fewer clients than members, each client rotates through several members.
@@ -23,12 +23,12 @@ pub(super) struct GeneralCaller {
     value: Bytes,
 }
 
-pub(super) fn callers(op: Op, channels: &[Channel], clients: usize) -> Vec<GeneralCaller> {
+pub(super) fn callers(op: Op, channels: &[Channel], clients: usize) -> Vec<TonicCaller> {
     let value = match op {
         Op::PutLarge => Bytes::from(vec![b'v'; LARGE_VALUE_BYTES]),
         _ => value(),
     };
-    let caller = |number| GeneralCaller {
+    let caller = |number| TonicCaller {
         op,
         number,
         clients: connections_of(channels, number, clients)
@@ -46,7 +46,7 @@ fn operation(request: Request) -> RequestOp {
     }
 }
 
-impl Caller for GeneralCaller {
+impl Caller for TonicCaller {
     async fn call(&mut self, iteration: usize) -> Result<(), Status> {
         let (number, value) = (self.number, self.value.clone());
         let member = iteration % self.clients.len();
@@ -91,7 +91,7 @@ impl Caller for GeneralCaller {
                 client.txn(request).await?.get_ref().responses.len() == PUTS_PER_TXN
             }
             Op::List => {
-                let (key, range_end) = listed(number, iteration);
+                let (key, range_end) = listed_range(number, iteration);
                 let request = RangeRequest {
                     range_end,
                     ..get(key, false)

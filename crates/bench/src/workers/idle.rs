@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::metrics;
+use super::leader::metrics;
 use crate::error::BenchError;
-use crate::quorate::Group;
-use crate::surroundings::busy;
+use crate::host_stats::busy;
+use crate::quorate::QuorateCluster;
 use crate::worker_pool::WorkerPool;
 
 /// The planner is considered done after this long without a change.
@@ -32,59 +32,57 @@ pub(super) struct IdleCpu(f64);
 
 impl IdleCpu {
     /// Measures the baseline. The cluster and its workers must be idle.
-    pub(super) async fn of(group: &Group, pool: &WorkerPool) -> Self {
-        Self(cores(group, pool, BASELINE_TIME).await)
+    pub(super) async fn of(cluster: &QuorateCluster, pool: &WorkerPool) -> Self {
+        Self(cores(cluster, pool, BASELINE_TIME).await)
     }
 
     /// Waits until processor use is back at the baseline. By then the workers have reconnected, and a
     /// restarted replica has loaded its state.
     pub(super) async fn wait_until_idle(
         self,
-        group: &Group,
+        cluster: &QuorateCluster,
         pool: &WorkerPool,
         max_wait: Duration,
     ) -> Result<(), BenchError> {
         let started = Instant::now();
         loop {
-            let used = cores(group, pool, SAMPLE_TIME).await;
+            let used = cores(cluster, pool, SAMPLE_TIME).await;
             if used <= self.0 * TOLERANCE_FACTOR + TOLERANCE_CORES {
                 return Ok(());
             }
             if started.elapsed() > max_wait {
-                return Err(BenchError::Unsettled {
-                    system: "the cluster with its workers".to_owned(),
-                    after_s: max_wait.as_secs(),
-                    why: format!("{used:.2} cores are busy, compared with {:.2} when idle", self.0),
-                });
+                return Err(BenchError::unsettled(
+                    "the cluster with its workers",
+                    max_wait,
+                    format!("{used:.2} cores are busy, compared with {:.2} when idle", self.0),
+                ));
             }
         }
     }
 }
 
-async fn cores(group: &Group, pool: &WorkerPool, time: Duration) -> f64 {
-    let pids: Vec<u32> = group.pids().chain(pool.pids()).collect();
+async fn cores(cluster: &QuorateCluster, pool: &WorkerPool, time: Duration) -> f64 {
+    let pids: Vec<u32> = cluster.pids().chain(pool.pids()).collect();
     busy(&pids, time).await.iter().sum()
 }
 
 /// Waits until every assignment has a worker and the revision has stopped changing.
-pub(super) async fn wait_until_assigned(group: &Group, segments: u64) -> Result<(), BenchError> {
+pub(super) async fn wait_until_assigned(cluster: &QuorateCluster, segments: u64) -> Result<(), BenchError> {
     let thousands = u32::try_from(segments / 1_000).unwrap_or(u32::MAX);
     let max_wait = ASSIGN_TIMEOUT_MIN.max(ASSIGN_TIMEOUT_PER_1000.saturating_mul(thousands));
     let (started, mut last_revision, mut quiet_since) = (Instant::now(), 0.0, Instant::now());
     while quiet_since.elapsed() < QUIET_PERIOD {
-        let metrics = metrics(group).await?;
+        let metrics = metrics(cluster).await?;
         let (unassigned, revision) = (metrics.sum("quorate_free_works"), metrics.sum("quorate_revision"));
         if unassigned > 0.0 || revision > last_revision {
             (last_revision, quiet_since) = (revision, Instant::now());
         }
         if started.elapsed() > max_wait {
-            return Err(BenchError::Unsettled {
-                system: "the workers".to_owned(),
-                after_s: max_wait.as_secs(),
-                why: format!(
-                    "{unassigned} assignments have no worker, and the latest revision is {revision}"
-                ),
-            });
+            return Err(BenchError::unsettled(
+                "the workers",
+                max_wait,
+                format!("{unassigned} assignments have no worker, and the latest revision is {revision}"),
+            ));
         }
         sleep(QUIET_PERIOD / 4).await;
     }

@@ -9,7 +9,7 @@ use quorate_local::{Cluster, LocalError, Process, State as ProcessState};
 use quorate_types::chain;
 
 use super::event::{Action, Event, RunState, Tone};
-use super::moment::MonotonicTime;
+use super::monotonic_time::MonotonicTime;
 use super::state::State;
 
 /// Signals and restarts the replicas' processes.

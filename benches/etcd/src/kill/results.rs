@@ -1,0 +1,82 @@
+//! The results of the kill benchmark.
+
+use quorate_bench::Percentiles;
+
+use crate::plan::SystemKind;
+
+/// The members whose addresses the client is given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Endpoints {
+    /// All three.
+    All,
+    /// One follower, which survives the kill.
+    Follower,
+}
+
+impl Endpoints {
+    #[cfg_attr(
+        not(feature = "etcd-client"),
+        allow(dead_code, reason = "only the rounds use it")
+    )]
+    pub(super) const BOTH: [Self; 2] = [Self::All, Self::Follower];
+
+    /// The name used in reports.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::All => "all three",
+            Self::Follower => "follower",
+        }
+    }
+}
+
+/// The results of all rounds for one system and one choice of endpoints.
+#[derive(Debug)]
+pub(crate) struct KillResults {
+    pub(crate) kind: SystemKind,
+    pub(crate) known_endpoints: Endpoints,
+    pub(crate) rounds: u32,
+    pub(crate) gaps_ns: Vec<u64>,
+    pub(crate) silences_ns: Vec<u64>,
+    pub(crate) slowest_ns: Vec<u64>,
+    /// Rounds in which the system did not recover from the kill in time.
+    pub(crate) unrecovered: u32,
+    pub(crate) failed: u64,
+    pub(crate) first_failure: Option<String>,
+    pub(crate) puts: u64,
+    /// Puts that were sent more than a millisecond late.
+    pub(crate) late: u64,
+}
+
+impl KillResults {
+    #[cfg_attr(
+        not(feature = "etcd-client"),
+        allow(dead_code, reason = "only the rounds and tests use it")
+    )]
+    pub(crate) fn new(kind: SystemKind, known_endpoints: Endpoints) -> Self {
+        Self {
+            kind,
+            known_endpoints,
+            rounds: 0,
+            gaps_ns: Vec::new(),
+            silences_ns: Vec::new(),
+            slowest_ns: Vec::new(),
+            unrecovered: 0,
+            failed: 0,
+            first_failure: None,
+            puts: 0,
+            late: 0,
+        }
+    }
+
+    pub(crate) fn gap_ms(&self) -> Option<Percentiles> {
+        Percentiles::of_ns(&self.gaps_ns)
+    }
+
+    pub(crate) fn silence_ms(&self) -> Option<Percentiles> {
+        Percentiles::of_ns(&self.silences_ns)
+    }
+
+    pub(crate) fn slowest_ms(&self) -> Option<Percentiles> {
+        Percentiles::of_ns(&self.slowest_ns)
+    }
+}

@@ -1,0 +1,198 @@
+//! An etcd cluster as a system under test.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use quorate_api::etcdserverpb::{DeleteRangeRequest, MoveLeaderRequest, RangeRequest};
+use rustix::process::Signal;
+
+use super::client::{Client, Puts, key};
+use super::endpoint::{Endpoint, member_id, wait_until_settled};
+use super::members::{Member, Members};
+use super::timing::Timing;
+use crate::checker::{Anomalies, check_versions};
+use crate::error::BenchError;
+use crate::fault::LeaderFault;
+use crate::open_loop::Target;
+use crate::record::Records;
+use crate::system::{Leadership, System};
+
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Keys in one page of a listing.
+const PAGE_KEYS: i64 = 10_000;
+
+/// A running etcd cluster and its clients.
+pub(crate) struct EtcdCluster {
+    timing: Timing,
+    members: Members,
+    /// Connections for status requests and checks, separate from the measured client's.
+    control: Arc<[Endpoint]>,
+    client: Arc<Client>,
+    rounds: AtomicU64,
+    prefix: Mutex<String>,
+}
+
+impl EtcdCluster {
+    /// Starts the members and waits until they have settled.
+    pub(crate) async fn start(
+        program: &Path,
+        timing: Timing,
+        members: usize,
+        directory: &Path,
+    ) -> Result<Self, BenchError> {
+        let members = Members::new(program, timing, members, directory)?;
+        let (control, measured) = (
+            Endpoint::all(members.addresses())?,
+            Endpoint::all(members.addresses())?,
+        );
+        for member in members.all() {
+            member.start()?;
+        }
+        let client = Arc::new(Client::new(measured));
+        let cluster = Self {
+            timing,
+            members,
+            control,
+            client,
+            rounds: AtomicU64::new(0),
+            prefix: Mutex::new(String::new()),
+        };
+        cluster.settled(START_TIMEOUT).await?;
+        Ok(cluster)
+    }
+
+    async fn settled(&self, max_wait: Duration) -> Result<Leadership, BenchError> {
+        wait_until_settled(self.timing.name(), &self.control, max_wait).await
+    }
+
+    async fn transfer(&self, leader: usize) -> Result<(), BenchError> {
+        let failed = BenchError::etcd("transfer leadership");
+        let next = self.endpoint((leader + 1) % self.members.all().len())?;
+        let target_id = member_id(&next.status().await.map_err(failed)?);
+        let mut leader = self.endpoint(leader)?.maintenance();
+        leader
+            .move_leader(MoveLeaderRequest { target_id })
+            .await
+            .map_err(failed)?;
+        Ok(())
+    }
+
+    fn endpoint(&self, member: usize) -> Result<&Endpoint, BenchError> {
+        self.control
+            .get(member)
+            .ok_or_else(|| BenchError::Internal(format!("there is no etcd member {member}")))
+    }
+
+    fn prefix(&self) -> MutexGuard<'_, String> {
+        self.prefix.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn check_round(&self, records: &Records) -> Result<Anomalies, BenchError> {
+        let prefix = self.prefix().clone();
+        let failed = BenchError::etcd("check the round");
+        let leader = self.settled(START_TIMEOUT).await?.leader;
+        let mut kv = self.endpoint(leader)?.kv();
+        // The prefix ends with `/`, and `0` is the next byte.
+        let range_end = format!("{}0", prefix.trim_end_matches('/'));
+        let mut request = RangeRequest {
+            key: prefix.clone().into(),
+            range_end: range_end.into(),
+            limit: PAGE_KEYS,
+            keys_only: true,
+            ..RangeRequest::default()
+        };
+        let mut versions = BTreeMap::new();
+        loop {
+            let page = kv.range(request.clone()).await.map_err(failed)?.into_inner();
+            versions.extend(page.kvs.iter().map(|kv| (kv.key.to_vec(), kv.version)));
+            match page.kvs.last() {
+                Some(last) if page.more => request.key = [&last.key[..], &[0]].concat().into(),
+                _ => break,
+            }
+        }
+        let acked: Vec<Vec<u8>> = records
+            .acked()
+            .map(|(sequence, _)| key(&prefix, sequence))
+            .collect();
+        let anomalies = check_versions(acked.iter().map(Vec::as_slice), &versions);
+        let request = DeleteRangeRequest {
+            key: prefix.into(),
+            range_end: request.range_end,
+            prev_kv: false,
+        };
+        kv.delete_range(request).await.map_err(failed)?;
+        Ok(anomalies)
+    }
+}
+
+impl System for EtcdCluster {
+    fn name(&self) -> &str {
+        self.timing.name()
+    }
+
+    fn settle(&self, max_wait: Duration) -> BoxFuture<'_, Result<Leadership, BenchError>> {
+        self.settled(max_wait).boxed()
+    }
+
+    fn begin(&self) -> BoxFuture<'_, Result<Arc<dyn Target>, BenchError>> {
+        let prefix = format!("round/{:08}/", self.rounds.fetch_add(1, Ordering::Relaxed));
+        self.prefix().clone_from(&prefix);
+        let puts: Arc<dyn Target> = Arc::new(Puts {
+            prefix,
+            client: Arc::clone(&self.client),
+        });
+        futures_util::future::ready(Ok(puts)).boxed()
+    }
+
+    fn inject(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+        async move {
+            match fault {
+                LeaderFault::Kill => self.members.get(leader)?.signal(Signal::KILL),
+                LeaderFault::Term => self.members.get(leader)?.signal(Signal::TERM),
+                LeaderFault::Stop => self.members.get(leader)?.signal(Signal::STOP),
+                LeaderFault::Transfer => self.transfer(leader).await,
+                LeaderFault::None => Ok(()),
+            }
+        }
+        .boxed()
+    }
+
+    fn ended(&self, fault: LeaderFault, leader: usize) -> BoxFuture<'_, Result<(), BenchError>> {
+        async move {
+            match fault {
+                LeaderFault::Kill | LeaderFault::Term => self.members.get(leader)?.ended().await,
+                LeaderFault::Stop | LeaderFault::Transfer | LeaderFault::None => Ok(()),
+            }
+        }
+        .boxed()
+    }
+
+    fn steps(&self, _leadership: Leadership) -> BoxFuture<'_, Result<Vec<(String, u64)>, BenchError>> {
+        futures_util::future::ready(Ok(Vec::new())).boxed()
+    }
+
+    fn repair(&self, fault: LeaderFault, leader: usize) -> Result<(), BenchError> {
+        match fault {
+            LeaderFault::Kill | LeaderFault::Term => self.members.get(leader)?.start(),
+            LeaderFault::Stop => self.members.get(leader)?.signal(Signal::CONT),
+            LeaderFault::Transfer | LeaderFault::None => Ok(()),
+        }
+    }
+
+    fn check<'a>(&'a self, records: &'a Records) -> BoxFuture<'a, Result<Anomalies, BenchError>> {
+        self.check_round(records).boxed()
+    }
+
+    fn pid(&self, member: usize) -> Option<u32> {
+        self.members.get(member).ok().and_then(Member::pid)
+    }
+
+    fn stop(self: Box<Self>) -> BoxFuture<'static, ()> {
+        async move { self.members.stop().await }.boxed()
+    }
+}
