@@ -30,9 +30,6 @@ pub struct Builder {
 
 impl Client {
     /// Creates a client with default settings. `seeds` are `host:port` addresses of replicas.
-    ///
-    /// # Errors
-    /// See [`Builder::connect`].
     pub fn connect<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Result<Self, Error> {
         Self::builder(seeds).connect()
     }

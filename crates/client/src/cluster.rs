@@ -53,9 +53,6 @@ impl Cluster {
     /// If the response is lost, any leader change seen before the deadline counts as success, because a retry
     /// on the new leader could move leadership again. While the old leader remains, a request with `to` is
     /// retried; that has no effect if the transfer is already in progress.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<Leader, Error> {
         let call_timeout = self.handle.call_timeout();
         let options = CallOptions::new(
@@ -103,9 +100,6 @@ impl Cluster {
 
     /// Promotes learners and removes members in one joint consensus change, and returns the members once it
     /// is committed. The request is idempotent, so the client retries it until the deadline.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn change_members(
         &self,
         change: v1::ChangeMembersRequest,
@@ -123,9 +117,6 @@ impl Cluster {
 
     /// Lets a replica join while authentication is on; it does nothing otherwise. Needs the root role. To
     /// withdraw it, remove its node id with [`Self::change_members`].
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn add_pending_member(&self, member: v1::AddPendingMemberRequest) -> Result<(), Error> {
         let options = CallOptions::new(
             "/quorate.v1.PendingMembers/Add",
@@ -139,9 +130,6 @@ impl Cluster {
     }
 
     /// Returns the members that were added and have not joined yet. Needs the root role.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn pending_members(&self) -> Result<Vec<v1::PendingMember>, Error> {
         let options = CallOptions::new(
             "/quorate.v1.PendingMembers/List",

@@ -38,6 +38,7 @@ mod cluster;
 mod core;
 mod credentials;
 mod data;
+mod deprecated;
 mod error;
 mod handle;
 mod ids;
@@ -80,6 +81,7 @@ pub use client::Client;
 pub use cluster::Cluster;
 pub use credentials::Credentials;
 pub use data::Data;
+pub use deprecated::*;
 pub use error::{Error, Outcome};
 pub use ids::Ids;
 pub use indexes::Indexes;
@@ -94,17 +96,5 @@ pub use topology::Leader;
 pub use watch::{OnCompaction, Watch, WatchItem};
 pub use worker::{Fence, HandlerError, Taken, Worker, WorkerBuilder, WorkerState};
 pub use workers::Workers;
-pub use write_request::Numbered;
+pub use write_request::DeduplicatedWrite;
 pub use writes::{PendingWrite, Writes};
-
-/// The former name of [`CatalogStatus`].
-#[deprecated(note = "renamed to `CatalogStatus`")]
-pub type CatalogStanding = CatalogStatus;
-
-/// The former name of [`SnapshotDownload`].
-#[deprecated(note = "renamed to `SnapshotDownload`")]
-pub type Saving = SnapshotDownload;
-
-/// The former name of [`PendingWrite`].
-#[deprecated(note = "renamed to `PendingWrite`")]
-pub type Answer<A> = PendingWrite<A>;

@@ -4,9 +4,6 @@
 macro_rules! methods {
     ($($(#[$doc:meta])* $kind:ident $method:ident $path:literal $request:ident $response:ident;)*) => {$(
         $(#[$doc])*
-        ///
-        /// # Errors
-        /// See [`Error`].
         pub async fn $method(&self, request: v1::$request) -> Result<v1::$response, Error> {
             methods!(@$kind self.handle, $path, request).await
         }

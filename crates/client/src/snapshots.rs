@@ -37,9 +37,6 @@ impl Snapshots {
 
     /// Starts a backup of the current state. The client's deadline applies to the start. After that the
     /// download fails only if it stalls for that long.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn save(&self) -> Result<SnapshotDownload, Error> {
         let options = CallOptions::new(
             "/quorate.v1.Snapshots/Save",

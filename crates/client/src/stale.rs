@@ -22,7 +22,7 @@ pub struct StaleRoot {
 /// The response to a stale read, and its age.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Stale<T> {
-    /// The response.
+    /// The response message of the read.
     pub answer: T,
     /// The time since the replica last heard from the leader; zero on the leader. It bounds the staleness
     /// while the network is healthy. `None` if the replica does not report it.
@@ -32,9 +32,6 @@ pub struct Stale<T> {
 macro_rules! stale_reads {
     ($($(#[$doc:meta])* read_stale $method:ident $path:literal $request:ident $response:ident;)*) => {$(
         #[doc = concat!("[`Root::", stringify!($method), "`](crate::Root::", stringify!($method), ") from any replica.")]
-        ///
-        /// # Errors
-        /// See [`Error`].
         pub async fn $method(&self, request: v1::$request) -> Result<Stale<v1::$response>, Error> {
             self.read($path, request).await
         }

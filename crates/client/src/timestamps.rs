@@ -32,9 +32,6 @@ impl Timestamps {
     }
 
     /// Allocates one timestamp.
-    ///
-    /// # Errors
-    /// See [`Self::take`].
     pub async fn one(&self) -> Result<Timestamp, Error> {
         Ok(Timestamp(self.take(1).await?.start))
     }

@@ -4,13 +4,13 @@ use quorate_api::v1;
 
 /// A `quorate.v1` write that the cluster applies at most once. Every write with a request id implements this
 /// trait. The client overwrites the message's `request` field.
-pub trait Numbered: prost::Message + Clone + sealed::Write {
+pub trait DeduplicatedWrite: prost::Message + Clone + sealed::Write {
     /// The response type.
     type Answer: Send + 'static;
 
     /// Extracts the response from a stream message; `None` if it belongs to another type of write.
     #[doc(hidden)]
-    fn answer(answer: v1::write_response::Answer) -> Option<Self::Answer>;
+    fn answer(response: v1::write_response::Answer) -> Option<Self::Answer>;
 }
 
 pub(crate) mod sealed {
@@ -21,14 +21,14 @@ pub(crate) mod sealed {
         /// The method's name.
         const NAME: &'static str;
         /// The write with this request id.
-        fn numbered(self, id: v1::RequestId) -> Self;
+        fn with_request_id(self, id: v1::RequestId) -> Self;
         /// The write as the stream carries it.
         fn streamed(self) -> v1::write_request::Write;
     }
 }
 
 /// A write that can be sent as a unary call.
-pub(crate) trait Unary: Numbered {
+pub(crate) trait Unary: DeduplicatedWrite {
     /// The path of its gRPC method.
     const PATH: &'static str;
 }
@@ -44,7 +44,7 @@ pub(crate) fn streamed_with_id(
 }
 
 macro_rules! writes {
-    ($($field:literal $variant:ident $path:literal $request:ident $answer:ident;)*) => {
+    ($($field:literal $variant:ident $path:literal $request:ident $response:ident;)*) => {
         fn set_id(write: &mut v1::write_request::Write, id: v1::RequestId) {
             match write {
                 $(v1::write_request::Write::$variant(write) => write.request = Some(id),)*
@@ -52,12 +52,12 @@ macro_rules! writes {
         }
 
         $(
-            impl Numbered for v1::$request {
-                type Answer = v1::$answer;
+            impl DeduplicatedWrite for v1::$request {
+                type Answer = v1::$response;
 
-                fn answer(answer: v1::write_response::Answer) -> Option<Self::Answer> {
-                    match answer {
-                        v1::write_response::Answer::$variant(answer) => Some(answer),
+                fn answer(response: v1::write_response::Answer) -> Option<Self::Answer> {
+                    match response {
+                        v1::write_response::Answer::$variant(response) => Some(response),
                         _ => None,
                     }
                 }
@@ -66,7 +66,7 @@ macro_rules! writes {
             impl sealed::Write for v1::$request {
                 const NAME: &'static str = stringify!($variant);
 
-                fn numbered(mut self, id: v1::RequestId) -> Self {
+                fn with_request_id(mut self, id: v1::RequestId) -> Self {
                     self.request = Some(id);
                     self
                 }

@@ -54,17 +54,17 @@ fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
     }
     while let Some(request) = tracker.next_request() {
         let RequestKind::Report(report) = request else {
-            outputs.push("say drain".to_owned());
+            outputs.push("report drain".to_owned());
             continue;
         };
         outputs.extend(report.reports.into_iter().map(|report| {
             assert_eq!(report.work, Some(work()));
             match report.said {
-                Some(Said::Held(generation)) => format!("say held {generation}"),
-                Some(Said::Released(_)) => "say released".to_owned(),
-                Some(Said::Failed(why)) => format!("say {why}"),
-                Some(Said::Built(_)) => "say built".to_owned(),
-                None => "say nothing".to_owned(),
+                Some(Said::Held(generation)) => format!("report held {generation}"),
+                Some(Said::Released(_)) => "report released".to_owned(),
+                Some(Said::Failed(why)) => format!("report {why}"),
+                Some(Said::Built(_)) => "report built".to_owned(),
+                None => "report nothing".to_owned(),
             }
         }));
     }
@@ -75,19 +75,19 @@ fn outputs(tracker: &mut AssignmentTracker) -> Vec<String> {
 fn a_worker_follows_the_latest_update() {
     use Step::{Acknowledged, Empty, Finished, Gone, Lost, Reattached, Update};
     let taken = |generation| Finished(ActionResult::Taken { generation });
-    let failed = || Finished(ActionResult::Failed("no room".to_owned()));
+    let failed = || Finished(ActionResult::Failed("disk full".to_owned()));
     let cases: Vec<(&str, Vec<(Step, &str)>, usize)> = vec![
         (
             "taken, changed, released",
             vec![
                 (Update(0, false), "take 0"),
-                (taken(0), "say held 0"),
+                (taken(0), "report held 0"),
                 (Acknowledged, ""),
                 (Update(1, false), "take 1"),
-                (taken(1), "say held 1"),
+                (taken(1), "report held 1"),
                 (Acknowledged, ""),
                 (Update(1, true), "leave"),
-                (Finished(ActionResult::Released), "say released"),
+                (Finished(ActionResult::Released), "report released"),
                 (Acknowledged, ""),
             ],
             0,
@@ -97,7 +97,7 @@ fn a_worker_follows_the_latest_update() {
             vec![
                 (Update(0, false), "take 0"),
                 (Update(0, false), ""),
-                (taken(0), "say held 0"),
+                (taken(0), "report held 0"),
                 (Update(0, false), ""),
             ],
             1,
@@ -107,7 +107,7 @@ fn a_worker_follows_the_latest_update() {
             vec![
                 (Update(0, false), "take 0"),
                 (Update(1, false), ""),
-                (taken(0), "take 1,say held 0"),
+                (taken(0), "take 1,report held 0"),
             ],
             1,
         ),
@@ -117,7 +117,7 @@ fn a_worker_follows_the_latest_update() {
                 (Update(0, false), "take 0"),
                 (Update(0, true), "interrupt"),
                 (Finished(ActionResult::Interrupted), "leave"),
-                (Finished(ActionResult::Released), "say released"),
+                (Finished(ActionResult::Released), "report released"),
             ],
             1,
         ),
@@ -137,14 +137,14 @@ fn a_worker_follows_the_latest_update() {
         ),
         (
             "released by a worker that has restarted",
-            vec![(Update(3, true), "say released"), (Acknowledged, "")],
+            vec![(Update(3, true), "report released"), (Acknowledged, "")],
             0,
         ),
         (
             "updates of an ended assignment are ignored until the acknowledgement",
             vec![
                 (Update(0, false), "take 0"),
-                (failed(), "say no room"),
+                (failed(), "report disk full"),
                 (Update(0, false), ""),
                 (Acknowledged, ""),
                 (Update(0, false), "take 0"),
@@ -155,7 +155,7 @@ fn a_worker_follows_the_latest_update() {
             "gone",
             vec![
                 (Update(0, false), "take 0"),
-                (taken(0), "say held 0"),
+                (taken(0), "report held 0"),
                 (Gone, "leave"),
                 (Finished(ActionResult::Released), ""),
             ],
@@ -180,8 +180,8 @@ fn a_worker_follows_the_latest_update() {
             "an unacknowledged report is sent again on the next stream",
             vec![
                 (Update(0, false), "take 0"),
-                (taken(0), "say held 0"),
-                (Reattached, "say held 0"),
+                (taken(0), "report held 0"),
+                (Reattached, "report held 0"),
                 (Acknowledged, ""),
                 (Reattached, ""),
             ],
@@ -191,9 +191,9 @@ fn a_worker_follows_the_latest_update() {
             "lost",
             vec![
                 (Update(0, false), "take 0"),
-                (taken(0), "say held 0"),
+                (taken(0), "report held 0"),
                 (Acknowledged, ""),
-                (Lost, "say gone wrong"),
+                (Lost, "report lost it"),
             ],
             1,
         ),
@@ -203,7 +203,7 @@ fn a_worker_follows_the_latest_update() {
                 (Update(0, false), "take 0"),
                 (
                     Finished(ActionResult::Built(v1::BuiltIndex::default())),
-                    "say built",
+                    "report built",
                 ),
                 (Acknowledged, ""),
             ],
@@ -228,7 +228,7 @@ fn a_worker_follows_the_latest_update() {
                     });
                 }
                 Reattached => tracker.on_attached(),
-                Lost => assert!(tracker.lost(key(&work()), "gone wrong".to_owned())),
+                Lost => assert!(tracker.lost(key(&work()), "lost it".to_owned())),
             }
             assert_eq!(outputs(&mut tracker).join(","), want, "{name}, step {number}");
         }
@@ -266,9 +266,9 @@ fn a_list_in_parts_ends_with_its_revision() {
 fn a_drain_is_requested_once_per_stream_until_the_cluster_confirms_it() {
     let mut tracker = AssignmentTracker::default();
     tracker.drain();
-    assert_eq!(outputs(&mut tracker), ["say drain"]);
+    assert_eq!(outputs(&mut tracker), ["report drain"]);
     tracker.on_attached();
-    assert_eq!(outputs(&mut tracker), ["say drain"]);
+    assert_eq!(outputs(&mut tracker), ["report drain"]);
     let mut drained = update(vec![], vec![], false);
     drained.draining = true;
     tracker.on_assignments(drained);

@@ -96,9 +96,6 @@ impl Catalog {
     }
 
     /// Looks up a collection by id.
-    ///
-    /// # Errors
-    /// See [`Self::collection`].
     pub fn collection_by_id(&self, id: u64) -> Result<Option<Arc<CatalogCollection>>, Error> {
         self.read_fresh(|lookup| lookup.get(id))
     }
@@ -107,13 +104,6 @@ impl Catalog {
     #[must_use]
     pub fn status(&self) -> CatalogStatus {
         self.sync.state.borrow().status()
-    }
-
-    /// The former name of [`Self::status`].
-    #[deprecated(note = "renamed to `status`")]
-    #[must_use]
-    pub fn standing(&self) -> CatalogStatus {
-        self.status()
     }
 
     /// Waits until the cache includes all changes up to `revision`. Pass the revision from another client's

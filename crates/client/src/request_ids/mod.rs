@@ -200,7 +200,7 @@ impl RequestIds {
     {
         check_size(&write)?;
         let options = CallOptions::new(W::PATH, Target::Leader, Effect::Deduplicated, call_timeout);
-        let encode = |id| write.clone().numbered(id).encode_to_vec().into();
+        let encode = |id| write.clone().with_request_id(id).encode_to_vec().into();
         let response = self.write_encoded(options, &encode, decode::<W::Answer>).await?;
         Ok(downcast(response.into_inner()))
     }

@@ -53,17 +53,11 @@ impl Roles {
     }
 
     /// Returns all roles that have candidates, sorted by name.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn list(&self) -> Result<Vec<v1::RoleInfo>, Error> {
         self.read(None).await
     }
 
     /// Returns a role, or `None` if it has no candidates.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn get(&self, role: &str) -> Result<Option<v1::RoleInfo>, Error> {
         Ok(self.read(Some(role.to_owned())).await?.pop())
     }

@@ -262,9 +262,6 @@ impl Sessions {
     }
 
     /// One page of the live sessions, linearizable; see [`Sessions::list_all`].
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn list(&self, request: v1::ListSessionsRequest) -> Result<v1::ListSessionsResponse, Error> {
         self.handle
             .read("/quorate.v1.Sessions/ListSessions", request)

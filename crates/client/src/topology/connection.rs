@@ -11,9 +11,9 @@ use quorate_host::{LastReadError, Network, channel_endpoint, connect_lazy_monito
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use super::Topology;
 use super::backoff::{Backoff, DELAY_MAX};
 use super::report::ReplicaReport;
+use super::state::Topology;
 use crate::status_text::describe_status;
 use crate::transport::Transport;
 

@@ -10,8 +10,8 @@ use quorate_api::v1;
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
-use super::report::ReplicaReport;
-use super::{Route, Topology, closed};
+use super::report::{Leader, ReplicaReport};
+use super::state::{Route, Topology, closed};
 
 /// A response that takes longer is late. An election takes longer than this, so the probe starts before it
 /// ends. Where most responses are this slow, the cost is one more open stream.
@@ -79,8 +79,7 @@ impl Topology {
 
     /// Waits until `other` is the cached leader.
     async fn becomes_leader(&self, other: &Route) {
-        let leads =
-            |leader: &Option<super::Leader>| leader.as_ref().is_some_and(|leader| leader.node == other.node);
+        let leads = |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader.node == other.node);
         if self.leaders().wait_for(leads).await.is_err() {
             // The topology is gone, and the probe is about to be dropped with it.
             std::future::pending().await

@@ -15,7 +15,7 @@ use quorate_host::{BoxFuture, Listener, Network, Stream, entropy};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataMap;
 
-use super::Topology;
+use super::state::Topology;
 
 /// A header of `WatchTopology`, once for each other member with a host name: `HOST:PORT=IP`.
 const MEMBER_IP: &str = "quorate-member-ip";

@@ -216,9 +216,12 @@ mod tests {
     }
 
     fn describe_request(request: Option<v1::WatchRequest>) -> String {
-        request.map_or("over".to_owned(), |request| match request.with_state {
-            true => "state".to_owned(),
-            false => format!("from {}", request.from_revision),
+        request.map_or("over".to_owned(), |request| {
+            if request.with_state {
+                "state".to_owned()
+            } else {
+                format!("from {}", request.from_revision)
+            }
         })
     }
 

@@ -213,7 +213,7 @@ impl WatchDriver {
             | Failure::Lost
             | Failure::ClientUnknown
             | Failure::RequestForgotten => {
-                tracing::debug!(address = %route.address, said = describe_status(status), "resuming the watch elsewhere");
+                tracing::debug!(address = %route.address, error = describe_status(status), "resuming the watch elsewhere");
                 self.router.failed(route);
             }
         }

@@ -23,7 +23,7 @@ use crate::error::{Error, Outcome};
 use crate::handle::Handle;
 use crate::request_ids::{REQUEST_IDS_MAX, always_unknown_error};
 use crate::status_text::describe_status;
-use crate::write_request::Numbered;
+use crate::write_request::DeduplicatedWrite;
 use in_flight::IN_FLIGHT_MAX;
 use sender::{DeliveryCount, QueuedWrite, Reply, Submission, WriteSender};
 
@@ -74,7 +74,7 @@ impl Writes {
     /// # Errors
     /// [`Error::Invalid`] if the write is too large. [`Error::Unavailable`] if the stream has no free slot,
     /// or the client cannot register, before the deadline. The returned future fails like any other write.
-    pub async fn send<W: Numbered>(&self, write: W) -> Result<PendingWrite<W::Answer>, Error> {
+    pub async fn send<W: DeduplicatedWrite>(&self, write: W) -> Result<PendingWrite<W::Answer>, Error> {
         check_size(&write)?;
         let started = Instant::now();
         let call_timeout = self.handle.call_timeout();
@@ -123,7 +123,7 @@ impl Writes {
         Ok(receiver)
     }
 
-    async fn await_response<W: Numbered>(
+    async fn await_response<W: DeduplicatedWrite>(
         self,
         mut reply: oneshot::Receiver<Reply>,
         deliveries: Arc<DeliveryCount>,

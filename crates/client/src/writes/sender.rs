@@ -212,7 +212,7 @@ impl WriteSender {
         let result = match response.answer {
             Some(Error(bytes)) => Err(decode_status(&bytes)
                 .unwrap_or_else(|_| Status::unknown("cannot decode a response on the write stream"))),
-            Some(answer) => Ok(answer),
+            Some(response) => Ok(response),
             None => Err(Status::unknown("a response on the write stream is empty")),
         };
         if let Err(status) = &result

@@ -10,3 +10,4 @@ const _: fn(&Catalog) -> Result<CatalogStanding, Error> = |catalog| {
     let CatalogStanding { revision, age } = catalog.standing();
     Ok(CatalogStanding { revision, age })
 };
+const _: Option<<quorate_client::v1::AllocIdRequest as quorate_client::Numbered>::Answer> = None;

@@ -266,9 +266,10 @@ async fn an_attempt_that_was_cancelled_for_a_new_leader_may_have_been_executed()
                 count: 1,
             };
             async move {
-                match streamed {
-                    false => ids.allocate(1).await.map(drop),
-                    true => writes.send(request).await.expect("sent").await.map(drop),
+                if streamed {
+                    writes.send(request).await.expect("sent").await.map(drop)
+                } else {
+                    ids.allocate(1).await.map(drop)
                 }
             }
         });
