@@ -10,9 +10,6 @@ const REAL: &[u8] = include_bytes!("../../../crates/import/tests/snapshots/etcd-
 
 /// Reads the bytes as a file, and as edits of a real one: two bytes of offset, then the new byte. Random
 /// bytes alone never get past the meta pages' checksums.
-///
-/// # Panics
-/// When a file is accepted and a replica could not start from its state.
 pub fn etcd_snapshot(data: &[u8]) {
     let mut edited = REAL.to_vec();
     for [low, high, byte] in data.as_chunks::<3>().0 {

@@ -16,26 +16,27 @@
 //! | [`keys`] | seeds of etcd transactions, checked against a naive model |
 //! | [`catalog`] | seeds of catalog commands, checked against a naive model |
 
-mod bytes;
-mod drawn;
+mod decoders;
 mod etcd_snapshot;
 #[path = "../../../crates/machine/tests/laws/generate.rs"]
 mod generate;
 #[path = "../../../crates/machine/tests/laws/generate_kv.rs"]
 mod generate_kv;
+mod generated;
+mod input;
 #[path = "../../../crates/machine/tests/laws/naive.rs"]
 mod naive;
 #[path = "../../../crates/machine/tests/laws/naive_catalog.rs"]
 mod naive_catalog;
 #[path = "../../../crates/machine/tests/laws/naive_kv.rs"]
 mod naive_kv;
-mod node;
 mod pipes;
+mod replica;
 
-pub use bytes::{config, entry, envelope, snapshot};
-pub use drawn::{catalog, keys, laws};
+pub use decoders::{config, entry, envelope, snapshot};
 pub use etcd_snapshot::etcd_snapshot;
-pub use node::{peer, request};
+pub use generated::{catalog, keys, laws};
+pub use replica::{peer, request};
 
 /// A fuzz target, which takes arbitrary bytes and panics if it finds a bug.
 pub type Target = fn(&[u8]);
@@ -53,16 +54,3 @@ pub const TARGETS: [(&str, Target); 10] = [
     ("request", request),
     ("snapshot", snapshot),
 ];
-
-/// Splits the input into pieces, each with a two-byte length prefix. The last piece may be shorter than its
-/// prefix.
-fn pieces(mut data: &[u8]) -> Vec<&[u8]> {
-    let mut pieces = Vec::new();
-    while let [low, high, rest @ ..] = data {
-        let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
-        let (piece, after) = rest.split_at(length);
-        pieces.push(piece);
-        data = after;
-    }
-    pieces
-}

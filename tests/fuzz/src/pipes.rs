@@ -33,9 +33,10 @@ impl Network for Pipes {
         Box::pin(async move {
             let (ours, theirs) = duplex(BUFFER_BYTES);
             let accepted = listening.is_some_and(|listening| listening.try_send(theirs).is_ok());
-            match accepted {
-                true => Ok(Stream::new(ours)),
-                false => Err(io::ErrorKind::ConnectionRefused.into()),
+            if accepted {
+                Ok(Stream::new(ours))
+            } else {
+                Err(io::ErrorKind::ConnectionRefused.into())
             }
         })
     }

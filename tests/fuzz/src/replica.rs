@@ -18,7 +18,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use crate::pieces;
+use crate::input::pieces;
 use crate::pipes::Pipes;
 
 const CLIENTS: &str = "127.0.0.1:1";
@@ -63,18 +63,12 @@ static PEER: LazyLock<Vec<PathAndQuery>> = LazyLock::new(|| {
 });
 
 /// Calls the client port, and checks that the replica keeps serving and its state stays consistent.
-///
-/// # Panics
-/// When it does not.
 pub fn request(data: &[u8]) {
     run(data, CLIENTS, &PUBLIC);
 }
 
 /// Calls the peer port, posing as a member of the cluster. A replica trusts what its peers report about the
 /// log, so the only check is that nothing panics.
-///
-/// # Panics
-/// When something did.
 pub fn peer(data: &[u8]) {
     run(data, PEERS, &PEER);
 }
@@ -89,7 +83,7 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
     runtime.block_on(async {
         let network: Arc<dyn Network> = Arc::new(Pipes::default());
         let coordinator = start(&network).await;
-        coordinator.ready().await.expect("nothing is wrong yet");
+        coordinator.ready().await.expect("the replica becomes ready");
         let endpoint = channel_endpoint(address, TIMEOUT).expect("an address");
         let channel = connect_lazy(&endpoint, Arc::clone(&network));
         let metadata = metadata(&coordinator);
@@ -104,8 +98,11 @@ fn run(data: &[u8], address: &str, methods: &[PathAndQuery]) {
             if let Some(fault) = coordinator.replica().fault().borrow().as_ref() {
                 panic!("a call stopped the replica: {}", chain(&**fault));
             }
-            let state = coordinator.replica().read_stale().expect("it serves");
-            state.image.audit().expect("a state that fits together");
+            let state = coordinator
+                .replica()
+                .read_stale()
+                .expect("the replica still serves");
+            state.image.audit().expect("the state is consistent");
         }
         coordinator.shutdown().await;
     });
@@ -128,7 +125,7 @@ async fn start(network: &Arc<dyn Network>) -> Coordinator {
         .clock(Arc::new(Paused(Instant::now())))
         .drain_timeout(TIMEOUT)
         .start();
-    started.await.expect("it starts")
+    started.await.expect("the replica starts")
 }
 
 /// Returns the headers with which a peer identifies itself; see the replica's `peer::caller`.

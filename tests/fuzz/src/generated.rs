@@ -18,47 +18,38 @@ const SEED_BYTES: usize = 4;
 const COMMANDS_MAX: usize = 100;
 
 /// Generates one value from each seed in `data`.
-fn draw<S: Strategy>(data: &[u8], strategy: &S) -> Vec<S::Value> {
-    let drawn = data.chunks(SEED_BYTES).take(COMMANDS_MAX).filter_map(|chunk| {
+fn generate_values<S: Strategy>(data: &[u8], strategy: &S) -> Vec<S::Value> {
+    let values = data.chunks(SEED_BYTES).take(COMMANDS_MAX).filter_map(|chunk| {
         let mut seed = [0; 32];
         seed[..chunk.len()].copy_from_slice(chunk);
         let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &seed);
         let mut runner = TestRunner::new_with_rng(Config::default(), rng);
         strategy.new_tree(&mut runner).ok().map(|tree| tree.current())
     });
-    drawn.collect()
+    values.collect()
 }
 
 /// Checks that any log leads to a consistent state that survives a snapshot.
-///
-/// # Panics
-/// When it does not.
 pub fn laws(data: &[u8]) {
     let (first, rest) = data.split_at(data.len().min(SEED_BYTES));
-    let mut log = draw(first, &log()).concat();
-    log.extend(draw(rest, &step()));
+    let mut log = generate_values(first, &log()).concat();
+    log.extend(generate_values(rest, &step()));
     let mut pieces = Vec::new();
     for entry in entries(&log) {
         let length = u16::try_from(entry.len()).expect("random commands are small");
         pieces.extend_from_slice(&length.to_le_bytes());
         pieces.extend_from_slice(&entry);
     }
-    crate::entry(&pieces);
+    crate::decoders::entry(&pieces);
 }
 
 /// Checks etcd transactions against a naive model.
-///
-/// # Panics
-/// When they do something else.
 pub fn keys(data: &[u8]) {
     let command = prop_oneof![4 => kv_command(), 1 => kv_lease_command()];
-    naive::keys(&draw(data, &command)).unwrap_or_else(|why| panic!("{why}"));
+    naive::keys(&generate_values(data, &command)).unwrap_or_else(|why| panic!("{why}"));
 }
 
 /// Checks the catalog against a naive model.
-///
-/// # Panics
-/// When it does something else.
 pub fn catalog(data: &[u8]) {
-    naive::catalog(&draw(data, &catalog_command())).unwrap_or_else(|why| panic!("{why}"));
+    naive::catalog(&generate_values(data, &catalog_command())).unwrap_or_else(|why| panic!("{why}"));
 }

@@ -9,12 +9,9 @@ use quorate_machine::{Machine, decode_outcome};
 use quorate_store::{SnapshotEncoder, SnapshotFile, SnapshotMeta};
 use quorate_types::{Index, Position};
 
-use crate::pieces;
+use crate::input::pieces;
 
 /// Applies the input as a sequence of log entries, and checks that the state stays consistent.
-///
-/// # Panics
-/// When it does not.
 pub fn entry(data: &[u8]) {
     let mut machine = Machine::genesis();
     let mut index = 0;
@@ -25,7 +22,7 @@ pub fn entry(data: &[u8]) {
     }
     let image = machine.image();
     if let Err(damage) = image.audit() {
-        panic!("the state does not fit together: {damage}");
+        panic!("the state is inconsistent: {damage}");
     }
     let records = image.snapshot_records().map(Ok::<_, Infallible>);
     let again = Machine::restore(records).expect("its own snapshot can be read");
@@ -34,9 +31,6 @@ pub fn entry(data: &[u8]) {
 
 /// Decodes the input as each type that an envelope can hold, and checks that decoded values survive a round
 /// trip.
-///
-/// # Panics
-/// When that is something else.
 pub fn envelope(data: &[u8]) {
     fn round_trip<T: Small + PartialEq>(data: &[u8]) {
         if let Ok(value) = T::open(data) {
@@ -52,9 +46,6 @@ pub fn envelope(data: &[u8]) {
 
 /// Reads a snapshot file. If the first byte is even, the rest is the raw file. Otherwise the rest is split
 /// into records, which are written with valid checksums.
-///
-/// # Panics
-/// Never, unless the machine is of another mind.
 pub fn snapshot(data: &[u8]) {
     let Some((mode, data)) = data.split_first() else {
         return;
@@ -82,14 +73,14 @@ pub fn snapshot(data: &[u8]) {
 }
 
 /// Parses a configuration file, and checks that any error is a single line.
-///
-/// # Panics
-/// When the error is none or more.
 pub fn config(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;
     };
     if let Err(why) = quorate_cli::check_configuration(text) {
-        assert!(!why.is_empty() && !why.contains('\n'), "no line: {why:?}");
+        assert!(
+            !why.is_empty() && !why.contains('\n'),
+            "not a single line: {why:?}"
+        );
     }
 }
