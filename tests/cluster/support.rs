@@ -6,9 +6,9 @@ use futures_util::TryStreamExt;
 use quorate_api::v1;
 use quorate_client::Client;
 use quorate_local::{Cluster, Plan, Process};
-use quorate_testkit::agree::agree;
-use quorate_testkit::calm::{LeaderCheck, with_stable_leader};
-use quorate_testkit::load::{Load, Recorded, Shape, schema};
+use quorate_testkit::convergence::wait_until_converged;
+use quorate_testkit::load::{Load, LoadOptions, Recorded, schema};
+use quorate_testkit::stable_leader::{LeaderCheck, with_stable_leader};
 use quorate_types::NodeId;
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -179,13 +179,13 @@ impl Running {
     }
 
     pub(crate) async fn load(&self, prefix: &str) -> Load {
-        let shape = Shape {
+        let options = LoadOptions {
             prefix: prefix.to_owned(),
             // A call may have to wait for a restart of the whole cluster on a busy machine.
             deadline: LONG,
-            ..Shape::default()
+            ..LoadOptions::default()
         };
-        Load::start(&self.seeds(), shape).await.unwrap()
+        Load::start(&self.seeds(), options).await.unwrap()
     }
 
     /// Stops the workload, and checks that nothing was lost, duplicated or stale, and that all replicas
@@ -227,7 +227,7 @@ impl Running {
         let members = client.members();
         let nodes: Vec<_> = members.iter().map(|member| NodeId(member.node_id)).collect();
         assert!(!nodes.is_empty());
-        agree(&client, &nodes, LONG).await.unwrap();
+        wait_until_converged(&client, &nodes, LONG).await.unwrap();
         client.close().await;
     }
 }

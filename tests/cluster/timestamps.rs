@@ -1,7 +1,7 @@
 //! Timestamps across leader failures.
 
 use quorate_client::Client;
-use quorate_testkit::takers::Takers;
+use quorate_testkit::timestamp_load::TimestampLoad;
 
 use crate::support::{LONG, Running, ended};
 
@@ -11,31 +11,31 @@ async fn timestamps_increase_across_killed_and_paused_leaders() {
     let clients: Vec<Client> = (0..3)
         .map(|_| Client::connect(cluster.seeds()).unwrap().with_deadline(LONG))
         .collect();
-    let takers = Takers::start(&clients, (0..60).map(|taker| if taker < 50 { 1 } else { 10_000 }));
-    takers.progress(2_000, LONG).await.unwrap();
+    let load = TimestampLoad::start(&clients, (0..60).map(|task| if task < 50 { 1 } else { 10_000 }));
+    load.progress(2_000, LONG).await.unwrap();
     for round in 0..4 {
         let leader = cluster.leader().await;
         if round == 3 {
             // The leader resumes with timestamps that it had reserved, and must not hand them out.
             leader.pause().unwrap();
-            takers.progress(2_000, LONG).await.unwrap();
+            load.progress(2_000, LONG).await.unwrap();
             leader.resume().unwrap();
         } else {
             leader.kill().unwrap();
-            takers.progress(2_000, LONG).await.unwrap();
+            load.progress(2_000, LONG).await.unwrap();
             ended(leader).await;
             leader.start().unwrap();
         }
         cluster.ready(LONG).await.unwrap();
-        takers.progress(2_000, LONG).await.unwrap();
+        load.progress(2_000, LONG).await.unwrap();
     }
-    let seen = takers.seen();
+    let stats = load.stats();
     println!(
-        "{} answers, the longest pause {:?}",
-        seen.answers, seen.longest_pause
+        "{} responses, the longest pause {:?}",
+        stats.answers, stats.longest_pause
     );
-    assert_eq!(seen.violations, Vec::<String>::new());
-    drop(takers);
+    assert_eq!(stats.violations, Vec::<String>::new());
+    drop(load);
     for client in clients {
         client.close().await;
     }

@@ -8,9 +8,9 @@ use std::{env, fs};
 use quorate_client::{Client, v1};
 use quorate_local::{Plan, Process, State};
 use quorate_machine::FEATURE_LEVEL_MAX;
-use quorate_testkit::etcd_load::{EtcdLoad, EtcdShape};
+use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
 use quorate_testkit::load::Load;
-use quorate_testkit::record::keys::Told;
+use quorate_testkit::record::keys::CallOutcome;
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -139,7 +139,7 @@ struct Traffic {
 
 impl Traffic {
     async fn start(cluster: &Running) -> Self {
-        let shape = EtcdShape {
+        let options = EtcdLoadOptions {
             prefix: "upgrade".to_owned(),
             clients: 3,
             watchers: 3,
@@ -150,7 +150,7 @@ impl Traffic {
         let (stop, stopped) = watch::channel(false);
         Self {
             native: cluster.load("upgrade").await,
-            etcd: EtcdLoad::start(&cluster.seeds(), shape, LONG).await.unwrap(),
+            etcd: EtcdLoad::start(&cluster.seeds(), options, LONG).await.unwrap(),
             etcdctl: tokio::spawn(put_with_etcdctl(cluster.seeds().join(","), stopped)),
             stop,
         }
@@ -173,7 +173,7 @@ impl Traffic {
             etcd.record.calls.len()
         );
         for call in &etcd.record.calls {
-            if let Told::NotExecuted(error) | Told::Unknown(error) = &call.told {
+            if let CallOutcome::NotExecuted(error) | CallOutcome::Unknown(error) = &call.told {
                 println!("on a bare connection: {error}");
                 assert!(!error.contains("etcdserver:"), "a replica failed a call");
             }

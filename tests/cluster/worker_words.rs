@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_testkit::invariant::holders::{Fence, Holders, Standing};
+use quorate_testkit::invariant::holders::{Fence, HolderStatus, Holders};
 use quorate_testkit::invariant::rows::ReportedRows;
 
 use crate::worker_process::{Event, Work, WorkerLog};
@@ -45,9 +45,9 @@ pub(crate) fn held_twice(worker_logs: &[WorkerLog]) -> Vec<String> {
             _ => {}
         }
     }
-    holders.judge(|_, holder| match fenced.contains(&holder) {
-        true => Standing::Absent,
-        false => Standing::Holds,
+    holders.check(|_, holder| match fenced.contains(&holder) {
+        true => HolderStatus::Absent,
+        false => HolderStatus::Holds,
     })
 }
 

@@ -4,28 +4,28 @@
 
 use std::path::Path;
 
-use quorate_testkit::etcd_client::{Part, tell};
+use quorate_testkit::etcd_client::{Scenario, run_scenario};
 
 use crate::answer::{Line, Response, difference};
 use crate::servers::Servers;
 
 /// Each scenario's test name, and the service it needs that Quorate does not implement yet, if any.
-pub(crate) const PARTS: &[(&str, Part, Option<&str>)] = &[
-    ("client_kv", Part::Kv, None),
-    ("client_lease", Part::Lease, None),
-    ("client_watch", Part::Watch, None),
-    ("client_cluster", Part::Cluster, None),
-    ("client_lock", Part::Lock, None),
-    ("client_auth", Part::Auth, None),
+pub(crate) const PARTS: &[(&str, Scenario, Option<&str>)] = &[
+    ("client_kv", Scenario::Kv, None),
+    ("client_lease", Scenario::Lease, None),
+    ("client_watch", Scenario::Watch, None),
+    ("client_cluster", Scenario::Cluster, None),
+    ("client_lock", Scenario::Lock, None),
+    ("client_auth", Scenario::Auth, None),
 ];
 /// The `Debug`-formatted fields that identify the responding member and its term.
 const RESPONDER_FIELDS: &[&str] = &["cluster_id: ", "member_id: ", "raft_term: "];
 
 /// Runs a scenario against both servers and compares the transcripts.
-pub(crate) async fn run(part: Part, programs: &Path) -> Result<(), String> {
+pub(crate) async fn run(part: Scenario, programs: &Path) -> Result<(), String> {
     let servers = Servers::start(programs).await?;
     let (etcd, other) = (servers.etcd(), servers.other());
-    let (etcd, other) = tokio::join!(tell(part, &etcd), tell(part, &other));
+    let (etcd, other) = tokio::join!(run_scenario(part, &etcd), run_scenario(part, &other));
     let (etcd, other) = (etcd?, other?);
     println!("{} calls", etcd.len());
     let flatten = |transcript: &[(String, String)]| {

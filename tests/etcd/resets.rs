@@ -79,7 +79,7 @@ impl Language {
             }
             Self::Rust => {
                 let endpoint = endpoint.to_owned();
-                let keeping = async move { etcd_client::keep(&endpoint, lease).await };
+                let keeping = async move { etcd_client::keep_lease_alive(&endpoint, lease).await };
                 Ok(LeaseHolder::Task(tokio::spawn(keeping)))
             }
         }

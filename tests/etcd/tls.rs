@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use quorate_local::{Cluster, Plan};
-use quorate_testkit::certificates::{Authority, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions};
 use tokio::time::{Instant, sleep};
 
 use crate::answer::Response;
@@ -16,7 +16,7 @@ use crate::servers::{LONG, POLL_INTERVAL};
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let directory = tempfile::Builder::new().prefix("quorate-tls-").tempdir();
     let directory = directory.map_err(|error| error.to_string())?;
-    let paths = Authority::new("house").write(&directory.path().join("tls"), &Wanted::LOOPBACK);
+    let paths = Authority::new("house").write(&directory.path().join("tls"), &CertificateOptions::LOOPBACK);
     let [cert, key, ca] = [&paths.cert, &paths.key, &paths.ca].map(|path| path.display().to_string());
     let flags = [
         "--tls-cert",

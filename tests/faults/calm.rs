@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_testkit::calm::{LeaderCheck, with_stable_leader};
+use quorate_testkit::stable_leader::{LeaderCheck, with_stable_leader};
 
 use crate::support::{Running, on_group, plan};
 

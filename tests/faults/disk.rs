@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_client::v1;
 use quorate_testkit::netns::Plan;
-use quorate_testkit::room::Room;
+use quorate_testkit::tmpfs::Tmpfs;
 use tokio::time::{sleep, timeout};
 
 use crate::Test;
@@ -29,7 +29,7 @@ pub(crate) const ON_DEVICES: &[Test] = &[(
 
 /// Fills the disk of the host that `choose` returns. The cluster must continue without it, and later with it.
 fn full_disk(choose: impl Fn(&Running, usize) -> usize + Sync) {
-    let disks = [(); 3].map(|()| Room::new(64).unwrap());
+    let disks = [(); 3].map(|()| Tmpfs::new(64).unwrap());
     let plan = (0..3).fold(plan(), |plan, host| {
         plan.data_dir(host, disks[host].path().join("data"))
     });
@@ -104,7 +104,7 @@ fn killed_while_its_disk_hangs() {
         timeout(LONG, waiting)
             .await
             .expect("a thread blocks on the frozen disk");
-        process.strike().unwrap();
+        process.kill_without_waiting().unwrap();
         let new = group.replaced(old, &group.others(&[old])).await;
         let change = group.status(new, LONG).await.unwrap().last_leader_change;
         // The blocked thread keeps the sockets open, so only the failure detector can notice.

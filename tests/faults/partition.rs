@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_client::v1;
-use quorate_testkit::netns::Place::Host;
+use quorate_testkit::netns::Location::Host;
 use tonic::Request;
 use tonic_health::pb::health_check_response::ServingStatus;
 

@@ -5,7 +5,7 @@ mod process;
 #[path = "../cluster/proxy/traffic.rs"]
 mod traffic;
 
-use quorate_testkit::netns::Place::{self, Host};
+use quorate_testkit::netns::Location::{self, Host};
 use quorate_types::NodeId;
 
 use crate::Test;
@@ -29,7 +29,7 @@ fn cut_off() {
                 group.network().isolate(host).unwrap();
             }
             if from_clients {
-                group.network().cut(Place::Test, Host(host)).unwrap();
+                group.network().cut(Location::Test, Host(host)).unwrap();
             }
             proxy.replica(node).await;
             traffic.progress().await;

@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use quorate_client::v1;
-use quorate_testkit::agree::agree;
-use quorate_testkit::load::{Load, Shape};
+use quorate_testkit::convergence::wait_until_converged;
+use quorate_testkit::load::{Load, LoadOptions};
 use quorate_testkit::netns::{CLIENT_PORT, Group, Plan};
 use quorate_types::NodeId;
 use tokio::time::{sleep, timeout};
@@ -37,18 +37,18 @@ fn elsewhere(host: usize) -> Ipv4Addr {
 /// Waits until all three pods are voters of one cluster with one leader. Returns the cluster id and the
 /// leader's host.
 async fn one_cluster(group: &Group) -> (Vec<u8>, usize) {
-    let whole = group.whole(LONG).await.unwrap();
+    let whole = group.wait_until_formed(LONG).await.unwrap();
     (whole.cluster_id, whole.leader)
 }
 
 async fn load(group: &Group) -> Load {
     let moved = (0..3).map(|host| format!("{}:{CLIENT_PORT}", elsewhere(host)));
     let seeds: Vec<String> = group.seeds().into_iter().chain(moved).collect();
-    let shape = Shape {
+    let options = LoadOptions {
         deadline: LONG,
-        ..Shape::default()
+        ..LoadOptions::default()
     };
-    Load::start(&seeds, shape).await.unwrap()
+    Load::start(&seeds, options).await.unwrap()
 }
 
 /// Checks that nothing was lost, duplicated or stale, that no call failed, and that all replicas agree.
@@ -76,7 +76,7 @@ async fn check_load(group: &Group, load: Load) {
         .iter()
         .map(|member| NodeId(member.node_id))
         .collect();
-    agree(&client, &nodes, LONG).await.unwrap();
+    wait_until_converged(&client, &nodes, LONG).await.unwrap();
     client.close().await;
 }
 
@@ -108,7 +108,7 @@ fn third_pod_comes_late() {
         .await
         .expect("both pods log that they wait for the third");
         for host in 0..2 {
-            let status = group.says(host).await.expect("it answers");
+            let status = group.try_status(host).await.expect("it answers");
             assert_eq!(status.role(), v1::Role::Forming);
         }
         third.start().unwrap();

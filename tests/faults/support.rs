@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_client::{Client, v1};
-use quorate_testkit::agree::agree;
-use quorate_testkit::load::{Load, Recorded, Shape};
+use quorate_testkit::convergence::wait_until_converged;
+use quorate_testkit::load::{Load, LoadOptions, Recorded};
 use quorate_testkit::netns::{Group, Plan};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -76,11 +76,11 @@ impl Running {
     }
 
     pub(crate) async fn load(&self) -> Load {
-        let shape = Shape {
+        let options = LoadOptions {
             deadline: LONG,
-            ..Shape::default()
+            ..LoadOptions::default()
         };
-        Load::start(&self.seeds(), shape).await.unwrap()
+        Load::start(&self.seeds(), options).await.unwrap()
     }
 
     /// Returns the term and the leader's node id, as one replica sees them.
@@ -148,7 +148,7 @@ impl Running {
         assert_eq!(recorded.record.failed(), Vec::<String>::new());
         let client = Client::connect(self.seeds()).unwrap();
         let nodes: Vec<_> = self.all().into_iter().map(|host| self.node(host)).collect();
-        agree(&client, &nodes, LONG).await.unwrap();
+        wait_until_converged(&client, &nodes, LONG).await.unwrap();
         client.close().await;
         recorded
     }

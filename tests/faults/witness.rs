@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_client::v1;
-use quorate_testkit::netns::Place::Host;
+use quorate_testkit::netns::Location::Host;
 use quorate_testkit::netns::{LIVENESS_PORT, Ports, Rule};
 
 use crate::Test;

@@ -9,12 +9,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use quorate::MemoryDisk;
 use quorate_client::v1;
 use quorate_machine::{CollectionId, Image, LeaseId, Work, WorkKind};
-use quorate_testkit::invariant::given::Given;
-use quorate_testkit::invariant::holders::{Fence, Holders, Standing};
-use quorate_testkit::invariant::logs::{LogSeen, Logs};
-use quorate_testkit::invariant::rising::Rising;
+use quorate_testkit::invariant::holders::{Fence, HolderStatus, Holders};
+use quorate_testkit::invariant::logs::{LogSummary, Logs};
 use quorate_testkit::invariant::rows::ReportedRows;
-use quorate_testkit::invariant::watched::Watched;
+use quorate_testkit::invariant::timestamps::IncreasingTimestamps;
+use quorate_testkit::invariant::unique_ids::UniqueIds;
+use quorate_testkit::invariant::watches::WatchChecker;
 use quorate_types::{Epoch, Revision};
 
 use super::grants::Grants;
@@ -27,12 +27,12 @@ const FREE_MS_MAX: u64 = 2_000;
 /// The checkers of one run.
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
-    pub(crate) timestamps: Rising,
-    pub(crate) ids: Given,
+    pub(crate) timestamps: IncreasingTimestamps,
+    pub(crate) ids: UniqueIds,
     pub(crate) holders: Holders<Work>,
     /// The reported rows of each collection.
     pub(crate) rows: BTreeMap<u64, ReportedRows>,
-    pub(crate) watched: Watched<Change>,
+    pub(crate) watched: WatchChecker<Change>,
     pub(crate) sessions: Sessions,
     pub(crate) grants: Grants,
     /// A check counts the elections, so clients request no leadership transfer.
@@ -74,7 +74,7 @@ impl Invariants {
             return Vec::new();
         };
         let vote = log.vote.unwrap_or_default();
-        let seen = LogSeen {
+        let seen = LogSummary {
             node,
             term: vote.term,
             leads: vote.committed && vote.node == node,
@@ -82,7 +82,7 @@ impl Invariants {
             purged: log.purged,
             last: log.last,
         };
-        self.logs.see(seen, |from, to| {
+        self.logs.check(seen, |from, to| {
             let entries = disk.durable_entries(from, to).into_iter();
             entries
                 .map(|entry| (entry.position, digest_of(&(entry.kind, entry.payload))))
@@ -113,8 +113,8 @@ impl Invariants {
             }
             Err(compacted) => violations.push(format!("history was cut: {compacted:?}")),
         }
-        violations.extend(self.watched.judge());
-        violations.extend(self.holders.judge(|work, fence| standing(image, *work, fence)));
+        violations.extend(self.watched.check());
+        violations.extend(self.holders.check(|work, fence| standing(image, *work, fence)));
         violations
     }
 }
@@ -125,12 +125,12 @@ fn digest_of(content: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-fn standing(image: &Image, work: Work, (session, epoch): Fence) -> Standing {
+fn standing(image: &Image, work: Work, (session, epoch): Fence) -> HolderStatus {
     let session = image.session(LeaseId(session));
     match session.filter(|session| session.epoch == Epoch(epoch)) {
-        None => Standing::Absent,
-        Some(session) if image.assignment(session.worker_id(), work).is_some() => Standing::Holds,
-        Some(_) => Standing::Idle,
+        None => HolderStatus::Absent,
+        Some(session) if image.assignment(session.worker_id(), work).is_some() => HolderStatus::Holds,
+        Some(_) => HolderStatus::Idle,
     }
 }
 

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_testkit::invariant::Verdict;
-
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
     /// The latest token, and until when its holder may act.
@@ -14,7 +12,7 @@ pub(crate) struct Grants {
 
 impl Grants {
     /// Records that a candidate got or renewed a grant.
-    pub(crate) fn held(&mut self, token: u64, now: Duration, deadline: Duration) -> Verdict {
+    pub(crate) fn held(&mut self, token: u64, now: Duration, deadline: Duration) -> Result<(), String> {
         let (before, until) = std::mem::replace(&mut self.latest, (token, deadline));
         self.count += u32::from(token != before);
         self.renewed_at = now;

@@ -13,8 +13,6 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_testkit::invariant::Verdict;
-
 use super::books::Invariants;
 use super::{grants, sessions};
 
@@ -107,7 +105,7 @@ impl Oracle {
         access(&mut self.lock().invariants)
     }
 
-    pub(crate) fn check(&self, result: Verdict) {
+    pub(crate) fn check(&self, result: Result<(), String>) {
         if let Err(violation) = result {
             self.violation(violation);
         }
@@ -180,7 +178,7 @@ impl Oracle {
         let result = {
             let mut state = self.lock();
             state.acknowledged += 1;
-            state.invariants.ids.give(ids)
+            state.invariants.ids.record(ids)
         };
         self.check(result);
     }

@@ -50,7 +50,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
             "which was committed by term",
             "diverged",
             "lost",
-            "for committed, and",
+            "conflicting commits",
             // openraft's own check: a follower no longer has entries that it acknowledged.
             "follower log reversion",
             "is an older copy",
@@ -64,8 +64,11 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
             "must GE last_leader_log_ids",
         ],
         Bug::ApplyTwice => &["diverged"],
-        Bug::StaleLeaderExpires => &["before its time was over", "although it lived and could be heard"],
-        Bug::WatchGap => &["a watcher was told"],
+        Bug::StaleLeaderExpires => &[
+            "before its TTL had passed",
+            "although it lived and could be heard",
+        ],
+        Bug::WatchGap => &["a watcher received"],
         Bug::SnapshotForgets => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],
         Bug::WindowNotCommitted => &["the cluster returned timestamp"],

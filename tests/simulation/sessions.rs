@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use quorate_testkit::invariant::Verdict;
-
 /// How long after a network fault a session may still end: its TTL, the grace period, and a new leader's
 /// restart of the timer.
 const EXPIRY_WINDOW: Duration = Duration::from_secs(6);
@@ -25,7 +23,7 @@ impl Sessions {
     }
 
     /// Checks a live worker's report that its session has ended.
-    pub(crate) fn fenced(&mut self, worker: &str, now: Duration) -> Verdict {
+    pub(crate) fn fenced(&mut self, worker: &str, now: Duration) -> Result<(), String> {
         self.fenced += 1;
         match self.broken_at {
             Some(broken_at) if now <= broken_at + EXPIRY_WINDOW => Ok(()),

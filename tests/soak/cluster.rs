@@ -9,8 +9,8 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_testkit::netns::Place::{Host, Test};
-use quorate_testkit::netns::{Group, Network, Place, Plan, Ports, Rule};
+use quorate_testkit::netns::Location::{Host, Test};
+use quorate_testkit::netns::{Group, Location, Network, Plan, Ports, Rule};
 use quorate_testkit::{KitError, ProcessState};
 use tempfile::TempDir;
 
@@ -45,7 +45,7 @@ pub(crate) struct Cluster<'a> {
 /// Returns why bandwidth cannot be limited on this machine, or `None` if it can.
 pub(crate) fn no_narrow_links() -> Option<String> {
     let network = Network::new(1);
-    let narrow = network.and_then(|network| network.narrow(0, NARROW_KBIT_PER_S));
+    let narrow = network.and_then(|network| network.limit_bandwidth(0, NARROW_KBIT_PER_S));
     narrow.err().map(|error| error.to_string())
 }
 
@@ -80,7 +80,7 @@ impl Environment {
             if let Some(library) = clock_library() {
                 let file = directory.path().join(format!("clock-{host}"));
                 set_clock(&file, "+0")?;
-                plan = plan.through(host, with_clock(&library, &file));
+                plan = plan.wrapper_command(host, with_clock(&library, &file));
                 clocks.push(file);
             }
         }
@@ -114,7 +114,11 @@ impl<'a> Cluster<'a> {
     async fn host_of(&self, victim: Victim) -> usize {
         let mut newest = (0, 0);
         for host in self.all() {
-            if let Some(topology) = self.group.says(host).await.and_then(|status| status.topology)
+            if let Some(topology) = self
+                .group
+                .try_status(host)
+                .await
+                .and_then(|status| status.topology)
                 && topology
                     .leader
                     .as_ref()
@@ -157,7 +161,7 @@ impl<'a> Cluster<'a> {
                 let percent = u8::try_from(5 + fault.roll % 31).unwrap_or(5);
                 self.between(host, |from, to| Rule::lose_some(from, to, percent))?;
             }
-            Kind::Slow => network.narrow(host, NARROW_KBIT_PER_S + fault.roll)?,
+            Kind::Slow => network.limit_bandwidth(host, NARROW_KBIT_PER_S + fault.roll)?,
             Kind::Clock => {
                 if let Some(file) = self.environment.clocks.get(host) {
                     let sign = if fault.roll.is_multiple_of(2) { '+' } else { '-' };
@@ -237,7 +241,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Applies `rule` in both directions between a host and all others, including the clients.
-    fn between(&self, host: usize, rule: impl Fn(Place, Place) -> Rule) -> Result<(), KitError> {
+    fn between(&self, host: usize, rule: impl Fn(Location, Location) -> Rule) -> Result<(), KitError> {
         let others = self.group.others(&[host]).into_iter().map(Host);
         for other in others.chain([Test]) {
             let both = [rule(Host(host), other), rule(other, Host(host))];
@@ -298,7 +302,7 @@ impl<'a> Cluster<'a> {
     /// Restarts each replica gracefully, waiting for the whole cluster before the next.
     async fn restart_in_turn(&self) -> Result<(), KitError> {
         for process in self.group.processes() {
-            self.group.whole(LONG).await?;
+            self.group.wait_until_formed(LONG).await?;
             process.terminate()?;
             let code = process.exited(LONG).await?;
             if code != Some(0) {
@@ -309,17 +313,17 @@ impl<'a> Cluster<'a> {
             }
             process.start()?;
         }
-        self.group.whole(LONG).await.map(drop)
+        self.group.wait_until_formed(LONG).await.map(drop)
     }
 
     /// Restarts a replica with an empty disk, and waits until it has replaced its old membership.
     async fn replace(&self, host: usize) -> Result<(), KitError> {
-        self.group.whole(LONG).await?;
+        self.group.wait_until_formed(LONG).await?;
         self.kill(host)?;
         let data = data_on(&self.environment.disks[host]);
         fs::remove_dir_all(&data).map_err(|error| setup_error(format!("{}: {error}", data.display())))?;
         self.group.processes()[host].start()?;
-        self.group.whole(LONG).await.map(drop)
+        self.group.wait_until_formed(LONG).await.map(drop)
     }
 }
 

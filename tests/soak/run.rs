@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_testkit::KitError;
-use quorate_testkit::agree::agree;
-use quorate_testkit::crew::Crew;
-use quorate_testkit::etcd_load::{EtcdLoad, EtcdShape};
-use quorate_testkit::judge::linear::{self, Verdict};
-use quorate_testkit::load::{Load, Shape};
+use quorate_testkit::checker::linearizability::{self, Verdict};
+use quorate_testkit::convergence::wait_until_converged;
+use quorate_testkit::data_nodes::DataNodes;
+use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
+use quorate_testkit::load::{Load, LoadOptions};
 use quorate_testkit::netns::Group;
-use quorate_testkit::record::Fate;
-use quorate_testkit::record::keys::Told;
-use quorate_testkit::takers::Takers;
+use quorate_testkit::record::WriteOutcome;
+use quorate_testkit::record::keys::CallOutcome;
+use quorate_testkit::timestamp_load::TimestampLoad;
 use quorate_types::NodeId;
 use tokio::time::sleep;
 
@@ -107,7 +107,7 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
         let ended = on_cluster(options.program, *replicas, async |cluster| {
             *report.clusters.entry(*replicas).or_default() += 1;
             cluster.group().start()?;
-            cluster.group().whole(LONG).await?;
+            cluster.group().wait_until_formed(LONG).await?;
             for _ in 0..STRETCHES_PER_CLUSTER {
                 if is_over(&report) {
                     break;
@@ -163,16 +163,16 @@ async fn stretch(
 ) -> Result<(), KitError> {
     let seeds = cluster.group().seeds();
     let prefix = format!("s{}", report.stretches);
-    let shape = Shape {
+    let options = LoadOptions {
         prefix: prefix.clone(),
         writers: 3,
         readers: 2,
         pause: Duration::from_millis(10),
         deadline: LONG,
-        ..Shape::default()
+        ..LoadOptions::default()
     };
-    let load = Load::start(&seeds, shape).await?;
-    let shape = EtcdShape {
+    let load = Load::start(&seeds, options).await?;
+    let options = EtcdLoadOptions {
         prefix: prefix.clone(),
         clients: 5,
         watchers: 4,
@@ -187,10 +187,11 @@ async fn stretch(
     let endpoints = proxy
         .as_ref()
         .map_or(&seeds[..], |proxy| slice::from_ref(&proxy.address));
-    let etcd = EtcdLoad::start(endpoints, shape, LONG).await?;
+    let etcd = EtcdLoad::start(endpoints, options, LONG).await?;
     let clients = [connect(&seeds)?, connect(&seeds)?];
-    let takers = Takers::start(&clients, [1, 100]);
-    let crew = Crew::start(&clients, &format!("crew{}", report.stretches), SHARDS, NODES).await?;
+    let timestamps = TimestampLoad::start(&clients, [1, 100]);
+    let data_nodes =
+        DataNodes::start(&clients, &format!("channels{}", report.stretches), SHARDS, NODES).await?;
 
     for step in steps {
         for fault in &step.faults {
@@ -206,21 +207,21 @@ async fn stretch(
         sleep(Duration::from_millis(step.hold_ms)).await;
         report.findings.extend(cluster.heal()?);
         if options.through_proxy {
-            cluster.group().whole(LONG).await?;
+            cluster.group().wait_until_formed(LONG).await?;
         }
         sleep(Duration::from_millis(step.rest_ms)).await;
     }
-    cluster.group().whole(LONG).await?;
+    cluster.group().wait_until_formed(LONG).await?;
     load.progress(RESPONSES_AFTER_HEALING, LONG).await?;
     etcd.progress(RESPONSES_AFTER_HEALING, LONG).await?;
-    takers.progress(RESPONSES_AFTER_HEALING, LONG).await?;
-    crew.whole(LONG).await?;
+    timestamps.progress(RESPONSES_AFTER_HEALING, LONG).await?;
+    data_nodes.wait_until_assigned(LONG).await?;
 
-    let seen = takers.seen();
-    drop(takers);
-    report.checked.timestamps += seen.answers;
-    report.findings.extend(seen.violations);
-    let (acquisitions, violations) = crew.finish().await?;
+    let stats = timestamps.stats();
+    drop(timestamps);
+    report.checked.timestamps += stats.answers;
+    report.findings.extend(stats.violations);
+    let (acquisitions, violations) = data_nodes.finish().await?;
     report.checked.acquisitions += acquisitions;
     report.findings.extend(violations);
     let records = cluster.group().directory().join(format!("record-{prefix}"));
@@ -240,7 +241,7 @@ async fn stretch(
     client.ready().await?;
     let members = client.members();
     let nodes: Vec<NodeId> = members.iter().map(|member| NodeId(member.node_id)).collect();
-    agree(&client, &nodes, LONG).await?;
+    wait_until_converged(&client, &nodes, LONG).await?;
     client.close().await;
     other.close().await;
     Ok(())
@@ -265,7 +266,7 @@ async fn check_load(load: Load, report: &mut Report, path: &Path) -> Result<(), 
     let unknown = record
         .writes
         .iter()
-        .filter(|write| matches!(write.fate, Fate::Unknown(_)));
+        .filter(|write| matches!(write.fate, WriteOutcome::Unknown(_)));
     report.checked.add(Checked {
         writes: record.acknowledged() as u64,
         reads: record.reads.len() as u64,
@@ -274,10 +275,10 @@ async fn check_load(load: Load, report: &mut Report, path: &Path) -> Result<(), 
     });
     let violations = recorded.violations();
     report.findings.extend(summarize(&violations));
-    let keys = linear::operations_of(record);
+    let keys = linearizability::operations_of(record);
     let verdicts = keys
         .iter()
-        .map(|(key, operations)| ((*key).to_owned(), linear::check(operations, STEPS_MAX)));
+        .map(|(key, operations)| ((*key).to_owned(), linearizability::check(operations, STEPS_MAX)));
     record_linearizability(verdicts, report);
     if report.findings.len() > before {
         save_record(record, path);
@@ -294,12 +295,13 @@ async fn check_etcd(
     let before = report.findings.len();
     let recorded = etcd.finish(LONG).await?;
     let record = &recorded.record;
-    let count =
-        |wanted: fn(&Told) -> bool| record.calls.iter().filter(|call| wanted(&call.told)).count() as u64;
+    let count = |wanted: fn(&CallOutcome) -> bool| {
+        record.calls.iter().filter(|call| wanted(&call.told)).count() as u64
+    };
     let responses = record.watches.iter().flat_map(|watched| &watched.responses);
     report.checked.add(Checked {
-        calls: count(|told| matches!(told, Told::Answered(_))),
-        unknown: count(|told| matches!(told, Told::Unknown(_))),
+        calls: count(|told| matches!(told, CallOutcome::Answered(_))),
+        unknown: count(|told| matches!(told, CallOutcome::Unknown(_))),
         watches: record.watches.len() as u64,
         events: responses.map(|response| response.events.len() as u64).sum(),
         leases: recorded.leases.held,
@@ -309,7 +311,7 @@ async fn check_etcd(
     report.findings.extend(summarize(&recorded.leases.lost));
     if must_not_fail {
         let failed = record.calls.iter().filter_map(|call| match &call.told {
-            Told::Unknown(error) | Told::NotExecuted(error) => {
+            CallOutcome::Unknown(error) | CallOutcome::NotExecuted(error) => {
                 Some(format!("a call through the proxy failed: {error}"))
             }
             _ => None,

@@ -18,7 +18,7 @@ pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 /// The parameters of a certificate to issue.
 #[derive(Debug, Clone)]
-pub struct Wanted<'a> {
+pub struct CertificateOptions<'a> {
     /// The common name.
     pub name: &'a str,
     /// The host names and IP addresses that the certificate is valid for.
@@ -33,9 +33,9 @@ pub struct Wanted<'a> {
     pub client: bool,
 }
 
-impl Wanted<'_> {
+impl CertificateOptions<'_> {
     /// A server and client certificate for localhost, valid from a day ago until a year from now.
-    pub const LOOPBACK: Wanted<'static> = Wanted {
+    pub const LOOPBACK: CertificateOptions<'static> = CertificateOptions {
         name: "a test",
         hosts: &["127.0.0.1", "localhost"],
         from_s: -86_400,
@@ -44,6 +44,10 @@ impl Wanted<'_> {
         client: true,
     };
 }
+
+/// The former name of [`CertificateOptions`].
+#[deprecated(since = "0.3.0", note = "renamed to `CertificateOptions`")]
+pub type Wanted<'a> = CertificateOptions<'a>;
 
 /// A certificate and its key.
 pub struct Issued {
@@ -85,18 +89,18 @@ impl Authority {
 
     /// Signs a certificate with a new key.
     #[must_use]
-    pub fn issue(&self, wanted: &Wanted<'_>) -> Issued {
-        let hosts: Vec<String> = wanted.hosts.iter().map(|host| (*host).to_owned()).collect();
+    pub fn issue(&self, options: &CertificateOptions<'_>) -> Issued {
+        let hosts: Vec<String> = options.hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect(INFALLIBLE);
-        params.distinguished_name.push(DnType::CommonName, wanted.name);
+        params.distinguished_name.push(DnType::CommonName, options.name);
         let purposes = [
-            (wanted.server, ExtendedKeyUsagePurpose::ServerAuth),
-            (wanted.client, ExtendedKeyUsagePurpose::ClientAuth),
+            (options.server, ExtendedKeyUsagePurpose::ServerAuth),
+            (options.client, ExtendedKeyUsagePurpose::ClientAuth),
         ];
-        let allowed = purposes.into_iter().filter(|(is_wanted, _)| *is_wanted);
+        let allowed = purposes.into_iter().filter(|(is_allowed, _)| *is_allowed);
         params.extended_key_usages = allowed.map(|(_, purpose)| purpose).collect();
         let at = |from_now_s| date_time_ymd(1970, 1, 1) + Duration::from_secs(from_now(from_now_s));
-        (params.not_before, params.not_after) = (at(wanted.from_s), at(wanted.until_s));
+        (params.not_before, params.not_after) = (at(options.from_s), at(options.until_s));
         let key = KeyPair::generate().expect(INFALLIBLE);
         let cert = params.signed_by(&key, &self.0).expect(INFALLIBLE);
         Issued {
@@ -109,8 +113,8 @@ impl Authority {
     /// Issues a certificate and writes it, its key and the CA certificate to `directory`, overwriting any
     /// existing files.
     #[must_use]
-    pub fn write(&self, directory: &Path, wanted: &Wanted<'_>) -> Paths {
-        let issued = self.issue(wanted);
+    pub fn write(&self, directory: &Path, options: &CertificateOptions<'_>) -> Paths {
+        let issued = self.issue(options);
         let write = |name: &str, content: &str| {
             let path = directory.join(name);
             fs::create_dir_all(directory).expect("a directory for certificates");

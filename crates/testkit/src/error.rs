@@ -68,10 +68,10 @@ impl KitError {
         }
     }
 
-    pub(crate) fn waited(what: impl Into<String>, patience: Duration, last: impl Into<String>) -> Self {
+    pub(crate) fn waited(what: impl Into<String>, timeout: Duration, last: impl Into<String>) -> Self {
         Self::Waited {
             what: what.into(),
-            patience,
+            patience: timeout,
             last: last.into(),
         }
     }

@@ -5,12 +5,12 @@
 //! revision it received. The history is read at the end, from the workload's first change; older revisions
 //! are compacted during the run.
 //!
-//! Other tasks hold leases on separate keys; see [`Leases`]. [`crate::judge::keys`] checks the record.
+//! Other tasks hold leases on separate keys; see [`Leases`]. [`crate::checker::keys`] checks the record.
 
 mod actor;
-mod leaser;
-mod link;
-mod mix;
+mod connection;
+mod generator;
+mod lease_holder;
 mod watcher;
 
 use std::sync::Arc;
@@ -25,18 +25,18 @@ use quorate_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest};
 use quorate_host::{Network, Tcp};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::checker::keys::{self, KeysViolation};
+use crate::checker::linearizability::{self, Verdict};
 use crate::error::KitError;
-use crate::judge::keys::{KeysViolation, judge, operations_of};
-use crate::judge::linear::{Verdict, check};
-use crate::record::keys::{Call, KeysRecord, Told, Watched, header};
+use crate::record::keys::{Call, CallOutcome, KeysRecord, RecordedWatch, header};
 use actor::Actor;
-use leaser::Leaser;
-pub use leaser::Leases;
-use link::{Link, Seeds};
-use mix::Mix;
+use connection::{Connection, Seeds};
+use generator::RequestGenerator;
+use lease_holder::LeaseHolder;
+pub use lease_holder::Leases;
 use watcher::Watcher;
 
 /// The delay between attempts at a call that must eventually succeed.
@@ -44,7 +44,7 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// The parameters of the workload.
 #[derive(Debug, Clone)]
-pub struct EtcdShape {
+pub struct EtcdLoadOptions {
     /// The prefix of the workload's keys. Nothing else may write under it.
     pub prefix: String,
     /// The number of client tasks.
@@ -59,6 +59,10 @@ pub struct EtcdShape {
     pub seed: u64,
 }
 
+/// The former name of [`EtcdLoadOptions`].
+#[deprecated(since = "0.3.0", note = "renamed to `EtcdLoadOptions`")]
+pub type EtcdShape = EtcdLoadOptions;
+
 /// A running workload. Dropping it aborts its tasks.
 pub struct EtcdLoad {
     seeds: Seeds,
@@ -68,9 +72,9 @@ pub struct EtcdLoad {
     stop: CancellationToken,
     until: watch::Sender<Option<i64>>,
     clients: JoinSet<Vec<Call>>,
-    watchers: JoinSet<Vec<Watched>>,
-    leasers: JoinSet<Leases>,
-    answered: Arc<AtomicU64>,
+    watchers: JoinSet<Vec<RecordedWatch>>,
+    lease_holders: JoinSet<Leases>,
+    succeeded: Arc<AtomicU64>,
 }
 
 /// The results of a finished workload.
@@ -87,16 +91,16 @@ impl EtcdRecorded {
     /// Runs the revision-based checker.
     #[must_use]
     pub fn violations(&self) -> Vec<KeysViolation> {
-        judge(&self.record)
+        keys::check(&self.record)
     }
 
     /// Runs the linearizability search, which ignores revisions, on each register key.
     #[must_use]
     pub fn verdicts(&self, steps_max: usize) -> Vec<(String, Verdict)> {
-        let registers = (0..mix::REGISTERS).map(|number| mix::register(&self.prefix, number));
+        let registers = (0..generator::REGISTERS).map(|number| generator::register(&self.prefix, number));
         let checked = registers.map(|key| {
-            let operations = operations_of(&self.record.calls, &key);
-            let verdict = check(&operations, steps_max);
+            let operations = keys::operations_of(&self.record.calls, &key);
+            let verdict = linearizability::check(&operations, steps_max);
             (String::from_utf8_lossy(&key).into_owned(), verdict)
         });
         checked.collect()
@@ -104,145 +108,138 @@ impl EtcdRecorded {
 }
 
 impl EtcdLoad {
-    /// Starts the workload on the cluster at `seeds`.
-    ///
-    /// # Errors
-    /// [`KitError::Waited`] when the cluster takes no write within `patience`.
-    pub async fn start(seeds: &[String], shape: EtcdShape, patience: Duration) -> Result<Self, KitError> {
-        Self::start_over(Arc::new(Tcp), seeds, shape, patience).await
+    /// Starts the workload on the cluster at `seeds`, which must accept a write within `timeout`.
+    pub async fn start(
+        seeds: &[String],
+        options: EtcdLoadOptions,
+        timeout: Duration,
+    ) -> Result<Self, KitError> {
+        Self::start_with_network(Arc::new(Tcp), seeds, options, timeout).await
     }
 
     /// Like [`start`](Self::start), but connects through `network`.
-    ///
-    /// # Errors
-    /// As [`start`](Self::start).
-    pub async fn start_over(
+    pub async fn start_with_network(
         network: Arc<dyn Network>,
         seeds: &[String],
-        shape: EtcdShape,
-        patience: Duration,
+        options: EtcdLoadOptions,
+        timeout: Duration,
     ) -> Result<Self, KitError> {
         let seeds = &Seeds {
             addresses: seeds.to_vec(),
             network,
         };
         let put = Request::RequestPut(PutRequest {
-            key: format!("before/{}", shape.prefix).into(),
+            key: format!("before/{}", options.prefix).into(),
             ..Default::default()
         });
-        let floor = revision_of(&call_until_success(seeds, &put, Instant::now(), patience).await?);
-        let (began, stop, answered) = (Instant::now(), CancellationToken::new(), Arc::default());
+        let floor = revision_of(&call_until_success(seeds, &put, Instant::now(), timeout).await?);
+        let (began, stop, succeeded) = (Instant::now(), CancellationToken::new(), Arc::default());
         let (until, end_revision) = watch::channel(None);
-        let (mut clients, mut watchers, mut leasers) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
-        for number in 0..shape.clients {
+        let (mut clients, mut watchers, mut lease_holders) = (JoinSet::new(), JoinSet::new(), JoinSet::new());
+        for number in 0..options.clients {
             let actor = Actor {
-                link: Link::new(seeds, number),
-                mix: Mix::new(&shape.prefix, number, shape.seed, floor + 1),
+                connection: Connection::new(seeds, number),
+                generator: RequestGenerator::new(&options.prefix, number, options.seed, floor + 1),
                 began,
-                pause: shape.pause,
+                pause: options.pause,
                 // The first client compacts the revisions from before the workload.
                 compact: (number == 0).then_some(floor),
-                answered: Arc::clone(&answered),
+                succeeded: Arc::clone(&succeeded),
             };
             clients.spawn(actor.run(stop.clone()));
         }
-        for number in 0..shape.watchers {
+        for number in 0..options.watchers {
             let watcher = Watcher::new(
-                Link::new(seeds, number),
-                watch_request(&shape.prefix, number),
+                Connection::new(seeds, number),
+                watch_request(&options.prefix, number),
                 floor + 1,
             );
             watchers.spawn(watcher.run(end_revision.clone()));
         }
-        for number in 0..shape.leases {
-            let leaser = Leaser::new(Link::new(seeds, number), &shape, number);
-            leasers.spawn(leaser.run(stop.clone()));
+        for number in 0..options.leases {
+            let connection = Connection::new(seeds, number);
+            let holder = LeaseHolder::new(connection, &options.prefix, number, options.seed, options.pause);
+            lease_holders.spawn(holder.run(stop.clone()));
         }
         Ok(Self {
             seeds: seeds.clone(),
-            prefix: shape.prefix,
+            prefix: options.prefix,
             from: floor + 1,
             began,
             stop,
             until,
             clients,
             watchers,
-            leasers,
-            answered,
+            lease_holders,
+            succeeded,
         })
     }
 
     /// Returns the number of successful calls so far.
     #[must_use]
-    pub fn answered(&self) -> u64 {
-        self.answered.load(Ordering::Relaxed)
+    pub fn succeeded(&self) -> u64 {
+        self.succeeded.load(Ordering::Relaxed)
     }
 
     /// Waits until `calls` more calls have succeeded.
-    ///
-    /// # Errors
-    /// [`KitError::Waited`] when it takes longer than `patience`.
-    pub async fn progress(&self, calls: u64, patience: Duration) -> Result<(), KitError> {
-        let from = self.answered();
+    pub async fn progress(&self, calls: u64, timeout: Duration) -> Result<(), KitError> {
+        let from = self.succeeded();
         let waiting = async {
-            while self.answered() < from + calls {
+            while self.succeeded() < from + calls {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(patience, waiting).await.map_err(|_| {
-            let last = format!("only {} succeeded", self.answered() - from);
-            KitError::waited(format!("{calls} more etcd calls have succeeded"), patience, last)
+        time::timeout(timeout, waiting).await.map_err(|_| {
+            let last = format!("only {} succeeded", self.succeeded() - from);
+            KitError::waited(format!("{calls} more etcd calls have succeeded"), timeout, last)
         })
     }
 
     /// Stops the workload, waits until every watch has caught up, and reads the history.
-    ///
-    /// # Errors
-    /// [`KitError`] when the cluster does not answer, or a watch does not deliver.
-    pub async fn finish(mut self, patience: Duration) -> Result<EtcdRecorded, KitError> {
+    pub async fn finish(mut self, timeout: Duration) -> Result<EtcdRecorded, KitError> {
         self.stop.cancel();
         let mut record = KeysRecord::default();
         while let Some(calls) = self.clients.join_next().await {
-            record.calls.extend(calls.map_err(failed)?);
+            record.calls.extend(calls.map_err(task_failed)?);
         }
         let mut leases = Leases::default();
-        while let Some(held) = self.leasers.join_next().await {
-            leases.add(held.map_err(failed)?);
+        while let Some(held) = self.lease_holders.join_next().await {
+            leases.add(held.map_err(task_failed)?);
         }
         let everything = Request::RequestRange(RangeRequest {
             key: format!("{}/", self.prefix).into(),
             range_end: format!("{}0", self.prefix).into(),
             ..Default::default()
         });
-        let last = call_until_success(&self.seeds, &everything, self.began, patience).await?;
+        let last = call_until_success(&self.seeds, &everything, self.began, timeout).await?;
         record.end = revision_of(&last);
         record.calls.push(last);
 
         // An extra watcher reads the history. It is not among the watchers that are checked against it.
         let (key, number) = (watch_request(&self.prefix, 0), self.watchers.len());
-        let reader = Watcher::new(Link::new(&self.seeds, number), key, self.from);
+        let reader = Watcher::new(Connection::new(&self.seeds, number), key, self.from);
         // Sending fails only if all watcher tasks have failed, which is reported below.
         let _ = self.until.send(Some(record.end));
-        let reading = timeout(patience, reader.run(self.until.subscribe())).await;
+        let reading = time::timeout(timeout, reader.run(self.until.subscribe())).await;
         let read = reading
-            .map_err(|_| KitError::waited("the history was read", patience, "the watch did not catch up"))?;
+            .map_err(|_| KitError::waited("the history was read", timeout, "the watch did not catch up"))?;
         let events = read.into_iter().flat_map(|watched| watched.responses);
         let events = events.flat_map(|response| response.events);
         record.history = events
             .filter(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision <= record.end))
             .collect();
         while !self.watchers.is_empty() {
-            let joined = timeout(patience, self.watchers.join_next()).await;
+            let joined = time::timeout(timeout, self.watchers.join_next()).await;
             let late = |_| {
                 let last = format!("{} watches are behind", self.watchers.len());
                 KitError::waited(
                     format!("all watches have reached revision {}", record.end),
-                    patience,
+                    timeout,
                     last,
                 )
             };
             if let Some(watches) = joined.map_err(late)? {
-                record.watches.extend(watches.map_err(failed)?);
+                record.watches.extend(watches.map_err(task_failed)?);
             }
         }
         Ok(EtcdRecorded {
@@ -253,14 +250,14 @@ impl EtcdLoad {
     }
 }
 
-fn failed(error: tokio::task::JoinError) -> KitError {
+fn task_failed(error: tokio::task::JoinError) -> KitError {
     KitError::Watch(format!("a task of the load failed: {error}"))
 }
 
 fn revision_of(call: &Call) -> i64 {
     match &call.told {
-        Told::Answered(response) => header(response).map_or(0, |header| header.revision),
-        Told::NotExecuted(_) | Told::Unknown(_) | Told::Refused(_) => 0,
+        CallOutcome::Answered(response) => header(response).map_or(0, |header| header.revision),
+        CallOutcome::NotExecuted(_) | CallOutcome::Unknown(_) | CallOutcome::Refused(_) => 0,
     }
 }
 
@@ -269,25 +266,27 @@ async fn call_until_success(
     seeds: &Seeds,
     request: &Request,
     began: Instant,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Call, KitError> {
-    let mut link = Link::new(seeds, 0);
+    let mut connection = Connection::new(seeds, 0);
     let mut last = "no connection".to_owned();
     let calling = async {
         loop {
-            if let Some(channel) = link.channel().await {
+            if let Some(channel) = connection.channel().await {
                 let call = actor::call(KvClient::new(channel), request.clone(), began).await;
                 match &call.told {
-                    Told::Answered(_) => return call,
-                    Told::NotExecuted(why) | Told::Unknown(why) | Told::Refused(why) => last.clone_from(why),
+                    CallOutcome::Answered(_) => return call,
+                    CallOutcome::NotExecuted(why) | CallOutcome::Unknown(why) | CallOutcome::Refused(why) => {
+                        last.clone_from(why)
+                    }
                 }
-                link.switch_replica();
+                connection.switch_replica();
             }
             sleep(RETRY).await;
         }
     };
-    let called = timeout(patience, calling).await;
-    called.map_err(|_| KitError::waited("an etcd call succeeds", patience, last))
+    let called = time::timeout(timeout, calling).await;
+    called.map_err(|_| KitError::waited("an etcd call succeeds", timeout, last))
 }
 
 /// Returns the request of watcher `number`: all events, only puts, only deletions, or a single key.
@@ -306,7 +305,7 @@ fn watch_request(prefix: &str, number: usize) -> WatchCreateRequest {
         1 => without(FilterType::Nodelete),
         2 => without(FilterType::Noput),
         3 => WatchCreateRequest {
-            key: mix::register(prefix, 0),
+            key: generator::register(prefix, 0),
             range_end: Bytes::new(),
             prev_kv: false,
             ..all

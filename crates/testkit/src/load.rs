@@ -1,7 +1,7 @@
 //! A recorded workload of writers and readers that use the Rust client.
 //!
 //! The [`Record`] contains every call, whatever its outcome. One watch collects the history, from before the
-//! first write to a marker written after the last. The final state is read linearizably. [`crate::judge`]
+//! first write to a marker written after the last. The final state is read linearizably. [`crate::checker`]
 //! checks the results.
 //!
 //! Writers mix three kinds of write: setting a property of a few shared databases (the *registers*), creating
@@ -18,22 +18,19 @@ use std::time::{Duration, Instant};
 use futures_util::TryStreamExt;
 use quorate_client::{Client, v1};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::checker::{self, Violation};
 use crate::error::KitError;
-use crate::judge::{Violation, judge};
 use crate::record::{Change, Record};
 pub use actor::schema;
-use actor::{Actor, Calls, Role};
+use actor::{Actor, ActorKind, Calls, PROPERTY};
 use collector::Collector;
-
-/// The database property that holds a register's value.
-pub(crate) const PROPERTY: &str = "v";
 
 /// The parameters of the workload.
 #[derive(Debug, Clone)]
-pub struct Shape {
+pub struct LoadOptions {
     /// The prefix of every name that the workload creates, so that one cluster can run several workloads in
     /// turn.
     pub prefix: String,
@@ -49,7 +46,11 @@ pub struct Shape {
     pub deadline: Duration,
 }
 
-impl Default for Shape {
+/// The former name of [`LoadOptions`].
+#[deprecated(since = "0.3.0", note = "renamed to `LoadOptions`")]
+pub type Shape = LoadOptions;
+
+impl Default for LoadOptions {
     fn default() -> Self {
         Self {
             prefix: "load".to_owned(),
@@ -65,14 +66,14 @@ impl Default for Shape {
 /// A running workload. Dropping it aborts its tasks.
 #[derive(Debug)]
 pub struct Load {
-    shape: Shape,
+    options: LoadOptions,
     client: Client,
     clients: Vec<Client>,
     stop: CancellationToken,
     tasks: JoinSet<Calls>,
     collector: Collector,
     acknowledged: Arc<AtomicU64>,
-    shown: Arc<AtomicU64>,
+    reads: Arc<AtomicU64>,
 }
 
 /// The results of a finished workload.
@@ -90,76 +91,75 @@ impl Recorded {
     /// Runs the checker.
     #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
-        judge(&self.record, &self.history, &self.end)
+        checker::check(&self.record, &self.history, &self.end)
     }
 }
 
 impl Load {
     /// Starts the workload on the cluster at `seeds`.
-    ///
-    /// # Errors
-    /// [`KitError::Client`] when the cluster does not answer.
-    pub async fn start(seeds: &[String], shape: Shape) -> Result<Self, KitError> {
+    pub async fn start(seeds: &[String], options: LoadOptions) -> Result<Self, KitError> {
         // Writers and readers use separate clients, so that a reader learns nothing from a writer's
         // responses.
-        let connect = || Client::builder(seeds.to_vec()).deadline(shape.deadline).connect();
+        let connect = || {
+            Client::builder(seeds.to_vec())
+                .deadline(options.deadline)
+                .connect()
+        };
         let (client, writing, reading) = (connect()?, connect()?, connect()?);
         client.ready().await?;
-        let registers: Vec<String> = (0..shape.registers)
-            .map(|n| format!("{}_reg{n}", shape.prefix))
+        let registers: Vec<String> = (0..options.registers)
+            .map(|n| format!("{}_reg{n}", options.prefix))
             .collect();
-        for name in registers.iter().cloned().chain([marker(&shape)]) {
+        for name in registers.iter().cloned().chain([marker(&options)]) {
             let request = v1::CreateDatabaseRequest {
                 name,
                 ..Default::default()
             };
             client.root().create_database(request).await?;
         }
-        let request = v1::DescribeDatabaseRequest { name: marker(&shape) };
+        let request = v1::DescribeDatabaseRequest {
+            name: marker(&options),
+        };
         let position = client
             .root()
             .describe_database(request)
             .await?
             .position
             .unwrap_or_default();
-        let collector = Collector::start(&client, position.revision + 1, &shape.prefix, marker(&shape));
+        let collector = Collector::start(&client, position.revision + 1, &options.prefix, marker(&options));
 
-        let (acknowledged, shown) = (Arc::default(), Arc::default());
+        let (acknowledged, reads) = (Arc::default(), Arc::default());
         let (stop, start) = (CancellationToken::new(), Instant::now());
         let mut tasks = JoinSet::new();
-        for number in 0..shape.writers + shape.readers {
-            let role = if number < shape.writers {
-                Role::Writer
+        for number in 0..options.writers + options.readers {
+            let (kind, client, counter) = if number < options.writers {
+                (ActorKind::Writer, &writing, &acknowledged)
             } else {
-                Role::Reader
-            };
-            let (client, counter) = match role {
-                Role::Writer => (&writing, &acknowledged),
-                Role::Reader => (&reading, &shown),
+                (ActorKind::Reader, &reading, &reads)
             };
             let actor = Actor {
-                role,
+                kind,
                 number,
-                prefix: shape.prefix.clone(),
+                prefix: options.prefix.clone(),
                 registers: registers.clone(),
-                writers: shape.writers,
+                writers: options.writers,
                 client: client.clone(),
                 start,
-                pause: shape.pause,
-                answered: Arc::clone(counter),
+                pause: options.pause,
+                succeeded: Arc::clone(counter),
             };
             tasks.spawn(actor.run(stop.clone()));
         }
         let clients = vec![writing, reading];
         Ok(Self {
-            shape,
+            options,
             client,
             clients,
             stop,
             tasks,
             collector,
             acknowledged,
-            shown,
+            reads,
         })
     }
 
@@ -171,33 +171,27 @@ impl Load {
 
     /// Returns the number of successful reads so far.
     #[must_use]
-    pub fn shown(&self) -> u64 {
-        self.shown.load(Ordering::Relaxed)
+    pub fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
     }
 
     /// Waits until `writes` more writes, and a quarter as many reads, have succeeded.
-    ///
-    /// # Errors
-    /// [`KitError::Waited`] when it takes longer than `patience`.
-    pub async fn progress(&self, writes: u64, patience: Duration) -> Result<(), KitError> {
-        let (from, read) = (self.acknowledged(), self.shown());
+    pub async fn progress(&self, writes: u64, timeout: Duration) -> Result<(), KitError> {
+        let (from, read) = (self.acknowledged(), self.reads());
         let waiting = async {
-            while self.acknowledged() < from + writes || self.shown() < read + writes / 4 {
+            while self.acknowledged() < from + writes || self.reads() < read + writes / 4 {
                 sleep(Duration::from_millis(2)).await;
             }
         };
-        timeout(patience, waiting).await.map_err(|_| {
-            let (done, shown) = (self.acknowledged() - from, self.shown() - read);
-            let last = format!("only {done} writes and {shown} reads succeeded");
-            KitError::waited(format!("{writes} more writes were acknowledged"), patience, last)
+        time::timeout(timeout, waiting).await.map_err(|_| {
+            let (done, reads) = (self.acknowledged() - from, self.reads() - read);
+            let last = format!("only {done} writes and {reads} reads succeeded");
+            KitError::waited(format!("{writes} more writes were acknowledged"), timeout, last)
         })
     }
 
     /// Stops the workload, and collects its record, the history and the final state.
-    ///
-    /// # Errors
-    /// [`KitError`] when the cluster cannot be asked, or the watch does not deliver.
-    pub async fn finish(mut self, patience: Duration) -> Result<Recorded, KitError> {
+    pub async fn finish(mut self, timeout: Duration) -> Result<Recorded, KitError> {
         self.stop.cancel();
         let mut record = Record::default();
         while let Some(calls) = self.tasks.join_next().await {
@@ -206,16 +200,16 @@ impl Load {
             record.writes.extend(calls.writes);
             record.reads.extend(calls.reads);
             record.ids.extend(calls.ids);
-            record.unanswered.extend(calls.unanswered);
+            record.unanswered.extend(calls.errors);
         }
         let set = BTreeMap::from([(PROPERTY.to_owned(), "end".to_owned())]);
         let request = v1::AlterDatabaseRequest {
-            name: marker(&self.shape),
+            name: marker(&self.options),
             set,
             ..Default::default()
         };
         self.client.root().alter_database(request).await?;
-        let history = self.collector.finish(patience).await?;
+        let history = self.collector.finish(timeout).await?;
 
         let mut end = BTreeMap::new();
         let root = self.client.root();
@@ -223,10 +217,10 @@ impl Load {
         let collections: Vec<v1::Collection> = root.list_collections_all("").try_collect().await?;
         for database in databases
             .iter()
-            .filter(|database| *database.name != marker(&self.shape))
+            .filter(|database| *database.name != marker(&self.options))
         {
             if let (true, Some(value)) = (
-                database.name.starts_with(&self.shape.prefix),
+                database.name.starts_with(&self.options.prefix),
                 database.properties.get(PROPERTY),
             ) {
                 end.insert(database.name.clone(), value.clone());
@@ -234,7 +228,7 @@ impl Load {
         }
         let ours = collections
             .into_iter()
-            .filter(|collection| collection.name.starts_with(&self.shape.prefix));
+            .filter(|collection| collection.name.starts_with(&self.options.prefix));
         end.extend(ours.map(|collection| (collection.name.clone(), collection.name)));
         for client in self.clients {
             client.close().await;
@@ -244,6 +238,6 @@ impl Load {
     }
 }
 
-fn marker(shape: &Shape) -> String {
-    format!("{}_marker", shape.prefix)
+fn marker(options: &LoadOptions) -> String {
+    format!("{}_marker", options.prefix)
 }

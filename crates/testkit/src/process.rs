@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
 
 use crate::error::KitError;
 
@@ -79,14 +79,11 @@ impl Process {
         )
     }
 
-    /// Starts or restarts the process. It dies with the thread that starts it.
-    ///
-    /// # Errors
-    /// [`KitError::Process`] when it runs already or cannot be started.
+    /// Starts the process, which must not be running. It dies with the thread that starts it.
     pub fn start(&self) -> Result<(), KitError> {
         let mut running = self.running();
         if running.poll() == ProcessState::Running {
-            return Err(self.error("it runs already"));
+            return Err(self.error("the process is already running"));
         }
         let mut log = OpenOptions::new()
             .create(true)
@@ -123,9 +120,6 @@ impl Process {
     }
 
     /// Sends SIGKILL and waits until the process is reaped.
-    ///
-    /// # Errors
-    /// [`KitError::Process`] when it does not run.
     pub fn kill(&self) -> Result<(), KitError> {
         self.signal(Signal::KILL)?;
         let mut running = self.running();
@@ -139,26 +133,17 @@ impl Process {
     }
 
     /// Sends SIGKILL without waiting. A thread that is blocked on a disk cannot exit until the disk responds.
-    ///
-    /// # Errors
-    /// [`KitError::Process`] when it does not run.
-    pub fn strike(&self) -> Result<(), KitError> {
+    pub fn kill_without_waiting(&self) -> Result<(), KitError> {
         self.signal(Signal::KILL).map(drop)
     }
 
     /// Sends SIGTERM, which requests a graceful shutdown.
-    ///
-    /// # Errors
-    /// [`KitError::Process`] when it does not run.
     pub fn terminate(&self) -> Result<(), KitError> {
         self.signal(Signal::TERM).map(drop)
     }
 
     /// Sends SIGSTOP. When this returns, all threads have stopped, including those that were blocked on the
     /// disk.
-    ///
-    /// # Errors
-    /// [`KitError::Process`] when it does not run.
     pub fn pause(&self) -> Result<(), KitError> {
         let pid = self.signal(Signal::STOP)?;
         // The wait also returns if the process exits instead, and does not reap it.
@@ -169,18 +154,12 @@ impl Process {
     }
 
     /// Sends SIGCONT.
-    ///
-    /// # Errors
-    /// [`KitError::Process`] when it does not run.
     pub fn resume(&self) -> Result<(), KitError> {
         self.signal(Signal::CONT).map(drop)
     }
 
     /// Waits until the process has exited, and returns its exit code.
-    ///
-    /// # Errors
-    /// [`KitError::Waited`] when it goes on longer than `patience`.
-    pub async fn exited(&self, patience: Duration) -> Result<Option<i32>, KitError> {
+    pub async fn exited(&self, timeout: Duration) -> Result<Option<i32>, KitError> {
         let ended = async {
             loop {
                 match self.state() {
@@ -190,9 +169,9 @@ impl Process {
             }
         };
         let what = format!("the process of replica {} ends", self.name);
-        timeout(patience, ended)
+        time::timeout(timeout, ended)
             .await
-            .map_err(|_| KitError::waited(what, patience, "it runs"))
+            .map_err(|_| KitError::waited(what, timeout, "it is still running"))
     }
 
     fn signal(&self, signal: Signal) -> Result<Pid, KitError> {
@@ -202,7 +181,7 @@ impl Process {
             .as_ref()
             .and_then(|child| Pid::from_raw(i32::try_from(child.id()).ok()?));
         // The child cannot be reaped while the lock is held, so its id cannot be reused.
-        let pid = pid.ok_or_else(|| self.error("it does not run"))?;
+        let pid = pid.ok_or_else(|| self.error("the process is not running"))?;
         kill_process(pid, signal).map_err(|error| self.error(format!("it cannot be signalled: {error}")))?;
         Ok(pid)
     }
@@ -272,7 +251,7 @@ mod tests {
     async fn signals_arrive() {
         let (_dir, process) = shell("exec sleep 1000");
         process.start().expect("started");
-        assert!(process.start().is_err(), "it runs already");
+        assert!(process.start().is_err(), "the process is already running");
         process.pause().expect("paused");
         process.resume().expect("resumed");
         process.kill().expect("killed");

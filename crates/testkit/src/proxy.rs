@@ -33,17 +33,11 @@ struct Dials {
 
 impl Proxy {
     /// Listens on a free loopback port and forwards every connection to `target`.
-    ///
-    /// # Errors
-    /// The system's.
     pub async fn start(target: SocketAddr) -> io::Result<Self> {
         Self::start_from(Ipv4Addr::LOCALHOST, target).await
     }
 
     /// Like [`Self::start`], but connects to `target` from `host`, which must be a loopback address.
-    ///
-    /// # Errors
-    /// The system's.
     pub async fn start_from(host: Ipv4Addr, target: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();

@@ -13,9 +13,9 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default)]
 pub struct Record {
     /// Every attempted write.
-    pub writes: Vec<Written>,
+    pub writes: Vec<RecordedWrite>,
     /// Every successful linearizable read.
-    pub reads: Vec<Shown>,
+    pub reads: Vec<RecordedRead>,
     /// The allocated ids.
     pub ids: Vec<Range<u64>>,
     /// The errors of failed reads and allocations, which cannot violate consistency.
@@ -33,7 +33,7 @@ pub struct Span {
 
 /// A write of `value` to `key`. Values are unique within a record.
 #[derive(Debug, Clone)]
-pub struct Written {
+pub struct RecordedWrite {
     /// The key.
     pub key: String,
     /// The value.
@@ -41,12 +41,12 @@ pub struct Written {
     /// The times of the call.
     pub span: Span,
     /// The outcome that the client saw.
-    pub fate: Fate,
+    pub fate: WriteOutcome,
 }
 
 /// The outcome of a write, as its client saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fate {
+pub enum WriteOutcome {
     /// The write was executed.
     Acknowledged,
     /// The write was not executed, and never will be.
@@ -59,7 +59,7 @@ pub enum Fate {
 
 /// A read and its result.
 #[derive(Debug, Clone)]
-pub struct Shown {
+pub struct RecordedRead {
     /// The key.
     pub key: String,
     /// The value, if the key existed.
@@ -69,6 +69,10 @@ pub struct Shown {
     /// The times of the call.
     pub span: Span,
 }
+
+// Deprecated names.
+#[doc(hidden)]
+pub use {RecordedRead as Shown, RecordedWrite as Written, WriteOutcome as Fate};
 
 /// One change in the cluster's own history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +89,7 @@ impl Record {
     /// Returns the number of acknowledged writes.
     #[must_use]
     pub fn acknowledged(&self) -> usize {
-        let done = |write: &&Written| write.fate == Fate::Acknowledged;
+        let done = |write: &&RecordedWrite| write.fate == WriteOutcome::Acknowledged;
         self.writes.iter().filter(done).count()
     }
 
@@ -95,7 +99,7 @@ impl Record {
         let acknowledged = self
             .writes
             .iter()
-            .filter(|write| write.fate == Fate::Acknowledged);
+            .filter(|write| write.fate == WriteOutcome::Acknowledged);
         let mut at: Vec<u64> = acknowledged.map(|write| write.span.returned_ns).collect();
         at.sort_unstable();
         let pauses = at.windows(2).map(|pair| pair[1] - pair[0]);
@@ -106,8 +110,8 @@ impl Record {
     #[must_use]
     pub fn failed(&self) -> Vec<String> {
         let messages = self.writes.iter().filter_map(|write| match &write.fate {
-            Fate::Acknowledged => None,
-            Fate::NotExecuted(why) | Fate::Unknown(why) | Fate::Refused(why) => {
+            WriteOutcome::Acknowledged => None,
+            WriteOutcome::NotExecuted(why) | WriteOutcome::Unknown(why) | WriteOutcome::Refused(why) => {
                 Some(format!("write of {}: {why}", write.value))
             }
         });
@@ -121,7 +125,7 @@ mod tests {
 
     #[test]
     fn longest_pause_counts_only_acknowledged_writes() {
-        let write = |returned_ns, fate| Written {
+        let write = |returned_ns, fate| RecordedWrite {
             key: String::new(),
             value: String::new(),
             span: Span {
@@ -130,25 +134,25 @@ mod tests {
             },
             fate,
         };
-        let lost = || Fate::Unknown("lost".to_owned());
+        let lost = || WriteOutcome::Unknown("lost".to_owned());
         let cases = [
             ("nothing", vec![], 0),
-            ("one", vec![write(5, Fate::Acknowledged)], 0),
+            ("one", vec![write(5, WriteOutcome::Acknowledged)], 0),
             (
                 "in any order",
                 vec![
-                    write(9, Fate::Acknowledged),
-                    write(2, Fate::Acknowledged),
-                    write(4, Fate::Acknowledged),
+                    write(9, WriteOutcome::Acknowledged),
+                    write(2, WriteOutcome::Acknowledged),
+                    write(4, WriteOutcome::Acknowledged),
                 ],
                 5,
             ),
             (
                 "an unknown outcome in between",
                 vec![
-                    write(1, Fate::Acknowledged),
+                    write(1, WriteOutcome::Acknowledged),
                     write(5, lost()),
-                    write(9, Fate::Acknowledged),
+                    write(9, WriteOutcome::Acknowledged),
                 ],
                 8,
             ),

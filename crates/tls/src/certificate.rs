@@ -105,14 +105,14 @@ fn name(subject: AnyRef<'_>) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_testkit::certificates::{Authority, Wanted};
+    use quorate_testkit::certificates::{Authority, CertificateOptions};
 
     use super::*;
 
     fn issued(name: &str) -> Vec<u8> {
-        let wanted = Wanted {
+        let wanted = CertificateOptions {
             name,
-            ..Wanted::LOOPBACK
+            ..CertificateOptions::LOOPBACK
         };
         Authority::new("house").issue(&wanted).der
     }

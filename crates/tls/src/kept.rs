@@ -178,7 +178,7 @@ fn log_event(event: Event) {
 mod tests {
     use std::fs;
 
-    use quorate_testkit::certificates::{Authority, Paths, Wanted};
+    use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 
     use super::*;
     use crate::material;
@@ -212,10 +212,10 @@ mod tests {
         Reloader::load(files, build, at(now_s())).expect("good files")
     }
 
-    fn named(name: &'static str) -> Wanted<'static> {
-        Wanted {
+    fn named(name: &'static str) -> CertificateOptions<'static> {
+        CertificateOptions {
             name,
-            ..Wanted::LOOPBACK
+            ..CertificateOptions::LOOPBACK
         }
     }
 
@@ -293,7 +293,7 @@ mod tests {
         let reloader = reloader_of(&authority.write(directory.path(), &named("good")));
         let _ = authority.write(
             directory.path(),
-            &Wanted {
+            &CertificateOptions {
                 until_s: -1,
                 ..named("late")
             },

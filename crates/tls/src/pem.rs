@@ -166,7 +166,7 @@ fn normalized(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_testkit::certificates::{Authority, Wanted};
+    use quorate_testkit::certificates::{Authority, CertificateOptions};
 
     use super::*;
 
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn pem_loads_however_it_was_saved() {
         let authority = Authority::new("ca");
-        let issued = authority.issue(&Wanted::LOOPBACK);
+        let issued = authority.issue(&CertificateOptions::LOOPBACK);
         let chain = issued.cert + &authority.pem();
         let cases: [(&str, fn(&str) -> Vec<u8>); 13] = [
             ("CRLF", |pem| pem.replace('\n', "\r\n").into()),
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn other_formats_are_named() {
-        let der = Authority::new("ca").issue(&Wanted::LOOPBACK).der;
+        let der = Authority::new("ca").issue(&CertificateOptions::LOOPBACK).der;
         let section = |label: &str, body: &str| {
             format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n").into_bytes()
         };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::{Listener, Network, Stream, Tcp};
-use quorate_testkit::certificates::{Authority, Paths, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use quorate_tls::{ClientFiles, ClientTls, ReplicaFiles, ReplicaTls};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -33,13 +33,13 @@ impl TestCa {
         }
     }
 
-    fn paths(&self, wanted: &Wanted<'_>) -> Paths {
+    fn paths(&self, wanted: &CertificateOptions<'_>) -> Paths {
         self.authority
             .write(&self.directory.path().join(wanted.name), wanted)
     }
 
     fn replica(&self, client_ca: Option<&Path>) -> ReplicaTls {
-        let paths = self.paths(&Wanted::LOOPBACK);
+        let paths = self.paths(&CertificateOptions::LOOPBACK);
         let files = ReplicaFiles {
             cert: paths.cert,
             key: paths.key,
@@ -54,9 +54,9 @@ impl TestCa {
     }
 
     fn client(&self, has_certificate: bool) -> Arc<dyn Network> {
-        let paths = self.paths(&Wanted {
+        let paths = self.paths(&CertificateOptions {
             name: "a client",
-            ..Wanted::LOOPBACK
+            ..CertificateOptions::LOOPBACK
         });
         client(&paths.ca, has_certificate.then_some(&paths))
     }
@@ -150,8 +150,8 @@ async fn only_replicas_of_the_same_ca_can_connect() {
     );
 
     // A client that has a certificate from another CA, but trusts this one.
-    let theirs = other.paths(&Wanted::LOOPBACK);
-    let ca = cluster.paths(&Wanted::LOOPBACK).ca;
+    let theirs = other.paths(&CertificateOptions::LOOPBACK);
+    let ca = cluster.paths(&CertificateOptions::LOOPBACK).ca;
     let line = rejection_message(&*client(&ca, Some(&theirs)), &address).await;
     assert_eq!(
         line,
@@ -172,10 +172,10 @@ async fn only_replicas_of_the_same_ca_can_connect() {
 #[tokio::test]
 async fn certificate_must_match_the_dialled_name() {
     let cluster = TestCa::new("house");
-    let elsewhere = cluster.paths(&Wanted {
+    let elsewhere = cluster.paths(&CertificateOptions {
         name: "b",
         hosts: &["replica-b.test"],
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     });
     let files = ReplicaFiles {
         cert: elsewhere.cert,
@@ -205,12 +205,12 @@ async fn certificate_must_match_the_dialled_name() {
 #[tokio::test]
 async fn clients_need_a_certificate_only_where_there_is_a_ca_for_them() {
     let (cluster, clients) = (TestCa::new("house"), TestCa::new("clients"));
-    let ca = clients.paths(&Wanted::LOOPBACK).ca;
-    let cluster_ca = cluster.paths(&Wanted::LOOPBACK).ca;
-    let client_paths = clients.paths(&Wanted {
+    let ca = clients.paths(&CertificateOptions::LOOPBACK).ca;
+    let cluster_ca = cluster.paths(&CertificateOptions::LOOPBACK).ca;
+    let client_paths = clients.paths(&CertificateOptions {
         name: "worker",
         server: false,
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     });
     let open = cluster.replica(None).clients(listen(&Tcp).await);
     let (open, _failures) = echo(open);
@@ -339,7 +339,7 @@ async fn peer_close_is_detected_immediately() {
 #[tokio::test]
 async fn new_connections_use_new_files_and_old_ones_live_on() {
     let clusters = [TestCa::new("first"), TestCa::new("second"), TestCa::new("third")];
-    let paths = clusters[0].paths(&Wanted::LOOPBACK);
+    let paths = clusters[0].paths(&CertificateOptions::LOOPBACK);
     let files = ReplicaFiles {
         cert: paths.cert.clone(),
         key: paths.key.clone(),
@@ -355,7 +355,7 @@ async fn new_connections_use_new_files_and_old_ones_live_on() {
         let mut established = clients[before].dial(&address).await.unwrap();
         let _ = clusters[now]
             .authority
-            .write(paths.cert.parent().unwrap(), &Wanted::LOOPBACK);
+            .write(paths.cert.parent().unwrap(), &CertificateOptions::LOOPBACK);
         let began = Instant::now();
         while ping(&*clients[now], &address).await.is_err() {
             assert!(began.elapsed() < TEST_TIMEOUT, "the new files are never used");

@@ -20,7 +20,7 @@ use quorate_api::etcdserverpb::{
 use quorate_api::v3lockpb::LockRequest;
 use quorate_api::v3lockpb::lock_client::LockClient;
 use quorate_local::{Process, State};
-use quorate_testkit::calm::LeaderCheck;
+use quorate_testkit::stable_leader::LeaderCheck;
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

@@ -15,7 +15,7 @@ use quorate_api::etcdserverpb::{
 use quorate_api::v1;
 use quorate_host::{Tcp, channel_endpoint, connect_lazy};
 use quorate_local::{Cluster, Plan};
-use quorate_testkit::certificates::{Authority, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions};
 use quorate_tls::{ClientFiles, ClientTls};
 use tokio::time::sleep;
 use tonic::Code;
@@ -170,9 +170,9 @@ async fn an_old_token_and_its_watch_survive_a_switch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_client_becomes_the_user_of_the_proxys_certificate() {
     let directory = test_dir();
-    let wanted = Wanted {
+    let wanted = CertificateOptions {
         name: "root",
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     let paths = Authority::new("ca").write(&directory.path().join("tls"), &wanted);
     let flags = [

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{PutRequest, RangeRequest};
-use quorate_testkit::etcd_load::{EtcdLoad, EtcdShape};
-use quorate_testkit::judge::linear::Verdict;
-use quorate_testkit::record::keys::Told;
+use quorate_testkit::checker::linearizability::Verdict;
+use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
+use quorate_testkit::record::keys::CallOutcome;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
@@ -56,7 +56,7 @@ async fn count(channel: Channel, key: String, stop: watch::Receiver<bool>) -> (i
 
 impl Traffic {
     pub(crate) async fn start(proxy: &Proxy) -> Self {
-        let shape = EtcdShape {
+        let options = EtcdLoadOptions {
             prefix: "proxied".to_owned(),
             clients: 4,
             watchers: WATCHERS,
@@ -64,7 +64,7 @@ impl Traffic {
             pause: Duration::from_millis(5),
             seed: 1,
         };
-        let load = EtcdLoad::start(std::slice::from_ref(&proxy.address), shape, LONG)
+        let load = EtcdLoad::start(std::slice::from_ref(&proxy.address), options, LONG)
             .await
             .unwrap();
         let stop = watch::Sender::new(false);
@@ -99,7 +99,7 @@ impl Traffic {
             .record
             .calls
             .iter()
-            .filter(|call| matches!(call.told, Told::Unknown(_) | Told::NotExecuted(_)));
+            .filter(|call| matches!(call.told, CallOutcome::Unknown(_) | CallOutcome::NotExecuted(_)));
         assert_eq!(
             Vec::from_iter(failed.map(|call| format!("{:?}", call.told))),
             [""; 0]

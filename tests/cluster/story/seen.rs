@@ -268,7 +268,7 @@ impl Scenario {
         for (binlog, rows) in &listed {
             reports.reported(*binlog, *rows);
         }
-        assert_eq!(reports.judge(&listed), Vec::<String>::new());
+        assert_eq!(reports.check(&listed), Vec::<String>::new());
         assert_eq!(listed.iter().map(|(_, rows)| rows).sum::<u64>(), self.rows);
     }
 

@@ -261,7 +261,7 @@ impl CatalogClient {
         if let Ok(taken) = &outcome {
             let result = self
                 .oracle
-                .invariants(|invariants| invariants.timestamps.take(floor, taken.clone()));
+                .invariants(|invariants| invariants.timestamps.record(floor, taken.clone()));
             self.oracle.check(result);
         }
         let first = outcome.as_ref().ok().map(|taken| taken.start);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_host::entropy;
 use quorate_testkit::KitError;
-use quorate_testkit::etcd_load::{EtcdLoad, EtcdShape};
-use quorate_testkit::record::keys::Told;
+use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
+use quorate_testkit::record::keys::CallOutcome;
 use tokio::time::sleep;
 
 use super::super::phases;
@@ -31,7 +31,7 @@ pub(super) async fn run(context: &ClientContext) {
 }
 
 async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError> {
-    let shape = EtcdShape {
+    let options = EtcdLoadOptions {
         prefix: "simulated".to_owned(),
         clients: 2,
         watchers: 2,
@@ -39,7 +39,8 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
         pause: Duration::from_millis(100),
         seed: entropy::random_u64(),
     };
-    let load = EtcdLoad::start_over(context.network.clone(), &context.seeds, shape, START_TIMEOUT).await?;
+    let load =
+        EtcdLoad::start_with_network(context.network.clone(), &context.seeds, options, START_TIMEOUT).await?;
     sleep(phases::load_until().saturating_sub(now())).await;
     let recorded = load.finish(FINISH_TIMEOUT).await?;
     let mut violations: Vec<String> = recorded.violations().iter().map(ToString::to_string).collect();
@@ -49,7 +50,7 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
 
     let calls = recorded.record.calls.iter();
     let answered = calls
-        .filter(|call| matches!(call.told, Told::Answered(_)))
+        .filter(|call| matches!(call.told, CallOutcome::Answered(_)))
         .count() as u64;
     context.oracle.add_checked_calls(answered);
     let events = recorded.record.history.len();

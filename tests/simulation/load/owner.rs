@@ -292,7 +292,7 @@ impl Owner {
             ..Default::default()
         };
         let counted = self.client.data().get_collection_statistics(request).await?.rows;
-        let (reports, mut violations) = self.rows(|tracker| (tracker.count(), tracker.judge(&listed)));
+        let (reports, mut violations) = self.rows(|tracker| (tracker.count(), tracker.check(&listed)));
         if counted != rows {
             violations.push(format!(
                 "the collection counts {counted} rows; its segments have {rows}"

@@ -79,7 +79,7 @@ impl Watcher<'_> {
             let events = events.iter().map(change_of).collect();
             self.context
                 .oracle
-                .invariants(|invariants| invariants.watched.told(known, revision, events));
+                .invariants(|invariants| invariants.watched.received(known, revision, events));
             self.known = revision;
         }
     }

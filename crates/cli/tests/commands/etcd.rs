@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{MemberAddRequest, MemberListRequest, PutRequest, RangeRequest};
 use quorate_local::free_ports;
-use quorate_testkit::certificates::{Authority, Paths, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -81,7 +81,7 @@ impl Host {
         }
     }
 
-    fn certificate(&self, name: &str, wanted: &Wanted<'_>) -> Paths {
+    fn certificate(&self, name: &str, wanted: &CertificateOptions<'_>) -> Paths {
         Authority::new(name).write(&self.path(name), wanted)
     }
 }
@@ -264,7 +264,7 @@ async fn three_members_on_one_host() {
 #[tokio::test]
 async fn three_members_with_peer_tls_alone() {
     let host = Host::new();
-    host.certificate("peers", &Wanted::LOOPBACK);
+    host.certificate("peers", &CertificateOptions::LOOPBACK);
     let flags = "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem \
                  --peer-client-cert-auth";
     three_members_detect_a_crash("https", flags, &host).await;
@@ -299,17 +299,17 @@ async fn a_member_that_was_added_joins_an_existing_cluster() {
 #[tokio::test]
 async fn client_tls_works_alone_and_beside_peer_tls_from_another_ca() {
     let host = Host::new();
-    let server_only = Wanted {
+    let server_only = CertificateOptions {
         client: false,
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     host.certificate("server", &server_only);
-    let root = Wanted {
+    let root = CertificateOptions {
         name: "root",
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     host.certificate("client", &root);
-    host.certificate("peers", &Wanted::LOOPBACK);
+    host.certificate("peers", &CertificateOptions::LOOPBACK);
     let peer_tls =
         "--peer-cert-file peers/cert.pem --peer-key-file peers/key.pem --peer-trusted-ca-file peers/ca.pem";
     for (scheme, flags) in [("http", ""), ("https", peer_tls)] {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use quorate_local::{Cluster, Plan};
-use quorate_testkit::certificates::{Authority, Paths, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use serde_json::Value;
 
 use crate::house::{PATIENCE, Said, quorate, run};
@@ -36,7 +36,8 @@ fn json(arguments: &[&str]) -> Value {
 async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new("house");
-    let Paths { cert, key, ca } = authority.write(&directory.path().join("tls"), &Wanted::LOOPBACK);
+    let Paths { cert, key, ca } =
+        authority.write(&directory.path().join("tls"), &CertificateOptions::LOOPBACK);
     let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path());
     let settings = [
         ("--tls-cert", &cert),
@@ -110,16 +111,16 @@ async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certific
 fn wrong_files_are_one_line_and_exit_code_2() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new("house");
-    let good = authority.write(&directory.path().join("good"), &Wanted::LOOPBACK);
-    let other = Authority::new("other").write(&directory.path().join("other"), &Wanted::LOOPBACK);
-    let expired = Wanted {
+    let good = authority.write(&directory.path().join("good"), &CertificateOptions::LOOPBACK);
+    let other = Authority::new("other").write(&directory.path().join("other"), &CertificateOptions::LOOPBACK);
+    let expired = CertificateOptions {
         until_s: -60,
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     let expired = authority.write(&directory.path().join("late"), &expired);
-    let elsewhere = Wanted {
+    let elsewhere = CertificateOptions {
         hosts: &["elsewhere"],
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     let elsewhere = authority.write(&directory.path().join("elsewhere"), &elsewhere);
     let file = |name: &str, content: &[u8]| {

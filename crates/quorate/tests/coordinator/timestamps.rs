@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_api::v1;
 use quorate_client::{Client, Error};
-use quorate_testkit::takers::Takers;
+use quorate_testkit::timestamp_load::TimestampLoad;
 use quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX;
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -105,9 +105,9 @@ async fn timestamps_rise_over_planned_changes_of_the_leader_for_all_clients() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let clients: Vec<Client> = (0..3).map(|_| cluster.client()).collect();
-    let takers = Takers::start(&clients, (0..90).map(|taker| if taker < 80 { 1 } else { 10_000 }));
+    let load = TimestampLoad::start(&clients, (0..90).map(|task| if task < 80 { 1 } else { 10_000 }));
     for round in 0..4 {
-        takers.progress(5_000, LONG).await.unwrap();
+        load.progress(5_000, LONG).await.unwrap();
         if round % 2 == 0 {
             cluster.transfer().await;
         } else {
@@ -117,14 +117,14 @@ async fn timestamps_rise_over_planned_changes_of_the_leader_for_all_clients() {
             soon(cluster.at(leader).ready()).await.unwrap();
         }
     }
-    takers.progress(5_000, LONG).await.unwrap();
-    let seen = takers.seen();
+    load.progress(5_000, LONG).await.unwrap();
+    let stats = load.stats();
     println!(
-        "{} answers, the longest pause {:?}",
-        seen.answers, seen.longest_pause
+        "{} responses, the longest pause {:?}",
+        stats.answers, stats.longest_pause
     );
-    assert_eq!(seen.violations, Vec::<String>::new());
-    drop(takers);
+    assert_eq!(stats.violations, Vec::<String>::new());
+    drop(load);
     for client in clients {
         client.close().await;
     }

@@ -9,7 +9,7 @@ use quorate::{Coordinator, Network, StartError, Tcp, TlsFiles};
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_client::{Client, Error};
-use quorate_testkit::certificates::{Authority, Paths, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::{Builder, Runtime};
@@ -33,9 +33,9 @@ impl TestCa {
     }
 
     pub(crate) fn paths(&self, name: &str) -> Paths {
-        let wanted = Wanted {
+        let wanted = CertificateOptions {
             name,
-            ..Wanted::LOOPBACK
+            ..CertificateOptions::LOOPBACK
         };
         self.authority.write(&self.directory.path().join(name), &wanted)
     }
@@ -297,9 +297,9 @@ async fn certificates_are_replaced_while_the_cluster_runs() {
         ..PutRequest::default()
     };
     soon(etcd_before.put(put)).await.unwrap();
-    let wanted = Wanted {
+    let wanted = CertificateOptions {
         name: "replica",
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     let _ = next.authority.write(files.cert.parent().unwrap(), &wanted);
     let after = client(&cluster, Some(next.client(None)));

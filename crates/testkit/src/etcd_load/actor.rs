@@ -13,10 +13,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::link::Link;
-use super::mix::Mix;
+use super::connection::Connection;
+use super::generator::RequestGenerator;
 use crate::record::Span;
-use crate::record::keys::{Call, Told};
+use crate::record::keys::{Call, CallOutcome};
 
 /// The gRPC deadline of a call.
 const DEADLINE: Duration = Duration::from_secs(4);
@@ -27,14 +27,14 @@ const CALLS_BEFORE_COMPACTION: usize = 100;
 
 /// One client task of the workload.
 pub(super) struct Actor {
-    pub(super) link: Link,
-    pub(super) mix: Mix,
+    pub(super) connection: Connection,
+    pub(super) generator: RequestGenerator,
     pub(super) began: Instant,
     pub(super) pause: Duration,
     /// The revision to compact to, if this client compacts.
     pub(super) compact: Option<i64>,
     /// Counts successful calls.
-    pub(super) answered: Arc<AtomicU64>,
+    pub(super) succeeded: Arc<AtomicU64>,
 }
 
 impl Actor {
@@ -43,7 +43,7 @@ impl Actor {
         let mut calls = Vec::new();
         let mut iteration = 0;
         while !stop.is_cancelled() {
-            let Some(channel) = self.link.channel().await else {
+            let Some(channel) = self.connection.channel().await else {
                 continue;
             };
             let mut client = KvClient::new(channel);
@@ -56,16 +56,18 @@ impl Actor {
                 let _ = timeout(HANG_TIMEOUT, client.compact(request)).await;
             }
             iteration += 1;
-            let call = call(client, self.mix.next(), self.began).await;
+            let call = call(client, self.generator.next(), self.began).await;
             match &call.told {
-                Told::Answered(response) => {
-                    self.mix.learn(response);
-                    self.answered.fetch_add(1, Ordering::Relaxed);
+                CallOutcome::Answered(response) => {
+                    self.generator.learn(response);
+                    self.succeeded.fetch_add(1, Ordering::Relaxed);
                 }
-                Told::NotExecuted(_) | Told::Unknown(_) | Told::Refused(_) => self.link.switch_replica(),
+                CallOutcome::NotExecuted(_) | CallOutcome::Unknown(_) | CallOutcome::Refused(_) => {
+                    self.connection.switch_replica()
+                }
             }
             let is_lost_read = matches!(call.request, Request::RequestRange(_))
-                && matches!(call.told, Told::Unknown(_) | Told::NotExecuted(_));
+                && matches!(call.told, CallOutcome::Unknown(_) | CallOutcome::NotExecuted(_));
             if !is_lost_read {
                 calls.push(call);
             }
@@ -83,16 +85,20 @@ pub(super) async fn call(client: KvClient<Channel>, request: Request, began: Ins
     let now_ns = || u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
     let called_ns = now_ns();
     let result = timeout(HANG_TIMEOUT, send(client, request.clone())).await;
-    let told = match result {
-        Ok(Ok(response)) => Told::Answered(response),
+    let outcome = match result {
+        Ok(Ok(response)) => CallOutcome::Answered(response),
         Ok(Err(status)) => classify(&status),
-        Err(_) => Told::Unknown("no answer".to_owned()),
+        Err(_) => CallOutcome::Unknown("no response".to_owned()),
     };
     let span = Span {
         called_ns,
         returned_ns: now_ns(),
     };
-    Call { request, span, told }
+    Call {
+        request,
+        span,
+        told: outcome,
+    }
 }
 
 async fn send(mut client: KvClient<Channel>, request: Request) -> Result<Response, Status> {
@@ -118,7 +124,7 @@ async fn send(mut client: KvClient<Channel>, request: Request) -> Result<Respons
 }
 
 /// Classifies an error. Matching on messages is safe because they are part of etcd's API.
-fn classify(status: &Status) -> Told {
+fn classify(status: &Status) -> CallOutcome {
     const NOT_EXECUTED: [&str; 2] = ["etcdserver: no leader", "etcdserver: too many requests"];
     let message = format!("{:?}: {}", status.code(), status.message());
     let is_rejection = matches!(
@@ -133,11 +139,11 @@ fn classify(status: &Status) -> Told {
             | Code::Unimplemented
     );
     if NOT_EXECUTED.contains(&status.message()) {
-        Told::NotExecuted(message)
+        CallOutcome::NotExecuted(message)
     } else if is_rejection {
-        Told::Refused(message)
+        CallOutcome::Refused(message)
     } else {
-        Told::Unknown(message)
+        CallOutcome::Unknown(message)
     }
 }
 
@@ -155,15 +161,15 @@ mod tests {
             (Status::internal("h2 protocol error"), "unknown"),
             (
                 Status::invalid_argument("etcdserver: duplicate key given in txn request"),
-                "refused",
+                "rejected",
             ),
         ];
         for (status, want) in cases {
             let got = match classify(&status) {
-                Told::NotExecuted(_) => "not executed",
-                Told::Unknown(_) => "unknown",
-                Told::Refused(_) => "refused",
-                Told::Answered(_) => "answered",
+                CallOutcome::NotExecuted(_) => "not executed",
+                CallOutcome::Unknown(_) => "unknown",
+                CallOutcome::Refused(_) => "rejected",
+                CallOutcome::Answered(_) => "succeeded",
             };
             assert_eq!(got, want, "{status:?}");
         }

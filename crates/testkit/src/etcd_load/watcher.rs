@@ -13,8 +13,8 @@ use tokio::time::{interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::link::Link;
-use crate::record::keys::Watched;
+use super::connection::Connection;
+use crate::record::keys::RecordedWatch;
 
 /// The interval between progress requests.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);
@@ -23,17 +23,17 @@ const UNANSWERED_MAX: u32 = 10;
 
 /// One watcher task of the workload.
 pub(super) struct Watcher {
-    link: Link,
+    connection: Connection,
     request: WatchCreateRequest,
     /// The first revision that has not been received.
     next: i64,
-    watches: Vec<Watched>,
+    watches: Vec<RecordedWatch>,
 }
 
 impl Watcher {
-    pub(super) fn new(link: Link, request: WatchCreateRequest, from: i64) -> Self {
+    pub(super) fn new(connection: Connection, request: WatchCreateRequest, from: i64) -> Self {
         Self {
-            link,
+            connection,
             request,
             next: from,
             watches: Vec::new(),
@@ -41,10 +41,10 @@ impl Watcher {
     }
 
     /// Watches until `until` holds a revision and every event up to it has arrived.
-    pub(super) async fn run(mut self, until: watch::Receiver<Option<i64>>) -> Vec<Watched> {
+    pub(super) async fn run(mut self, until: watch::Receiver<Option<i64>>) -> Vec<RecordedWatch> {
         while !self.is_done(&until) {
             self.watch(&until).await;
-            self.link.switch_replica();
+            self.connection.switch_replica();
         }
         self.watches
     }
@@ -55,7 +55,7 @@ impl Watcher {
 
     /// Runs one stream until it ends or every event has arrived.
     async fn watch(&mut self, until: &watch::Receiver<Option<i64>>) {
-        let Some(channel) = self.link.channel().await else {
+        let Some(channel) = self.connection.channel().await else {
             return;
         };
         let request = WatchCreateRequest {
@@ -74,7 +74,7 @@ impl Watcher {
         let Ok(Ok(stream)) = timeout(PROGRESS_INTERVAL * UNANSWERED_MAX, opening).await else {
             return;
         };
-        let mut watched = Watched {
+        let mut watched = RecordedWatch {
             request,
             responses: Vec::new(),
             complete: false,
@@ -90,7 +90,7 @@ impl Watcher {
         mut stream: Streaming<WatchResponse>,
         requests: &mpsc::Sender<WatchRequest>,
         until: &watch::Receiver<Option<i64>>,
-        watched: &mut Watched,
+        watched: &mut RecordedWatch,
     ) {
         let mut unanswered = 0;
         let mut ticker = interval(PROGRESS_INTERVAL);

@@ -13,7 +13,7 @@ pub type Fence = (u64, u64);
 
 /// A worker's status for one assignment, according to a cluster state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum HolderStatus {
     /// The session has ended, or is not open yet.
     Absent,
     /// The session is live and does not have the assignment.
@@ -21,6 +21,10 @@ pub enum Standing {
     /// The session is live and has the assignment.
     Holds,
 }
+
+// Deprecated name.
+#[doc(hidden)]
+pub use HolderStatus as Standing;
 
 /// Tracks which workers believe that they hold each assignment.
 #[derive(Debug, Clone)]
@@ -65,13 +69,13 @@ impl<W: Ord + Clone + Debug> Holders<W> {
     }
 
     /// Checks the unresolved overlaps against a cluster state. Each violation is returned once.
-    pub fn judge(&mut self, standing: impl Fn(&W, Fence) -> Standing) -> Vec<String> {
+    pub fn check(&mut self, status: impl Fn(&W, Fence) -> HolderStatus) -> Vec<String> {
         let mut violations = Vec::new();
         self.overlaps.retain(|(work, former, later)| {
-            if standing(work, *former) == Standing::Absent {
+            if status(work, *former) == HolderStatus::Absent {
                 return false;
             }
-            if standing(work, *later) != Standing::Holds {
+            if status(work, *later) != HolderStatus::Holds {
                 // The state may predate the later holder's assignment.
                 return true;
             }
@@ -93,45 +97,16 @@ mod tests {
 
     #[test]
     fn overlapping_holders_cannot_both_have_live_sessions() {
+        use HolderStatus::{Absent, Holds, Idle};
         type Scenario = fn(&mut Holders<u8>);
-        let cases: [(&str, Scenario, [Standing; 2], bool); 7] = [
-            (
-                "one after the other",
-                |h| h.leave(&7, A),
-                [Standing::Idle, Standing::Holds],
-                true,
-            ),
-            (
-                "the first one knows that it is over",
-                |h| h.gone(A),
-                [Standing::Idle, Standing::Holds],
-                true,
-            ),
-            (
-                "the first one is dead",
-                |_| {},
-                [Standing::Absent, Standing::Holds],
-                true,
-            ),
-            (
-                "the state is older",
-                |_| {},
-                [Standing::Holds, Standing::Absent],
-                true,
-            ),
-            (
-                "the state is a little older",
-                |_| {},
-                [Standing::Holds, Standing::Idle],
-                true,
-            ),
-            ("both live", |_| {}, [Standing::Idle, Standing::Holds], false),
-            (
-                "both live and have it",
-                |_| {},
-                [Standing::Holds, Standing::Holds],
-                false,
-            ),
+        let cases: [(&str, Scenario, [HolderStatus; 2], bool); 7] = [
+            ("released in time", |h| h.leave(&7, A), [Idle, Holds], true),
+            ("the first has exited", |h| h.gone(A), [Idle, Holds], true),
+            ("the first session has ended", |_| {}, [Absent, Holds], true),
+            ("the state predates the session", |_| {}, [Holds, Absent], true),
+            ("the state predates the move", |_| {}, [Holds, Idle], true),
+            ("both are live", |_| {}, [Idle, Holds], false),
+            ("both are live and assigned", |_| {}, [Holds, Holds], false),
         ];
         for (name, scenario, [former, later], want) in cases {
             let mut holders = Holders::default();
@@ -139,13 +114,9 @@ mod tests {
             holders.take(&7, A);
             scenario(&mut holders);
             holders.take(&7, B);
-            let standing = |_: &u8, session| if session == A { former } else { later };
-            assert_eq!(holders.judge(standing).is_empty(), want, "{name}");
-            assert_eq!(
-                holders.judge(standing),
-                Vec::<String>::new(),
-                "{name}: reported once"
-            );
+            let status = |_: &u8, session| if session == A { former } else { later };
+            assert_eq!(holders.check(status).is_empty(), want, "{name}");
+            assert!(holders.check(status).is_empty(), "{name}: reported once");
         }
     }
 }

@@ -14,7 +14,7 @@ use quorate_types::{NodeId, Position, Term};
 
 /// A summary of one replica's log, as stored on its disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LogSeen {
+pub struct LogSummary {
     /// The replica.
     pub node: NodeId,
     /// The term of the replica's stored vote.
@@ -28,6 +28,10 @@ pub struct LogSeen {
     /// The last entry.
     pub last: Option<Position>,
 }
+
+/// The former name of [`LogSummary`].
+#[deprecated(since = "0.3.0", note = "renamed to `LogSummary`")]
+pub type LogSeen = LogSummary;
 
 /// An entry's content digest, and its predecessor if a log still contained that.
 #[derive(Debug, Clone, Copy)]
@@ -43,13 +47,13 @@ pub struct Logs {
     /// The entry committed at each index, and the lowest term in which a replica knew that it was committed.
     committed: BTreeMap<u64, (Position, Term)>,
     /// The last observation of each log.
-    seen: BTreeMap<NodeId, LogSeen>,
+    seen: BTreeMap<NodeId, LogSummary>,
 }
 
 impl Logs {
     /// Checks a log against all earlier observations, and returns the violations. `read` returns the log's
     /// entries in `[from, to)`, each with a digest of its content.
-    pub fn see(&mut self, log: LogSeen, read: impl Fn(u64, u64) -> Vec<(Position, u64)>) -> Vec<String> {
+    pub fn check(&mut self, log: LogSummary, read: impl Fn(u64, u64) -> Vec<(Position, u64)>) -> Vec<String> {
         let former = self.seen.insert(log.node, log).unwrap_or_default();
         if former == log {
             return Vec::new();
@@ -91,12 +95,12 @@ impl Logs {
             matches!((known.before, entry.before), (Some(one), Some(other)) if one != other);
         known.before = known.before.or(entry.before);
         (content_differs || predecessor_differs).then(|| {
-            format!("the logs do not match: entry {position} of node {node} is another one elsewhere")
+            format!("the logs do not match: entry {position} of node {node} differs from the same entry of another node")
         })
     }
 
     /// Records `upto` and all entries before it as committed.
-    fn commit(&mut self, log: LogSeen, upto: Position) -> Option<String> {
+    fn commit(&mut self, log: LogSummary, upto: Position) -> Option<String> {
         let mut next = Some(upto);
         while let Some(position) = next {
             let before = self.entries.get(&position).and_then(|entry| entry.before);
@@ -108,7 +112,7 @@ impl Logs {
                 Slot::Occupied(known) if known.get().0 != position => {
                     let (index, other, node) = (position.index, known.get().0, log.node);
                     return Some(format!(
-                        "at index {index} node {node} takes {position} for committed, and {other} is"
+                        "conflicting commits at index {index}: node {node} committed {position}, after {other}"
                     ));
                 }
                 Slot::Occupied(mut known) if known.get().1 > log.term => {
@@ -147,7 +151,7 @@ mod tests {
             .map(|(index, (term, digest))| (at(*term, index), *digest))
             .collect();
         let last_position = |count: usize| count.checked_sub(1).map(|last| entries[last].0);
-        let log = LogSeen {
+        let log = LogSummary {
             node: NodeId(node),
             term: Term(term),
             leads,
@@ -155,7 +159,7 @@ mod tests {
             purged: None,
             last: last_position(entries.len()),
         };
-        logs.see(log, |from, to| {
+        logs.check(log, |from, to| {
             let wanted = entries
                 .iter()
                 .filter(|(position, _)| (from..to).contains(&position.index.0));
@@ -176,7 +180,7 @@ mod tests {
                 None,
             ),
             (
-                "what was not committed is replaced",
+                "an uncommitted entry is replaced",
                 &[
                     (1, 1, true, 1, &[(1, 7), (1, 8)]),
                     (2, 2, true, 2, &[(1, 7), (2, 9)]),
@@ -214,18 +218,18 @@ mod tests {
                     (1, 1, true, 2, &[(1, 7), (1, 8)]),
                     (2, 2, false, 2, &[(1, 7), (2, 9)]),
                 ],
-                Some("takes 2-2-1 for committed"),
+                Some("committed 2-2-1, after"),
             ),
             (
-                "and one of them was committed with a later one",
+                "the conflicting entry is committed by a later one",
                 &[
                     (1, 1, true, 2, &[(1, 7), (1, 8)]),
                     (2, 2, false, 3, &[(1, 7), (2, 9), (2, 9)]),
                 ],
-                Some("takes 2-2-1 for committed"),
+                Some("committed 2-2-1, after"),
             ),
             (
-                "a leader lacks what was committed before",
+                "a leader lacks a committed entry",
                 &[(1, 1, true, 2, &[(1, 7), (1, 8)]), (2, 2, true, 0, &[(1, 7)])],
                 Some("leads in term 2 without 1-1-1"),
             ),

@@ -2,14 +2,15 @@
 //!
 //! The caller feeds a checker requests, responses and observations in the order in which they happened, and
 //! the checker describes any violation. Checkers do no I/O, so they serve both the simulation and tests with
-//! real processes. Reads and writes of keys are checked by [`crate::judge`].
+//! real processes. Reads and writes of keys are checked by [`crate::checker`].
 
-pub mod given;
+#[doc(hidden)]
+mod deprecated;
 pub mod holders;
 pub mod logs;
-pub mod rising;
 pub mod rows;
-pub mod watched;
+pub mod timestamps;
+pub mod unique_ids;
+pub mod watches;
 
-/// `Ok`, or the description of a violation.
-pub type Verdict = Result<(), String>;
+pub use deprecated::*;

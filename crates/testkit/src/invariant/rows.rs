@@ -55,7 +55,7 @@ impl ReportedRows {
 
     /// Checks the cluster's complete list of binlog ids and row counts, and returns the violations.
     #[must_use]
-    pub fn judge(&self, listed: &[(u64, u64)]) -> Vec<String> {
+    pub fn check(&self, listed: &[(u64, u64)]) -> Vec<String> {
         let mut violations = Vec::new();
         let mut seen = BTreeMap::<u64, u32>::new();
         for (binlog, rows) in listed {
@@ -73,8 +73,8 @@ impl ReportedRows {
         for (binlog, (_, outcome)) in &self.binlogs {
             let times = seen.remove(binlog).unwrap_or(0);
             let what = match (outcome, times) {
-                (Outcome::Counted, 0) => "was counted, and is lost",
-                (Outcome::Fenced, 1..) => "was reported under an epoch that was over, and counts",
+                (Outcome::Counted, 0) => "was accepted, and is lost",
+                (Outcome::Fenced, 1..) => "was accepted under a stale epoch",
                 (_, 2..) => "counts more than once",
                 _ => continue,
             };
@@ -82,7 +82,7 @@ impl ReportedRows {
         }
         violations.extend(
             seen.keys()
-                .map(|binlog| format!("binlog {binlog} is there and nobody reported it")),
+                .map(|binlog| format!("binlog {binlog} exists but was never reported")),
         );
         violations
     }
@@ -113,14 +113,10 @@ mod tests {
         assert_eq!(rows.count(), 3);
         let cases: [(&str, &[(u64, u64)], &str); 9] = [
             ("as reported", &[(1, 10), (2, 20), (3, 30)], ""),
-            (
-                "one that was not answered",
-                &[(1, 10), (2, 20), (3, 30), (4, 40)],
-                "",
-            ),
+            ("an unknown outcome", &[(1, 10), (2, 20), (3, 30), (4, 40)], ""),
             ("compacted", &[(20, 30), (3, 30)], ""),
             ("compacted twice", &[(21, 60)], ""),
-            ("lost", &[(1, 10), (2, 20)], "binlog 3 was counted, and is lost"),
+            ("lost", &[(1, 10), (2, 20)], "binlog 3 was accepted, and is lost"),
             ("twice", &[(1, 10), (21, 60)], "binlog 1 counts more than once"),
             (
                 "other rows",
@@ -130,16 +126,16 @@ mod tests {
             (
                 "forged",
                 &[(21, 60), (9, 0)],
-                "binlog 9 was reported under an epoch that was over, and counts",
+                "binlog 9 was accepted under a stale epoch",
             ),
             (
                 "out of nowhere",
                 &[(21, 60), (8, 0)],
-                "binlog 8 is there and nobody reported it",
+                "binlog 8 exists but was never reported",
             ),
         ];
         for (name, listed, want) in cases {
-            assert_eq!(rows.judge(listed).join("; "), want, "{name}");
+            assert_eq!(rows.check(listed).join("; "), want, "{name}");
         }
     }
 }

@@ -10,21 +10,22 @@ use quorate_client::{Client, Error, Outcome, v1};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::PROPERTY;
-use crate::record::{Fate, Shown, Span, Written};
+use crate::record::{RecordedRead, RecordedWrite, Span, WriteOutcome};
 
+/// The database property that holds a register's value.
+pub(super) const PROPERTY: &str = "v";
 /// The number of ids in each allocation.
 const IDS: u64 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum ActorKind {
     Writer,
     Reader,
 }
 
 /// One task of the workload.
 pub(super) struct Actor {
-    pub(super) role: Role,
+    pub(super) kind: ActorKind,
     pub(super) number: usize,
     pub(super) prefix: String,
     pub(super) registers: Vec<String>,
@@ -34,16 +35,16 @@ pub(super) struct Actor {
     pub(super) start: Instant,
     pub(super) pause: Duration,
     /// Counts successful calls.
-    pub(super) answered: Arc<AtomicU64>,
+    pub(super) succeeded: Arc<AtomicU64>,
 }
 
 /// The calls that one actor recorded.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
-    pub(super) writes: Vec<Written>,
-    pub(super) reads: Vec<Shown>,
+    pub(super) writes: Vec<RecordedWrite>,
+    pub(super) reads: Vec<RecordedRead>,
     pub(super) ids: Vec<Range<u64>>,
-    pub(super) unanswered: Vec<String>,
+    pub(super) errors: Vec<String>,
 }
 
 impl Actor {
@@ -53,9 +54,9 @@ impl Actor {
         let mut calls = Calls::default();
         let mut iteration = 0;
         while !stop.is_cancelled() {
-            match self.role {
-                Role::Writer => self.write(iteration, &mut calls).await,
-                Role::Reader => self.read(iteration, &mut calls).await,
+            match self.kind {
+                ActorKind::Writer => self.write(iteration, &mut calls).await,
+                ActorKind::Reader => self.read(iteration, &mut calls).await,
             }
             iteration += 1;
             tokio::select! {
@@ -109,15 +110,15 @@ impl Actor {
             called_ns,
             returned_ns: self.now_ns(),
         };
-        let fate = fate(outcome);
-        if fate == Fate::Acknowledged {
-            self.answered.fetch_add(1, Ordering::Relaxed);
+        let outcome = classify(outcome);
+        if outcome == WriteOutcome::Acknowledged {
+            self.succeeded.fetch_add(1, Ordering::Relaxed);
         }
-        calls.writes.push(Written {
+        calls.writes.push(RecordedWrite {
             key,
             value,
             span,
-            fate,
+            fate: outcome,
         });
     }
 
@@ -131,10 +132,10 @@ impl Actor {
         };
         match taken {
             Ok(ids) => {
-                self.answered.fetch_add(1, Ordering::Relaxed);
+                self.succeeded.fetch_add(1, Ordering::Relaxed);
                 calls.ids.push(ids);
             }
-            Err(error) => calls.unanswered.push(format!("ids: {error}")),
+            Err(error) => calls.errors.push(format!("ids: {error}")),
         }
     }
 
@@ -172,35 +173,35 @@ impl Actor {
                     returned_ns: self.now_ns(),
                 };
                 let revision = position.unwrap_or_default().revision;
-                self.answered.fetch_add(1, Ordering::Relaxed);
-                calls.reads.push(Shown {
+                self.succeeded.fetch_add(1, Ordering::Relaxed);
+                calls.reads.push(RecordedRead {
                     key,
                     value,
                     revision,
                     span,
                 });
             }
-            Err(error) => calls.unanswered.push(format!("read of {key}: {error}")),
+            Err(error) => calls.errors.push(format!("read of {key}: {error}")),
         }
     }
 }
 
-fn fate(outcome: Result<(), Error>) -> Fate {
+fn classify(outcome: Result<(), Error>) -> WriteOutcome {
     use v1::Reason::{ClientUnknown, RequestForgotten};
     let Err(error) = outcome else {
-        return Fate::Acknowledged;
+        return WriteOutcome::Acknowledged;
     };
     let message = error.to_string();
     match error {
         Error::Unavailable {
             outcome: Outcome::NotExecuted,
             ..
-        } => Fate::NotExecuted(message),
+        } => WriteOutcome::NotExecuted(message),
         // These two reasons mean that the outcome is unknown. Every other rejection is definite.
         Error::Refused { reason, .. } if reason != ClientUnknown && reason != RequestForgotten => {
-            Fate::Refused(message)
+            WriteOutcome::Refused(message)
         }
-        _ => Fate::Unknown(message),
+        _ => WriteOutcome::Unknown(message),
     }
 }
 

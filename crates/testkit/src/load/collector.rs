@@ -8,9 +8,9 @@ use std::time::Duration;
 use quorate_client::{Client, OnCompaction, WatchItem, v1};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time;
 
-use super::PROPERTY;
+use super::actor::PROPERTY;
 use crate::error::KitError;
 use crate::record::Change;
 
@@ -49,7 +49,7 @@ impl Collector {
                     Some(Ok(WatchItem::Synced { .. })) => {}
                     Some(Ok(item)) => break Err(format!("{item:?} came after {} changes", history.len())),
                     Some(Err(error)) => break Err(error.to_string()),
-                    None => break Err("it ended".to_owned()),
+                    None => break Err("the stream ended".to_owned()),
                 }
             };
             // The receiver is gone if the test was abandoned.
@@ -58,13 +58,13 @@ impl Collector {
         Self { task, collected }
     }
 
-    pub(super) async fn finish(&mut self, patience: Duration) -> Result<Vec<Change>, KitError> {
-        match timeout(patience, &mut self.collected).await {
+    pub(super) async fn finish(&mut self, timeout: Duration) -> Result<Vec<Change>, KitError> {
+        match time::timeout(timeout, &mut self.collected).await {
             Ok(Ok(Ok(history))) => Ok(history),
             Ok(Ok(Err(why))) => Err(KitError::Watch(why)),
             Ok(Err(_)) => Err(KitError::Watch("its task failed".to_owned())),
             Err(_) => Err(KitError::Watch(format!(
-                "the change of the marker was not delivered within {patience:?}"
+                "the change of the marker was not delivered within {timeout:?}"
             ))),
         }
     }

@@ -11,9 +11,13 @@ use std::time::Duration;
 use quorate_client::{Client, Leader, v1};
 use quorate_types::NodeId;
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
+use tonic::Request;
+use tonic::transport::Endpoint;
 
-use super::{Network, Place};
+use super::formed::{FormedCluster, formed_cluster};
+use super::network::Network;
+use super::rule::Location;
 use crate::error::KitError;
 use crate::process::{Process, ProcessState};
 
@@ -24,6 +28,8 @@ pub const PEER_PORT: u16 = 2380;
 /// Port of the liveness links.
 pub const LIVENESS_PORT: u16 = 2382;
 
+/// The timeout of one status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// A shell script that mounts its first argument as `/etc/hosts` and runs the remaining arguments.
 const WITH_HOSTS: &str = "mount --bind \"$0\" /etc/hosts && exec env \"$@\"";
 
@@ -34,7 +40,7 @@ pub struct Plan {
     replicas: usize,
     arguments: Vec<OsString>,
     data: Vec<Option<PathBuf>>,
-    through: Vec<Vec<OsString>>,
+    wrappers: Vec<Vec<OsString>>,
     domain: Option<String>,
 }
 
@@ -46,7 +52,7 @@ impl Plan {
             replicas: 3,
             arguments: Vec::new(),
             data: Vec::new(),
-            through: Vec::new(),
+            wrappers: Vec::new(),
             domain: None,
         }
     }
@@ -84,10 +90,10 @@ impl Plan {
 
     /// Starts one replica through a wrapper command, which must `exec` its remaining arguments as `env` does.
     #[must_use]
-    pub fn through(mut self, replica: usize, command: Vec<OsString>) -> Self {
-        self.through
-            .resize(self.through.len().max(replica + 1), Vec::new());
-        self.through[replica] = command;
+    pub fn wrapper_command(mut self, replica: usize, command: Vec<OsString>) -> Self {
+        self.wrappers
+            .resize(self.wrappers.len().max(replica + 1), Vec::new());
+        self.wrappers[replica] = command;
         self
     }
 }
@@ -105,9 +111,6 @@ pub struct Group {
 
 impl Group {
     /// Creates a group without starting it.
-    ///
-    /// # Errors
-    /// [`KitError::Command`] when there can be no such network; [`KitError::File`] when there is no place for data.
     pub fn new(plan: Plan) -> Result<Self, KitError> {
         let network = Network::new(plan.replicas)?;
         let directory =
@@ -120,7 +123,7 @@ impl Group {
             .collect();
         let hosts = names.iter().enumerate();
         let listed: Vec<String> = hosts
-            .map(|(host, name)| format!("{name}={}", Place::Host(host).address()))
+            .map(|(host, name)| format!("{name}={}", Location::Host(host).address()))
             .collect();
         let mut processes = Vec::new();
         for (host, name) in names.iter().enumerate() {
@@ -133,9 +136,9 @@ impl Group {
                 .flatten()
                 .unwrap_or_else(|| home.join("data"));
             let mut net = OsString::from("--net=");
-            net.push(network.path(Place::Host(host)));
+            net.push(network.path(Location::Host(host)));
             let mut arguments: Vec<OsString> = vec![net, "--".into()];
-            arguments.extend(plan.through.get(host).cloned().unwrap_or_default());
+            arguments.extend(plan.wrappers.get(host).cloned().unwrap_or_default());
             let parent = std::process::id().to_string();
             match &plan.domain {
                 None => {
@@ -161,7 +164,7 @@ impl Group {
             // `nsenter` execs the program, so the child's process id is the replica's.
             processes.push(Process::new(name, "nsenter".into(), arguments, home.join("log")));
         }
-        let addresses = (0..plan.replicas).map(|host| Place::Host(host).address());
+        let addresses = (0..plan.replicas).map(|host| Location::Host(host).address());
         let group = Self {
             processes,
             network,
@@ -174,21 +177,15 @@ impl Group {
     }
 
     /// Starts all replicas.
-    ///
-    /// # Errors
-    /// See [`Process::start`].
     pub fn start(&self) -> Result<(), KitError> {
         self.processes.iter().try_for_each(Process::start)
     }
 
     /// Changes a host's address and the entry of its replica's name, as when a pod is rescheduled. Kill the
     /// replica first, or its connections will hang.
-    ///
-    /// # Errors
-    /// [`KitError`] when the system refuses.
     pub fn move_to(&self, host: usize, address: Ipv4Addr) -> Result<(), KitError> {
         let old = std::mem::replace(&mut self.addresses()[host], address);
-        self.network.readdress(Place::Host(host), old, address)?;
+        self.network.readdress(Location::Host(host), old, address)?;
         self.write_hosts()
     }
 
@@ -196,7 +193,7 @@ impl Group {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the hosts file in place, because it is bind-mounted into the replicas.
+    /// Writes the hosts file in location, because it is bind-mounted into the replicas.
     fn write_hosts(&self) -> Result<(), KitError> {
         let Some(domain) = &self.domain else {
             return Ok(());
@@ -265,23 +262,50 @@ impl Group {
     }
 
     /// Requests the status directly from one replica.
-    ///
-    /// # Errors
-    /// [`KitError::Client`] when it does not answer within `patience`.
-    pub async fn status(&self, host: usize, patience: Duration) -> Result<v1::StatusResponse, KitError> {
-        let client = Client::builder([self.seed(host)]).deadline(patience).connect()?;
+    pub async fn status(&self, host: usize, timeout: Duration) -> Result<v1::StatusResponse, KitError> {
+        let client = Client::builder([self.seed(host)]).deadline(timeout).connect()?;
         let status = client.cluster().status(self.node(host)).await;
         client.close().await;
         Ok(status?)
     }
 
+    /// Returns the status of the replica on `host`, or `None` if it does not respond.
+    pub async fn try_status(&self, host: usize) -> Option<v1::StatusResponse> {
+        let endpoint = Endpoint::from_shared(format!("http://{}", self.seed(host))).ok()?;
+        let mut client =
+            v1::cluster_client::ClusterClient::new(endpoint.connect_timeout(STATUS_TIMEOUT).connect_lazy());
+        let mut request = Request::new(v1::StatusRequest {});
+        request.set_timeout(STATUS_TIMEOUT);
+        let response = time::timeout(STATUS_TIMEOUT, client.status(request)).await;
+        Some(response.ok()?.ok()?.into_inner())
+    }
+
+    /// Waits until all replicas are voters of one cluster and know the same leader.
+    pub async fn wait_until_formed(&self, timeout: Duration) -> Result<FormedCluster, KitError> {
+        let mut last = Vec::new();
+        let polling = async {
+            loop {
+                last.clear();
+                for host in self.others(&[]) {
+                    last.push(self.try_status(host).await.and_then(|status| status.topology));
+                }
+                if let Some(formed) = formed_cluster(&last) {
+                    return formed;
+                }
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let waited = time::timeout(timeout, polling).await;
+        waited.map_err(|_| {
+            let what = "all replicas are voters of one cluster with one leader";
+            KitError::waited(what, timeout, format!("{last:?}"))
+        })
+    }
+
     /// Waits until a leader responds and every running replica in `hosts` reports it as the leader.
-    ///
-    /// # Errors
-    /// [`KitError::Waited`] when it takes longer than `patience`, with what each said last.
-    pub async fn ready(&self, hosts: &[usize], patience: Duration) -> Result<Leader, KitError> {
+    pub async fn ready(&self, hosts: &[usize], timeout: Duration) -> Result<Leader, KitError> {
         let seeds: Vec<String> = hosts.iter().map(|host| self.seed(*host)).collect();
-        let client = Client::builder(seeds).deadline(patience).connect()?;
+        let client = Client::builder(seeds).deadline(timeout).connect()?;
         let one = client.with_deadline(Duration::from_secs(1));
         let mut last = String::new();
         let agreed = async {
@@ -295,7 +319,7 @@ impl Group {
                     match one.cluster().status(self.node(*host)).await {
                         Ok(status) => {
                             let leader = status.topology.and_then(|topology| topology.leader);
-                            last += &format!("{} says {leader:?}; ", status.name);
+                            last += &format!("{} reports {leader:?}; ", status.name);
                             leaders.push(leader);
                         }
                         Err(error) => {
@@ -314,9 +338,9 @@ impl Group {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        let agreed = timeout(patience, agreed).await;
+        let agreed = time::timeout(timeout, agreed).await;
         client.close().await;
-        agreed.map_err(|_| KitError::waited("all replicas know a leader that answers", patience, last))
+        agreed.map_err(|_| KitError::waited("all replicas know a leader that responds", timeout, last))
     }
 }
 

@@ -4,14 +4,14 @@ use std::net::Ipv4Addr;
 
 /// An endpoint of the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// A replica's host, counted from 0.
     Host(usize),
     /// The namespace of the test and its clients.
     Test,
 }
 
-impl Place {
+impl Location {
     pub(super) fn address(self) -> Ipv4Addr {
         match self {
             // Beyond 200 hosts, far more than any group has, the addresses wrap around and collide.
@@ -35,66 +35,66 @@ pub enum Ports {
 /// A packet filter rule, which is installed at the receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
-    from: Place,
-    to: Place,
+    from: Location,
+    to: Location,
     ports: Ports,
-    verdict: Verdict,
+    target: Target,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    Lose,
+enum Target {
+    Drop,
     /// Drops this percentage of packets.
-    LoseSome(u8),
-    Refuse,
+    DropSome(u8),
+    Reject,
 }
 
 impl Rule {
     /// Drops packets silently.
     #[must_use]
-    pub fn lose(from: Place, to: Place, ports: Ports) -> Self {
+    pub fn lose(from: Location, to: Location, ports: Ports) -> Self {
         Self {
             from,
             to,
             ports,
-            verdict: Verdict::Lose,
+            target: Target::Drop,
         }
     }
 
     /// Drops `percent` percent of the packets at random.
     #[must_use]
-    pub fn lose_some(from: Place, to: Place, percent: u8) -> Self {
+    pub fn lose_some(from: Location, to: Location, percent: u8) -> Self {
         Self {
             from,
             to,
             ports: Ports::All,
-            verdict: Verdict::LoseSome(percent.min(99)),
+            target: Target::DropSome(percent.min(99)),
         }
     }
 
     /// Responds to packets with a TCP reset. Connections break, and new ones are refused as if the port were
     /// closed.
     #[must_use]
-    pub fn refuse(from: Place, to: Place, ports: Ports) -> Self {
+    pub fn refuse(from: Location, to: Location, ports: Ports) -> Self {
         Self {
             from,
             to,
             ports,
-            verdict: Verdict::Refuse,
+            target: Target::Reject,
         }
     }
 
-    pub(super) fn receiver(&self) -> Place {
+    pub(super) fn receiver(&self) -> Location {
         self.to
     }
 
     pub(super) fn arguments(&self) -> Vec<String> {
         let mut arguments: Vec<String> = ["-A", "INPUT"].map(str::to_owned).into();
         arguments.extend(["-s".to_owned(), self.from.address().to_string()]);
-        match (self.ports, self.verdict) {
-            (Ports::All, Verdict::Lose | Verdict::LoseSome(_)) => {}
+        match (self.ports, self.target) {
+            (Ports::All, Target::Drop | Target::DropSome(_)) => {}
             // Only TCP has resets.
-            (Ports::All, Verdict::Refuse) => arguments.extend(["-p", "tcp"].map(str::to_owned)),
+            (Ports::All, Target::Reject) => arguments.extend(["-p", "tcp"].map(str::to_owned)),
             (Ports::To(port), _) => {
                 arguments.extend(["-p", "tcp", "--dport", &port.to_string()].map(str::to_owned))
             }
@@ -102,16 +102,16 @@ impl Rule {
                 arguments.extend(["-p", "tcp", "--sport", &port.to_string()].map(str::to_owned));
             }
         }
-        if let Verdict::LoseSome(percent) = self.verdict {
+        if let Target::DropSome(percent) = self.target {
             let some = ["-m", "statistic", "--mode", "random", "--probability"].map(str::to_owned);
             arguments.extend(some);
             arguments.push(format!("0.{percent:02}"));
         }
-        let verdict: &[&str] = match self.verdict {
-            Verdict::Lose | Verdict::LoseSome(_) => &["-j", "DROP"],
-            Verdict::Refuse => &["-j", "REJECT", "--reject-with", "tcp-reset"],
+        let target: &[&str] = match self.target {
+            Target::Drop | Target::DropSome(_) => &["-j", "DROP"],
+            Target::Reject => &["-j", "REJECT", "--reject-with", "tcp-reset"],
         };
-        arguments.extend(verdict.iter().map(|word| (*word).to_owned()));
+        arguments.extend(target.iter().map(|word| (*word).to_owned()));
         arguments
     }
 }
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn rules_become_iptables_arguments() {
-        let (a, b, test) = (Place::Host(0), Place::Host(1), Place::Test);
+        let (a, b, test) = (Location::Host(0), Location::Host(1), Location::Test);
         let cases = [
             (Rule::lose(a, b, Ports::All), b, "-A INPUT -s 10.77.0.1 -j DROP"),
             (

@@ -15,7 +15,7 @@ pub struct KeysRecord {
     /// Every call except reads without a response, which cannot violate consistency.
     pub calls: Vec<Call>,
     /// Every stream of every watcher.
-    pub watches: Vec<Watched>,
+    pub watches: Vec<RecordedWatch>,
     /// All events from the first change to the last, as read from one replica at the end.
     pub history: Vec<Event>,
     /// The last revision of the history. Watches that were still open at the end have caught up to it.
@@ -30,12 +30,12 @@ pub struct Call {
     /// The times of the call.
     pub span: Span,
     /// The outcome that the client saw.
-    pub told: Told,
+    pub told: CallOutcome,
 }
 
 /// The outcome of a call, as its client saw it.
 #[derive(Debug, Clone)]
-pub enum Told {
+pub enum CallOutcome {
     /// The call succeeded with this response.
     Answered(Response),
     /// The call was not executed, and never will be.
@@ -48,7 +48,7 @@ pub enum Told {
 
 /// One watch on one stream, from its creation until the stream ended.
 #[derive(Debug, Clone)]
-pub struct Watched {
+pub struct RecordedWatch {
     /// The request that created the watch.
     pub request: WatchCreateRequest,
     /// The responses, in order of arrival.
@@ -56,6 +56,10 @@ pub struct Watched {
     /// Whether the watch stayed open until it had caught up with the end of the history.
     pub complete: bool,
 }
+
+// Deprecated names.
+#[doc(hidden)]
+pub use {CallOutcome as Told, RecordedWatch as Watched};
 
 /// Returns a response's header.
 #[must_use]

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_testkit::certificates::{Authority, Paths, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::TLS12;
@@ -33,11 +33,14 @@ fn load(files: &ReplicaFiles) -> Result<(), TlsError> {
 fn invalid_file_content_is_reported_in_one_line() {
     let authority = Authority::new("house");
     let directory = tempfile::tempdir().expect("a directory");
-    let good = || authority.write(directory.path(), &Wanted::LOOPBACK);
-    let issue = |change: fn(Wanted<'static>) -> Wanted<'static>| {
-        authority.issue(&change(Wanted::LOOPBACK)).cert.into_bytes()
+    let good = || authority.write(directory.path(), &CertificateOptions::LOOPBACK);
+    let issue = |change: fn(CertificateOptions<'static>) -> CertificateOptions<'static>| {
+        authority
+            .issue(&change(CertificateOptions::LOOPBACK))
+            .cert
+            .into_bytes()
     };
-    let valid = authority.issue(&Wanted::LOOPBACK);
+    let valid = authority.issue(&CertificateOptions::LOOPBACK);
     let truncated = valid.cert.as_bytes()[..valid.cert.len() / 2].to_vec();
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";
     let no_certificate = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
@@ -95,7 +98,7 @@ fn invalid_file_content_is_reported_in_one_line() {
         (
             "expired",
             |paths| &paths.cert,
-            issue(|wanted| Wanted {
+            issue(|wanted| CertificateOptions {
                 until_s: -60,
                 ..wanted
             }),
@@ -104,7 +107,7 @@ fn invalid_file_content_is_reported_in_one_line() {
         (
             "not valid yet",
             |paths| &paths.cert,
-            issue(|wanted| Wanted {
+            issue(|wanted| CertificateOptions {
                 from_s: 86_400,
                 ..wanted
             }),
@@ -184,7 +187,7 @@ fn invalid_file_content_is_reported_in_one_line() {
 fn bad_path_is_reported_with_the_file_to_fix() {
     let authority = Authority::new("house");
     let directory = tempfile::tempdir().expect("a directory");
-    let good = files(&authority.write(directory.path(), &Wanted::LOOPBACK));
+    let good = files(&authority.write(directory.path(), &CertificateOptions::LOOPBACK));
     let missing = directory.path().join("missing.pem");
     let cases = [
         (
@@ -265,30 +268,30 @@ fn certificate_that_peers_would_reject_fails_to_load() {
     let directory = tempfile::tempdir().expect("a directory");
     let cases = [
         (
-            Wanted {
+            CertificateOptions {
                 hosts: &["127.0.0.1"],
-                ..Wanted::LOOPBACK
+                ..CertificateOptions::LOOPBACK
             },
             "for the host \"localhost.\"; reissue it with that host in subjectAltName",
         ),
         (
-            Wanted {
+            CertificateOptions {
                 hosts: &["localhost"],
-                ..Wanted::LOOPBACK
+                ..CertificateOptions::LOOPBACK
             },
             "for the host \"127.0.0.1\"; reissue it with that host in subjectAltName",
         ),
         (
-            Wanted {
+            CertificateOptions {
                 client: false,
-                ..Wanted::LOOPBACK
+                ..CertificateOptions::LOOPBACK
             },
             "extendedKeyUsage=serverAuth,clientAuth",
         ),
         (
-            Wanted {
+            CertificateOptions {
                 server: false,
-                ..Wanted::LOOPBACK
+                ..CertificateOptions::LOOPBACK
             },
             "extendedKeyUsage=serverAuth,clientAuth",
         ),
@@ -298,10 +301,10 @@ fn certificate_that_peers_would_reject_fails_to_load() {
         assert!(error.line().contains(want), "{}", error.line());
     }
     // Without a list of purposes, a certificate is for all of them.
-    let any = Wanted {
+    let any = CertificateOptions {
         client: false,
         server: false,
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     load(&files(&authority.write(directory.path(), &any))).expect("good");
 }
@@ -310,21 +313,21 @@ fn certificate_that_peers_would_reject_fails_to_load() {
 fn a_chain_in_any_order_loads_also_in_one_file_with_its_key() {
     let authority = Authority::new("ca");
     let directory = tempfile::tempdir().expect("a directory");
-    let mut files = files(&authority.write(directory.path(), &Wanted::LOOPBACK));
+    let mut files = files(&authority.write(directory.path(), &CertificateOptions::LOOPBACK));
     files.key = files.cert.clone();
-    let (issued, ca) = (authority.issue(&Wanted::LOOPBACK), authority.pem());
+    let (issued, ca) = (authority.issue(&CertificateOptions::LOOPBACK), authority.pem());
     let (cert, key) = (issued.cert.as_str(), issued.key.as_str());
     for parts in [[cert, &ca, key], [&ca, cert, key], [key, &ca, cert]] {
         fs::write(&files.cert, parts.concat()).expect("written");
         let tls = ReplicaTls::load(&files, ["127.0.0.1:1"]).expect("it loads");
-        assert_eq!(tls.0.current().info.subject, Wanted::LOOPBACK.name);
+        assert_eq!(tls.0.current().info.subject, CertificateOptions::LOOPBACK.name);
     }
 }
 
 #[test]
 fn certificates_from_short_openssl_commands_say_how_to_reissue_them() {
     let directory = tempfile::tempdir().expect("a directory");
-    let files = files(&Authority::new("ca").write(directory.path(), &Wanted::LOOPBACK));
+    let files = files(&Authority::new("ca").write(directory.path(), &CertificateOptions::LOOPBACK));
     // What `openssl req -x509` makes: a self-signed CA certificate.
     let key = rcgen::KeyPair::generate().expect("a key");
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).expect("a host");
@@ -409,7 +412,7 @@ fn handshake(
 fn clients_may_use_tls_12_but_replicas_may_not() {
     let authority = Authority::new("house");
     let directory = tempfile::tempdir().expect("a directory");
-    let paths = authority.write(directory.path(), &Wanted::LOOPBACK);
+    let paths = authority.write(directory.path(), &CertificateOptions::LOOPBACK);
     let mutual = ReplicaFiles {
         client_ca: Some(paths.ca.clone()),
         ..files(&paths)
@@ -475,12 +478,13 @@ fn clients_may_use_tls_12_but_replicas_may_not() {
 #[test]
 fn the_client_port_alone_takes_a_server_certificate_and_restricts_tls_12() {
     let directory = tempfile::tempdir().expect("a directory");
-    let server_only = Wanted {
+    let server_only = CertificateOptions {
         client: false,
-        ..Wanted::LOOPBACK
+        ..CertificateOptions::LOOPBACK
     };
     let server = Authority::new("servers").write(&directory.path().join("server"), &server_only);
-    let client = Authority::new("clients").write(&directory.path().join("client"), &Wanted::LOOPBACK);
+    let client =
+        Authority::new("clients").write(&directory.path().join("client"), &CertificateOptions::LOOPBACK);
     let open = || ClientPortSettings::new(&server.cert, &server.key);
     let only = |suite: &str| open().tls12_cipher_suites([suite.to_owned()]);
     let cases = [

@@ -14,7 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_host::{Network, Tcp};
-use quorate_testkit::certificates::{Authority, Wanted};
+use quorate_testkit::certificates::{Authority, CertificateOptions};
 use quorate_tls::{ClientPortSettings, ClientPortTls};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -46,7 +46,7 @@ pub(super) struct ApiServer {
 impl ApiServer {
     pub(super) async fn start() -> Self {
         let account = tempfile::tempdir().unwrap();
-        let files = Authority::new("kubernetes").write(account.path(), &Wanted::LOOPBACK);
+        let files = Authority::new("kubernetes").write(account.path(), &CertificateOptions::LOOPBACK);
         fs::copy(&files.ca, account.path().join("ca.crt")).unwrap();
         fs::write(account.path().join("token"), "secret\n").unwrap();
         fs::write(account.path().join("namespace"), "test").unwrap();

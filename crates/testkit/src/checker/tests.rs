@@ -1,15 +1,15 @@
 //! Tests of the checker: each kind of broken history is reported as exactly the matching violation.
 
 use super::*;
-use crate::record::{Shown, Span, Written};
+use crate::record::{RecordedRead, RecordedWrite, Span};
 
 /// A write of `value` to `key` during `span`.
-fn wrote(key: &str, value: &str, span: (u64, u64), fate: Fate) -> Written {
+fn wrote(key: &str, value: &str, span: (u64, u64), fate: WriteOutcome) -> RecordedWrite {
     let span = Span {
         called_ns: span.0,
         returned_ns: span.1,
     };
-    Written {
+    RecordedWrite {
         key: key.to_owned(),
         value: value.to_owned(),
         span,
@@ -17,12 +17,12 @@ fn wrote(key: &str, value: &str, span: (u64, u64), fate: Fate) -> Written {
     }
 }
 
-fn read(key: &str, value: Option<&str>, revision: u64, span: (u64, u64)) -> Shown {
+fn read(key: &str, value: Option<&str>, revision: u64, span: (u64, u64)) -> RecordedRead {
     let span = Span {
         called_ns: span.0,
         returned_ns: span.1,
     };
-    Shown {
+    RecordedRead {
         key: key.to_owned(),
         value: value.map(str::to_owned),
         revision,
@@ -46,16 +46,16 @@ struct Scenario {
 }
 
 fn good() -> Scenario {
-    let unknown = Fate::Unknown("the deadline".to_owned());
-    let not = Fate::NotExecuted("the deadline".to_owned());
+    let unknown = WriteOutcome::Unknown("the deadline".to_owned());
+    let not_executed = WriteOutcome::NotExecuted("the deadline".to_owned());
     let record = Record {
         writes: vec![
-            wrote("x", "x1", (10, 20), Fate::Acknowledged),
-            wrote("y", "y1", (12, 40), Fate::Acknowledged),
-            wrote("x", "x2", (30, 50), Fate::Acknowledged),
+            wrote("x", "x1", (10, 20), WriteOutcome::Acknowledged),
+            wrote("y", "y1", (12, 40), WriteOutcome::Acknowledged),
+            wrote("x", "x2", (30, 50), WriteOutcome::Acknowledged),
             wrote("x", "x3", (60, 90), unknown.clone()),
             wrote("y", "y2", (60, 90), unknown),
-            wrote("y", "y3", (95, 99), not),
+            wrote("y", "y3", (95, 99), not_executed),
         ],
         reads: vec![
             read("x", None, 10, (5, 15)),
@@ -79,14 +79,14 @@ fn good() -> Scenario {
     Scenario { record, history, end }
 }
 
-fn verdict(scenario: &Scenario) -> Vec<String> {
-    let violations = judge(&scenario.record, &scenario.history, &scenario.end);
+fn violations(scenario: &Scenario) -> Vec<String> {
+    let violations = check(&scenario.record, &scenario.history, &scenario.end);
     violations.iter().map(ToString::to_string).collect()
 }
 
 #[test]
 fn a_good_history_passes() {
-    assert_eq!(verdict(&good()), Vec::<String>::new());
+    assert_eq!(violations(&good()), Vec::<String>::new());
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn write_with_unknown_outcome_may_take_effect_late() {
     // No client has seen a revision after 14.
     scenario.history.push(change(15, "y", "y2"));
     scenario.end.insert("y".to_owned(), "y2".to_owned());
-    assert_eq!(verdict(&scenario), Vec::<String>::new());
+    assert_eq!(violations(&scenario), Vec::<String>::new());
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn every_broken_history_is_caught() {
                 scenario
                     .record
                     .writes
-                    .push(wrote("z", "z1", (200, 210), Fate::Acknowledged));
+                    .push(wrote("z", "z1", (200, 210), WriteOutcome::Acknowledged));
             },
             &["the acknowledged write of z1 to z is lost"],
         ),
@@ -121,48 +121,51 @@ fn every_broken_history_is_caught() {
             &["the write of x2 to x took effect 2 times"],
         ),
         (
-            "a write that was not executed was",
+            "a write takes effect after a definite failure",
             |scenario| {
                 scenario.history.push(change(15, "y", "y3"));
                 scenario.end.insert("y".to_owned(), "y3".to_owned());
             },
-            &["the write of y3 to y took effect at revision 15; its client was told that it did not"],
+            &["the write of y3 to y took effect at revision 15; its client got a definite failure"],
         ),
         (
-            "nobody wrote it",
+            "a write that no client sent",
             |scenario| {
                 scenario.history.push(change(15, "y", "x1"));
                 scenario.end.insert("y".to_owned(), "x1".to_owned());
             },
-            &["y changed to x1 at revision 15, which nobody wrote there"],
+            &["y changed to x1 at revision 15, but no client wrote that"],
         ),
         (
-            "a retry was executed, too, and met the first one's effect",
+            "a retry is executed again, and is rejected as a duplicate",
             |scenario| {
-                let refused = Fate::Refused("it exists".to_owned());
-                scenario.record.writes.push(wrote("z", "z1", (200, 210), refused));
+                let rejected = WriteOutcome::Refused("it exists".to_owned());
+                scenario
+                    .record
+                    .writes
+                    .push(wrote("z", "z1", (200, 210), rejected));
             },
-            &["the write of z1 to z was refused: it exists"],
+            &["the write of z1 to z was rejected: it exists"],
         ),
         (
             "a read that began after x2 was acknowledged shows the state before it",
             |scenario| scenario.record.reads.push(read("x", Some("x1"), 12, (51, 54))),
-            &["a stale read of x: it shows revision 12, although revision 13 was known"],
+            &["a stale read of x: it returned revision 12, although revision 13 was known"],
         ),
         (
             "a read shows less than an earlier read of another client",
             |scenario| scenario.record.reads.push(read("x", Some("x2"), 13, (93, 94))),
-            &["a stale read of x: it shows revision 13, although revision 14 was known"],
+            &["a stale read of x: it returned revision 13, although revision 14 was known"],
         ),
         (
             "a read claims to be fresh and shows an old value",
             |scenario| scenario.record.reads.push(read("x", Some("x1"), 13, (51, 54))),
-            &["a read of x at revision 13 shows Some(\"x1\"); the history has Some(\"x2\")"],
+            &["a read of x at revision 13 returned Some(\"x1\"); the history has Some(\"x2\")"],
         ),
         (
             "a read shows a write that is not there",
             |scenario| scenario.record.reads.push(read("y", Some("y2"), 14, (96, 97))),
-            &["a read of y at revision 14 shows Some(\"y2\"); the history has Some(\"y1\")"],
+            &["a read of y at revision 14 returned Some(\"y2\"); the history has Some(\"y1\")"],
         ),
         (
             "a write takes effect before one that was acknowledged before it was called",
@@ -171,7 +174,7 @@ fn every_broken_history_is_caught() {
                 scenario
                     .record
                     .writes
-                    .push(wrote("y", "y4", (93, 94), Fate::Acknowledged));
+                    .push(wrote("y", "y4", (93, 94), WriteOutcome::Acknowledged));
                 scenario.record.reads.truncate(4);
                 scenario.end.insert("y".to_owned(), "y4".to_owned());
             },
@@ -183,28 +186,28 @@ fn every_broken_history_is_caught() {
                 scenario
                     .record
                     .writes
-                    .push(wrote("z", "z1", (7, 300), Fate::Acknowledged));
+                    .push(wrote("z", "z1", (7, 300), WriteOutcome::Acknowledged));
                 scenario.history.push(change(10, "z", "z1"));
                 scenario.end.insert("z".to_owned(), "z1".to_owned());
             },
             &["the history goes back from revision 14 to 10"],
         ),
         (
-            "the end has forgotten a write",
+            "the final state lacks a write",
             |scenario| {
                 scenario.end.remove("y");
             },
             &["at the end y has None; the history ends with Some(\"y1\")"],
         ),
         (
-            "the end has what the history has not",
+            "the final state has a key that the history lacks",
             |scenario| {
                 scenario.end.insert("q".to_owned(), "q1".to_owned());
             },
             &["at the end q has Some(\"q1\"); the history ends with None"],
         ),
         (
-            "an id is given twice",
+            "an id is allocated twice",
             |scenario| scenario.record.ids.push(29..31),
             &["the ids 29..31 overlap"],
         ),
@@ -212,7 +215,7 @@ fn every_broken_history_is_caught() {
     for (name, break_it, want) in cases {
         let mut scenario = good();
         break_it(&mut scenario);
-        let got = verdict(&scenario);
+        let got = violations(&scenario);
         assert_eq!(got.len(), want.len(), "{name}: {got:?}");
         for (got, want) in got.iter().zip(*want) {
             assert!(got.starts_with(want), "{name}: {got}");
@@ -221,9 +224,9 @@ fn every_broken_history_is_caught() {
 }
 
 #[test]
-fn failed_calls_are_told() {
+fn failed_calls_are_listed() {
     let mut record = good().record;
-    record.unanswered.push("read of x: no answer".to_owned());
+    record.unanswered.push("read of x: no response".to_owned());
     assert_eq!(record.acknowledged(), 3);
     assert_eq!(
         record.failed().len(),

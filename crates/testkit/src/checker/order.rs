@@ -12,7 +12,7 @@ pub(super) struct Point {
     /// Whether the call created this revision, as opposed to reading it.
     pub(super) wrote: bool,
     /// Whether the client got a response, and so knew the revision when the call returned.
-    pub(super) answered: bool,
+    pub(super) has_response: bool,
     /// Whether the call is a serializable read, which may return an old state.
     pub(super) stale: bool,
 }
@@ -22,7 +22,7 @@ pub(super) struct Point {
 pub(super) fn too_early(points: &[Point]) -> Vec<(usize, u64)> {
     let mut by_call: Vec<usize> = (0..points.len()).collect();
     by_call.sort_by_key(|index| points[*index].span.called_ns);
-    let mut by_return: Vec<&Point> = points.iter().filter(|point| point.answered).collect();
+    let mut by_return: Vec<&Point> = points.iter().filter(|point| point.has_response).collect();
     by_return.sort_by_key(|point| point.span.returned_ns);
     let mut returned = by_return.into_iter().peekable();
     let mut floor = 0;
@@ -33,9 +33,10 @@ pub(super) fn too_early(points: &[Point]) -> Vec<(usize, u64)> {
         {
             floor = floor.max(earlier.revision);
         }
-        let is_early = match point.wrote {
-            true => point.revision <= floor,
-            false => point.revision < floor,
+        let is_early = if point.wrote {
+            point.revision <= floor
+        } else {
+            point.revision < floor
         };
         if is_early && !point.stale {
             early.push((index, floor));

@@ -12,12 +12,12 @@
 //! that only deletes is accepted if any such call could have created it. The check does no I/O and takes O(n
 //! log n) time.
 
+mod describe;
 mod history;
 mod model;
 #[cfg(test)]
 mod tests;
 mod watch;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +26,9 @@ use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::mvccpb::KeyValue;
 
-use super::linear::{Action, Operation};
+use super::linearizability::{Action, Operation};
 use super::order::{Point, too_early};
-use crate::record::keys::{Call, KeysRecord, Told, header};
+use crate::record::keys::{Call, CallOutcome, KeysRecord, header};
 use history::{History, kv_after, revision_of};
 use model::Execution;
 pub use watch::{Guarantee, WatchViolation};
@@ -46,7 +46,7 @@ pub enum KeysViolation {
         before: i64,
     },
     /// A response does not follow from the state at its revision.
-    #[error("at revision {revision}, `{request}` was answered `{told}`; it should be `{want}`")]
+    #[error("at revision {revision}, `{request}` returned `{told}`; expected `{want}`")]
     WrongAnswer {
         /// The response's revision.
         revision: i64,
@@ -58,7 +58,7 @@ pub enum KeysViolation {
         want: String,
     },
     /// A write's changes differ from the expected ones.
-    #[error("at revision {revision}, `{request}` made {made:?}; it should be {want:?}")]
+    #[error("at revision {revision}, `{request}` changed {made:?}; expected {want:?}")]
     WrongEffect {
         /// The write's revision.
         revision: i64,
@@ -86,7 +86,7 @@ pub enum KeysViolation {
         revisions: Vec<i64>,
     },
     /// Two calls created the same revision.
-    #[error("revision {revision} was made by `{request}` and by another call")]
+    #[error("revision {revision} was created by `{request}` and by another call")]
     TwoAuthors {
         /// The revision.
         revision: i64,
@@ -94,7 +94,7 @@ pub enum KeysViolation {
         request: String,
     },
     /// A write took effect although the cluster reported that it was not executed.
-    #[error("`{request}` took effect at revision {revision}; its client was told: {told}")]
+    #[error("`{request}` took effect at revision {revision}; its client got the error: {told}")]
     NotSupposed {
         /// The write's revision.
         revision: i64,
@@ -104,7 +104,7 @@ pub enum KeysViolation {
         told: String,
     },
     /// A valid request was rejected.
-    #[error("`{request}` was refused: {why}")]
+    #[error("`{request}` was rejected: {why}")]
     Refused {
         /// The request.
         request: String,
@@ -112,7 +112,7 @@ pub enum KeysViolation {
         why: String,
     },
     /// The history has a change that no client requested.
-    #[error("nobody asked for what happened at revision {revision}: {made:?}")]
+    #[error("no client requested the change at revision {revision}: {made:?}")]
     Invented {
         /// The change's revision.
         revision: i64,
@@ -120,7 +120,9 @@ pub enum KeysViolation {
         made: Vec<String>,
     },
     /// A call took effect before a revision that a client had already seen when the call started.
-    #[error("`{request}` took place at revision {revision}, although {floor} was known before it was called")]
+    #[error(
+        "`{request}` took effect at revision {revision}, although {floor} was known before it was called"
+    )]
     TooEarly {
         /// The call's revision.
         revision: i64,
@@ -136,7 +138,7 @@ pub enum KeysViolation {
 
 /// Checks a whole record, and returns the violations.
 #[must_use]
-pub fn judge(record: &KeysRecord) -> Vec<KeysViolation> {
+pub fn check(record: &KeysRecord) -> Vec<KeysViolation> {
     let history = History::of(&record.history);
     let mut checker = Checker {
         history: &history,
@@ -148,8 +150,9 @@ pub fn judge(record: &KeysRecord) -> Vec<KeysViolation> {
     for pair in record.history.windows(2) {
         let (before, revision) = (revision_of(&pair[0]), revision_of(&pair[1]));
         if revision < before {
-            let back = KeysViolation::HistoryGoesBack { revision, before };
-            checker.violations.push(back);
+            checker
+                .violations
+                .push(KeysViolation::HistoryGoesBack { revision, before });
         }
     }
     let mut written: BTreeMap<&[u8], Vec<i64>> = BTreeMap::new();
@@ -164,16 +167,16 @@ pub fn judge(record: &KeysRecord) -> Vec<KeysViolation> {
     }
     for call in &record.calls {
         match &call.told {
-            Told::Answered(response) => checker.answered(call, response),
-            Told::NotExecuted(why) | Told::Unknown(why) | Told::Refused(why) => {
-                checker.unanswered(call, why, &written);
+            CallOutcome::Answered(response) => checker.check_response(call, response),
+            CallOutcome::NotExecuted(why) | CallOutcome::Unknown(why) | CallOutcome::Refused(why) => {
+                checker.check_failed_call(call, why, &written);
             }
         }
     }
     checker.check_unexplained_revisions();
     checker.check_order();
     let mut violations = checker.violations;
-    violations.extend(watch::judge(&record.watches, &history, record.end).map(Into::into));
+    violations.extend(watch::check(&record.watches, &history, record.end).map(Into::into));
     violations
 }
 
@@ -188,17 +191,17 @@ struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
-    fn answered(&mut self, call: &'a Call, response: &Response) {
+    fn check_response(&mut self, call: &'a Call, response: &Response) {
         let revision = header(response).map_or(0, |header| header.revision);
         let (actual, wrote) = (without_headers(response), wrote(response));
         let mut execution = Execution::new(self.history, revision - i64::from(wrote), revision);
         let want = execution.execute(&call.request);
-        let request = || words::request(&call.request);
+        let request = || describe::request(&call.request);
         if wrote {
             self.claim_revision(call, revision);
         }
         if actual != want {
-            let (actual, want) = (words::response(&actual), words::response(&want));
+            let (actual, want) = (describe::response(&actual), describe::response(&want));
             self.violations.push(KeysViolation::WrongAnswer {
                 revision,
                 request: request(),
@@ -208,11 +211,8 @@ impl<'a> Checker<'a> {
         } else if wrote {
             match self.history.revisions().get(&revision) {
                 None => {
-                    let lost = KeysViolation::Lost {
-                        revision,
-                        request: request(),
-                    };
-                    self.violations.push(lost);
+                    let request = request();
+                    self.violations.push(KeysViolation::Lost { revision, request });
                 }
                 Some(made) => self.check_effect(call, revision, made, &execution),
             }
@@ -222,7 +222,7 @@ impl<'a> Checker<'a> {
 
     /// Checks that the history has exactly the changes that a write should have made.
     fn check_effect(&mut self, call: &Call, revision: i64, made: &[&KeyValue], execution: &Execution<'_>) {
-        let request = || words::request(&call.request);
+        let request = || describe::request(&call.request);
         if !is_same(self.history, revision, execution) {
             let want = execution
                 .written()
@@ -239,28 +239,28 @@ impl<'a> Checker<'a> {
 
     fn claim_revision(&mut self, call: &Call, revision: i64) {
         if !self.explained.insert(revision) {
-            let request = words::request(&call.request);
+            let request = describe::request(&call.request);
             self.violations
                 .push(KeysViolation::TwoAuthors { revision, request });
         }
     }
 
-    fn add_point(&mut self, call: &'a Call, revision: i64, wrote: bool, answered: bool) {
+    fn add_point(&mut self, call: &'a Call, revision: i64, wrote: bool, has_response: bool) {
         let is_stale = matches!(&call.request, Request::RequestRange(range) if range.serializable);
         let point = Point {
             span: call.span,
             revision: u64::try_from(revision).unwrap_or_default(),
             wrote,
-            answered,
+            has_response,
             stale: is_stale,
         };
         self.points.push((point, call));
     }
 
     /// Checks a call that failed. The values that it would write reveal whether it was executed.
-    fn unanswered(&mut self, call: &'a Call, why: &str, written: &BTreeMap<&[u8], Vec<i64>>) {
-        let request = || words::request(&call.request);
-        if let Told::Refused(why) = &call.told {
+    fn check_failed_call(&mut self, call: &'a Call, why: &str, written: &BTreeMap<&[u8], Vec<i64>>) {
+        let request = || describe::request(&call.request);
+        if let CallOutcome::Refused(why) = &call.told {
             let (request, why) = (request(), why.clone());
             self.violations.push(KeysViolation::Refused { request, why });
         }
@@ -268,12 +268,12 @@ impl<'a> Checker<'a> {
         values_of(&call.request, &mut values);
         let revision = values.iter().find_map(|value| written.get(value)?.first());
         let Some(&revision) = revision else {
-            if matches!(call.told, Told::Unknown(_)) {
+            if matches!(call.told, CallOutcome::Unknown(_)) {
                 self.lost.push(call);
             }
             return;
         };
-        if !matches!(call.told, Told::Unknown(_)) {
+        if !matches!(call.told, CallOutcome::Unknown(_)) {
             self.violations.push(KeysViolation::NotSupposed {
                 revision,
                 request: request(),
@@ -318,7 +318,7 @@ impl<'a> Checker<'a> {
         for (index, floor) in too_early(&points) {
             self.violations.push(KeysViolation::TooEarly {
                 revision: i64::try_from(points[index].revision).unwrap_or(i64::MAX),
-                request: words::request(&self.points[index].1.request),
+                request: describe::request(&self.points[index].1.request),
                 floor: i64::try_from(floor).unwrap_or(i64::MAX),
             });
         }
@@ -337,7 +337,7 @@ fn is_same(history: &History<'_>, revision: i64, execution: &Execution<'_>) -> b
 
 fn change(key: &[u8], kv: Option<&KeyValue>) -> String {
     match kv {
-        Some(kv) => words::key_value(kv),
+        Some(kv) => describe::key_value(kv),
         None => format!("{} deleted", String::from_utf8_lossy(key)),
     }
 }
@@ -394,16 +394,18 @@ fn values_of<'a>(request: &'a Request, values: &mut Vec<&'a [u8]>) {
     }
 }
 
-/// Converts the calls on one key to operations for [`super::linear`]. Every call that touches the key must
+/// Converts the calls on one key to operations for [`super::linearizability`]. Every call that touches the key must
 /// touch no other, and must either write or return what it found.
 #[must_use]
 pub fn operations_of(calls: &[Call], key: &[u8]) -> Vec<Operation> {
     let on_key = calls.iter().filter(|call| key_of(&call.request) == key);
     let each = on_key.filter_map(|call| {
         let (action, returned_ns) = match &call.told {
-            Told::Answered(response) => (action_of(&call.request, response)?, Some(call.span.returned_ns)),
-            Told::Unknown(_) => (lost_action_of(&call.request)?, None),
-            Told::NotExecuted(_) | Told::Refused(_) => return None,
+            CallOutcome::Answered(response) => {
+                (action_of(&call.request, response)?, Some(call.span.returned_ns))
+            }
+            CallOutcome::Unknown(_) => (lost_action_of(&call.request)?, None),
+            CallOutcome::NotExecuted(_) | CallOutcome::Refused(_) => return None,
         };
         Some(Operation {
             action,
@@ -430,14 +432,16 @@ fn action_of(request: &Request, response: &Response) -> Option<Action> {
             let is_now = !sent.serializable && sent.revision == 0;
             is_now.then(|| Action::Read(value(received.kvs.first())))
         }
-        (Request::RequestPut(sent), Response::ResponsePut(received)) => Some(match sent.prev_kv {
-            true => Action::Swap(value(received.prev_kv.as_ref()), Some(sent.value.clone())),
-            false => Action::Write(Some(sent.value.clone())),
+        (Request::RequestPut(sent), Response::ResponsePut(received)) => Some(if sent.prev_kv {
+            Action::Swap(value(received.prev_kv.as_ref()), Some(sent.value.clone()))
+        } else {
+            Action::Write(Some(sent.value.clone()))
         }),
         (Request::RequestDeleteRange(sent), Response::ResponseDeleteRange(received)) => {
-            Some(match sent.prev_kv {
-                true => Action::Swap(value(received.prev_kvs.first()), None),
-                false => Action::Write(None),
+            Some(if sent.prev_kv {
+                Action::Swap(value(received.prev_kvs.first()), None)
+            } else {
+                Action::Write(None)
             })
         }
         (Request::RequestTxn(sent), Response::ResponseTxn(received)) if received.succeeded => {

@@ -22,13 +22,13 @@ pub(super) struct Seeds {
 }
 
 /// A connection that fails over between replicas round-robin.
-pub(super) struct Link {
+pub(super) struct Connection {
     seeds: Seeds,
     next: usize,
     channel: Option<Channel>,
 }
 
-impl Link {
+impl Connection {
     /// Starts with the replica at index `next`, modulo the number of replicas.
     pub(super) fn new(seeds: &Seeds, next: usize) -> Self {
         Self {

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 
-use crate::record::{Fate, Record};
+use crate::record::{Record, WriteOutcome};
 
 /// A register's value. `None` means that it is empty.
 pub type Value = Option<Bytes>;
@@ -67,7 +67,7 @@ impl Verdict {
     pub fn finding(self, key: &str) -> Option<String> {
         match self {
             Self::Violated(index) => Some(format!(
-                "no order explains what clients saw of {key}, up to its call {index}"
+                "the history of {key} is not linearizable at call {index}"
             )),
             Self::Linearizable | Self::Undecided => None,
         }
@@ -315,9 +315,9 @@ pub fn operations_of(record: &Record) -> BTreeMap<&str, Vec<Operation>> {
     let bytes = |value: &String| Bytes::from(value.clone());
     for write in &record.writes {
         let returned_ns = match write.fate {
-            Fate::Acknowledged => Some(write.span.returned_ns),
-            Fate::Unknown(_) => None,
-            Fate::NotExecuted(_) | Fate::Refused(_) => continue,
+            WriteOutcome::Acknowledged => Some(write.span.returned_ns),
+            WriteOutcome::Unknown(_) => None,
+            WriteOutcome::NotExecuted(_) | WriteOutcome::Refused(_) => continue,
         };
         by_key.entry(&write.key).or_default().push(Operation {
             action: Action::Write(Some(bytes(&write.value))),

@@ -13,22 +13,19 @@ use crate::error::KitError;
 
 /// A mounted tmpfs. Dropping it unmounts it.
 #[derive(Debug)]
-pub struct Room {
+pub struct Tmpfs {
     directory: TempDir,
 }
 
-impl Room {
+impl Tmpfs {
     /// Mounts a file system of `mib` MiB.
-    ///
-    /// # Errors
-    /// [`KitError::Command`] when it cannot be mounted.
     pub fn new(mib: u32) -> Result<Self, KitError> {
         let directory =
-            TempDir::with_prefix("quorate-room-").map_err(|cause| KitError::file("/tmp", cause))?;
+            TempDir::with_prefix("quorate-tmpfs-").map_err(|cause| KitError::file("/tmp", cause))?;
         let size = format!("size={mib}m");
         let mut mount = Command::new("mount");
         mount
-            .args(["-t", "tmpfs", "-o", &size, "quorate-room"])
+            .args(["-t", "tmpfs", "-o", &size, "quorate-tmpfs"])
             .arg(directory.path());
         let output = mount.output();
         let failed = |message: String| KitError::Command {
@@ -36,9 +33,10 @@ impl Room {
             said: message,
         };
         let output = output.map_err(|error| failed(error.to_string()))?;
-        match output.status.success() {
-            true => Ok(Self { directory }),
-            false => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+        if output.status.success() {
+            Ok(Self { directory })
+        } else {
+            Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
         }
     }
 
@@ -53,9 +51,6 @@ impl Room {
     }
 
     /// Fills all remaining space.
-    ///
-    /// # Errors
-    /// [`KitError::File`] when something else than the lack of space stops it.
     pub fn fill(&self) -> Result<(), KitError> {
         let path = self.filler();
         let mut file = File::create(&path).map_err(|cause| KitError::file(&path, cause))?;
@@ -70,16 +65,13 @@ impl Room {
     }
 
     /// Frees the space that [`Self::fill`] used.
-    ///
-    /// # Errors
-    /// [`KitError::File`].
     pub fn free(&self) -> Result<(), KitError> {
         let path = self.filler();
         remove_file(&path).map_err(|cause| KitError::file(&path, cause))
     }
 }
 
-impl Drop for Room {
+impl Drop for Tmpfs {
     fn drop(&mut self) {
         // A lazy unmount detaches at once, even if a process still has files open there.
         let _ = Command::new("umount")

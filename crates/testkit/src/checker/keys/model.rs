@@ -125,9 +125,10 @@ impl<'a> Execution<'a> {
 
     fn transact(&mut self, request: &TxnRequest) -> TxnResponse {
         let succeeded = request.compare.iter().all(|compare| self.holds(compare));
-        let branch = match succeeded {
-            true => &request.success,
-            false => &request.failure,
+        let branch = if succeeded {
+            &request.success
+        } else {
+            &request.failure
         };
         let responses = branch.iter().filter_map(|op| op.request.as_ref());
         let responses = responses.map(|request| ResponseOp {
@@ -150,41 +151,18 @@ impl<'a> Execution<'a> {
 }
 
 fn meets(compare: &Compare, kv: &KeyValue) -> bool {
-    let number = |given: Option<i64>, has: i64| has.cmp(&given.unwrap_or_default());
-    let given = compare.target_union.as_ref();
-    let order = match compare.target() {
-        CompareTarget::Version => number(
-            given.and_then(|given| match given {
-                TargetUnion::Version(version) => Some(*version),
-                _ => None,
-            }),
-            kv.version,
-        ),
-        CompareTarget::Create => number(
-            given.and_then(|given| match given {
-                TargetUnion::CreateRevision(revision) => Some(*revision),
-                _ => None,
-            }),
-            kv.create_revision,
-        ),
-        CompareTarget::Mod => number(
-            given.and_then(|given| match given {
-                TargetUnion::ModRevision(revision) => Some(*revision),
-                _ => None,
-            }),
-            kv.mod_revision,
-        ),
-        CompareTarget::Lease => number(
-            given.and_then(|given| match given {
-                TargetUnion::Lease(lease) => Some(*lease),
-                _ => None,
-            }),
-            kv.lease,
-        ),
-        CompareTarget::Value => match given {
-            Some(TargetUnion::Value(value)) => kv.value.cmp(value),
-            _ => kv.value.cmp(&Bytes::new()),
-        },
+    // An operand of another type than the target counts as zero, or as empty.
+    let order = match (compare.target(), &compare.target_union) {
+        (CompareTarget::Version, Some(TargetUnion::Version(version))) => kv.version.cmp(version),
+        (CompareTarget::Version, _) => kv.version.cmp(&0),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(other))) => kv.create_revision.cmp(other),
+        (CompareTarget::Create, _) => kv.create_revision.cmp(&0),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(other))) => kv.mod_revision.cmp(other),
+        (CompareTarget::Mod, _) => kv.mod_revision.cmp(&0),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(lease))) => kv.lease.cmp(lease),
+        (CompareTarget::Lease, _) => kv.lease.cmp(&0),
+        (CompareTarget::Value, Some(TargetUnion::Value(value))) => kv.value.cmp(value),
+        (CompareTarget::Value, _) => kv.value.cmp(&Bytes::new()),
     };
     match compare.result() {
         CompareResult::Equal => order.is_eq(),

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 
 /// The history of events, and the messages that watchers received. `E` identifies an event.
 #[derive(Debug, Clone)]
-pub struct Watched<E> {
+pub struct WatchChecker<E> {
     happened: BTreeMap<u64, Vec<E>>,
     received: Vec<Message<E>>,
 }
@@ -22,7 +22,7 @@ struct Message<E> {
     events: Vec<(u64, E)>,
 }
 
-impl<E> Default for Watched<E> {
+impl<E> Default for WatchChecker<E> {
     fn default() -> Self {
         Self {
             happened: BTreeMap::new(),
@@ -31,7 +31,7 @@ impl<E> Default for Watched<E> {
     }
 }
 
-impl<E: PartialEq + Clone + Debug> Watched<E> {
+impl<E: PartialEq + Clone + Debug> WatchChecker<E> {
     /// The last revision whose events are known.
     #[must_use]
     pub fn known(&self) -> u64 {
@@ -46,12 +46,12 @@ impl<E: PartialEq + Clone + Debug> Watched<E> {
     }
 
     /// Records that a watcher at revision `after` received `events` as all events up to revision `upto`.
-    pub fn told(&mut self, after: u64, upto: u64, events: Vec<(u64, E)>) {
+    pub fn received(&mut self, after: u64, upto: u64, events: Vec<(u64, E)>) {
         self.received.push(Message { after, upto, events });
     }
 
     /// Checks the messages that the history covers by now. Each violation is returned once.
-    pub fn judge(&mut self) -> Vec<String> {
+    pub fn check(&mut self) -> Vec<String> {
         let known = self.known();
         let (ready, waiting) = std::mem::take(&mut self.received)
             .into_iter()
@@ -68,7 +68,7 @@ impl<E: PartialEq + Clone + Debug> Watched<E> {
             let happened: Vec<(u64, E)> = between.flat_map(each).collect();
             (events != happened).then(|| {
                 format!(
-                    "from revision {after} to {upto} a watcher was told {events:?}; {happened:?} had happened"
+                    "from revision {after} to {upto} a watcher received {events:?}; expected {happened:?}"
                 )
             })
         };
@@ -94,17 +94,17 @@ mod tests {
             ("in another order", 1, 2, vec![(2, 'c'), (2, 'b')], false),
         ];
         for (name, after, upto, events, want) in cases {
-            let mut watched = Watched::default();
-            watched.told(after, upto, events);
+            let mut checker = WatchChecker::default();
+            checker.received(after, upto, events);
             assert_eq!(
-                watched.judge(),
+                checker.check(),
                 Vec::<String>::new(),
                 "{name}: nothing is known yet"
             );
-            watched.happened(1, vec!['a']);
-            watched.happened(2, vec!['b', 'c']);
-            watched.happened(3, vec![]);
-            assert_eq!(watched.judge().is_empty(), want, "{name}");
+            checker.happened(1, vec!['a']);
+            checker.happened(2, vec!['b', 'c']);
+            checker.happened(3, vec![]);
+            assert_eq!(checker.check().is_empty(), want, "{name}");
         }
     }
 }

@@ -8,7 +8,7 @@ use super::command::{ip, output};
 pub(super) const PREFIX: &str = "quorate-";
 
 /// Removes stale namespaces. Any that cannot be removed are left for the next call.
-pub(super) fn stale() {
+pub(super) fn remove_stale() {
     let Ok(listed) = output("ip", &["netns", "list"]) else {
         return;
     };

@@ -1,7 +1,7 @@
 //! Generates a client's requests from a random seed and the responses it has seen.
 //!
 //! Every request is valid, and every written value is unique. A request on a register key touches no other
-//! key, so that [`crate::judge::linear`] can check it. Shared keys are also used in ranges and multi-key
+//! key, so that [`crate::checker::linearizability`] can check it. Shared keys are also used in ranges and multi-key
 //! transactions. This module does no I/O.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const SHARED: usize = 12;
 
 /// The request generator of one client.
 #[derive(Debug)]
-pub(super) struct Mix {
+pub(super) struct RequestGenerator {
     prefix: String,
     number: usize,
     written: usize,
@@ -46,7 +46,7 @@ fn shared(prefix: &str, number: usize) -> Bytes {
     format!("{prefix}/s{number:02}").into()
 }
 
-impl Mix {
+impl RequestGenerator {
     /// Creates the generator for client `number`. `oldest` is the first revision that may be read.
     pub(super) fn new(prefix: &str, number: usize, seed: u64, oldest: i64) -> Self {
         Self {
@@ -105,9 +105,10 @@ impl Mix {
     /// Returns a random existing revision, or 0 (the current one) if none of the workload's has been seen
     /// yet.
     fn past(&mut self) -> i64 {
-        match self.newest >= self.oldest {
-            true => self.rng.random_range(self.oldest..=self.newest),
-            false => 0,
+        if self.newest >= self.oldest {
+            self.rng.random_range(self.oldest..=self.newest)
+        } else {
+            0
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
 
 use crate::error::KitError;
 
@@ -16,15 +16,15 @@ const VIOLATIONS_MAX: usize = 10;
 
 /// The running tasks. Dropping this aborts them.
 #[derive(Debug)]
-pub struct Takers {
-    seen: Arc<Mutex<Seen>>,
+pub struct TimestampLoad {
+    stats: Arc<Mutex<TimestampStats>>,
     /// Held only so that dropping it aborts the tasks.
     _tasks: JoinSet<()>,
 }
 
 /// The combined observations of all tasks.
 #[derive(Debug, Clone)]
-pub struct Seen {
+pub struct TimestampStats {
     /// The number of responses so far.
     pub answers: u64,
     /// The longest interval between two responses.
@@ -36,12 +36,12 @@ pub struct Seen {
     last: Instant,
 }
 
-impl Takers {
+impl TimestampLoad {
     /// Starts one task for each element of `counts`, which requests that many timestamps at a time. The tasks
     /// use `clients` round-robin.
     #[must_use]
     pub fn start(clients: &[Client], counts: impl IntoIterator<Item = u32>) -> Self {
-        let seen = Arc::new(Mutex::new(Seen {
+        let stats = Arc::new(Mutex::new(TimestampStats {
             answers: 0,
             longest_pause: Duration::ZERO,
             violations: Vec::new(),
@@ -50,64 +50,61 @@ impl Takers {
         }));
         let mut tasks = JoinSet::new();
         for (client, count) in clients.iter().cycle().zip(counts) {
-            tasks.spawn(take(client.clone(), count, Arc::clone(&seen)));
+            tasks.spawn(take(client.clone(), count, Arc::clone(&stats)));
         }
-        Self { seen, _tasks: tasks }
+        Self { stats, _tasks: tasks }
     }
 
     /// Returns the observations so far.
     #[must_use]
-    pub fn seen(&self) -> Seen {
-        lock(&self.seen).clone()
+    pub fn stats(&self) -> TimestampStats {
+        lock(&self.stats).clone()
     }
 
-    /// Waits for `answers` more responses.
-    ///
-    /// # Errors
-    /// [`KitError::Waited`] when they do not come within `patience`.
-    pub async fn progress(&self, answers: u64, patience: Duration) -> Result<(), KitError> {
-        let wanted = self.seen().answers + answers;
+    /// Waits for `responses` more responses.
+    pub async fn progress(&self, responses: u64, timeout: Duration) -> Result<(), KitError> {
+        let wanted = self.stats().answers + responses;
         let waiting = async {
-            while self.seen().answers < wanted {
+            while self.stats().answers < wanted {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        let waiting = timeout(patience, waiting).await;
+        let waiting = time::timeout(timeout, waiting).await;
         waiting.map_err(|_| {
-            let seen = format!("{:?}", self.seen());
+            let stats = format!("{:?}", self.stats());
             KitError::waited(
-                format!("{answers} more timestamp responses have arrived"),
-                patience,
-                seen,
+                format!("{responses} more timestamp responses have arrived"),
+                timeout,
+                stats,
             )
         })
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(stats: &Mutex<TimestampStats>) -> MutexGuard<'_, TimestampStats> {
+    stats.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn take(client: Client, count: u32, seen: Arc<Mutex<Seen>>) {
+async fn take(client: Client, count: u32, stats: Arc<Mutex<TimestampStats>>) {
     let timestamps = client.timestamps();
     loop {
-        let floor = lock(&seen).floor;
+        let floor = lock(&stats).floor;
         let taken = timestamps.take(count).await;
-        let mut seen = lock(&seen);
+        let mut stats = lock(&stats);
         let violation = match taken {
             Ok(taken) => {
-                seen.answers += 1;
-                seen.floor = seen.floor.max(taken.end);
-                seen.longest_pause = seen.longest_pause.max(seen.last.elapsed());
-                seen.last = Instant::now();
-                (taken.start < floor).then(|| format!("{taken:?} came after {floor}"))
+                stats.answers += 1;
+                stats.floor = stats.floor.max(taken.end);
+                stats.longest_pause = stats.longest_pause.max(stats.last.elapsed());
+                stats.last = Instant::now();
+                (taken.start < floor).then(|| format!("{taken:?} was returned after {floor}"))
             }
             Err(error) => Some(error.to_string()),
         };
         if let Some(violation) = violation
-            && seen.violations.len() < VIOLATIONS_MAX
+            && stats.violations.len() < VIOLATIONS_MAX
         {
-            seen.violations.push(violation);
+            stats.violations.push(violation);
         }
     }
 }

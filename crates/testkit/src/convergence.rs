@@ -1,26 +1,23 @@
 //! Checks that the replicas have the same state digest at the same applied index.
 //!
 //! The check waits for replicas that lag, and fails at once if two digests differ at one index. Whether the
-//! state is correct is checked by [`crate::judge`].
+//! state is correct is checked by [`crate::checker`].
 
 use std::time::Duration;
 
 use quorate_client::{Client, v1};
 use quorate_types::NodeId;
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
 
 use crate::error::KitError;
 
 /// Waits until all `nodes` have applied the same index, and returns their statuses.
-///
-/// # Errors
-/// [`KitError::Waited`] when they do not come together, with what each said last; at once when they differ.
-pub async fn agree(
+pub async fn wait_until_converged(
     client: &Client,
     nodes: &[NodeId],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Vec<v1::StatusResponse>, KitError> {
-    let client = client.with_deadline(Duration::from_secs(2).min(patience));
+    let client = client.with_deadline(Duration::from_secs(2).min(timeout));
     let mut last = String::new();
     let polling = async {
         loop {
@@ -42,14 +39,14 @@ pub async fn agree(
             }
         }
     };
-    match timeout(patience, polling).await {
+    match time::timeout(timeout, polling).await {
         Ok(Ok(statuses)) => Ok(statuses),
         Ok(Err(())) => Err(KitError::waited(
-            "the replicas agree; they never will",
-            patience,
+            "the replicas converge, which they cannot: their digests differ",
+            timeout,
             last,
         )),
-        Err(_) => Err(KitError::waited("the replicas agree", patience, last)),
+        Err(_) => Err(KitError::waited("the replicas converge", timeout, last)),
     }
 }
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use quorate_client::{Client, Taken, Worker, WorkerState, v1};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
 
 use crate::error::KitError;
-use crate::invariant::holders::{Fence, Holders, Standing};
+use crate::invariant::holders::{Fence, HolderStatus, Holders};
 use crate::load::schema;
 
 /// The lifetime of each process of the node that is killed repeatedly.
@@ -24,7 +24,7 @@ const TTL: Duration = Duration::from_secs(5);
 
 /// A set of simulated data nodes. Dropping it kills them.
 #[derive(Debug)]
-pub struct Crew {
+pub struct DataNodes {
     client: Client,
     collection: Collection,
     tracker: Arc<Mutex<Tracker>>,
@@ -76,12 +76,9 @@ fn lock(tracker: &Mutex<Tracker>) -> MutexGuard<'_, Tracker> {
     tracker.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Crew {
+impl DataNodes {
     /// Creates collection `name` with `shards` shards, and starts `nodes` data nodes, which use `clients`
     /// round-robin.
-    ///
-    /// # Errors
-    /// [`KitError::Client`] when the collection cannot be created.
     pub async fn start(clients: &[Client], name: &str, shards: u32, nodes: usize) -> Result<Self, KitError> {
         let client = clients[0].clone();
         let request = v1::CreateCollectionRequest {
@@ -118,31 +115,24 @@ impl Crew {
     }
 
     /// Waits until each channel has exactly one holder.
-    ///
-    /// # Errors
-    /// [`KitError::Waited`] when that takes longer than `patience`.
-    pub async fn whole(&self, patience: Duration) -> Result<(), KitError> {
+    pub async fn wait_until_assigned(&self, timeout: Duration) -> Result<(), KitError> {
         let all_held = || {
             let tracker = lock(&self.tracker);
-            let held = (0..self.collection.shards).map(|shard| tracker.held.get(&shard));
-            held.into_iter()
-                .all(|held| held.is_some_and(|held| held.len() == 1))
+            (0..self.collection.shards)
+                .all(|shard| tracker.held.get(&shard).is_some_and(|held| held.len() == 1))
         };
         let waiting = async {
             while !all_held() {
                 sleep(PAUSE).await;
             }
         };
-        timeout(patience, waiting).await.map_err(|_| {
+        time::timeout(timeout, waiting).await.map_err(|_| {
             let held = format!("{:?}", lock(&self.tracker).held);
-            KitError::waited("each channel has exactly one holder", patience, held)
+            KitError::waited("each channel has exactly one holder", timeout, held)
         })
     }
 
     /// Stops the nodes. Returns how many times a channel was taken, and a description of each violation.
-    ///
-    /// # Errors
-    /// [`KitError::Client`] when the cluster does not say who lives.
     pub async fn finish(self) -> Result<(u64, Vec<String>), KitError> {
         let mut live_sessions = BTreeSet::new();
         let mut request = v1::ListSessionsRequest::default();
@@ -162,13 +152,16 @@ impl Crew {
             });
         }
         // The session list is newer than every recorded overlap, so it already reflects the later holder.
-        let standing = |_: &u32, holder| match live_sessions.contains(&holder) {
-            true => Standing::Holds,
-            false => Standing::Absent,
+        let status = |_: &u32, holder| {
+            if live_sessions.contains(&holder) {
+                HolderStatus::Holds
+            } else {
+                HolderStatus::Absent
+            }
         };
         let result = {
             let mut tracker = lock(&self.tracker);
-            (tracker.acquisitions, tracker.holders.judge(standing))
+            (tracker.acquisitions, tracker.holders.check(status))
         };
         let request = v1::DropCollectionRequest {
             name: self.collection.name,
@@ -223,7 +216,7 @@ async fn run_node(
         let mut state = worker.state();
         let session_ended = state.wait_for(|state: &WorkerState| state.is_over());
         // The process ends when its session ends or its lifetime has passed.
-        let _ = timeout(lifetime, session_ended).await;
+        let _ = time::timeout(lifetime, session_ended).await;
         let holder = (worker.session().id(), worker.session().epoch().0);
         drop(worker);
         lock(&tracker).gone(holder);

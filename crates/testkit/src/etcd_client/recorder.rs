@@ -12,12 +12,12 @@ use etcd_client::{
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-/// No call should take this long. One that hangs is recorded as unanswered.
+use super::scenario::{Scenario, Transcript};
+
+/// No call should take this long. One that hangs is recorded as "no response".
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-use super::{Part, Story};
-
-pub(super) async fn tell(part: Part, endpoints: &[String]) -> Result<Story, String> {
+pub(super) async fn run_scenario(scenario: Scenario, endpoints: &[String]) -> Result<Transcript, String> {
     let connecting = timeout(CALL_TIMEOUT, Client::connect(endpoints, None)).await;
     let client = match connecting {
         Ok(Ok(client)) => client,
@@ -26,22 +26,22 @@ pub(super) async fn tell(part: Part, endpoints: &[String]) -> Result<Story, Stri
     };
     let mut recorder = Recorder {
         client,
-        story: Story::new(),
+        transcript: Transcript::new(),
     };
-    match part {
-        Part::Kv => recorder.keys().await,
-        Part::Lease => recorder.leases().await,
-        Part::Watch => recorder.watches().await,
-        Part::Cluster => recorder.members().await,
-        Part::Lock => recorder.locks().await,
-        Part::Auth => recorder.users().await,
+    match scenario {
+        Scenario::Kv => recorder.keys().await,
+        Scenario::Lease => recorder.leases().await,
+        Scenario::Watch => recorder.watches().await,
+        Scenario::Cluster => recorder.members().await,
+        Scenario::Lock => recorder.locks().await,
+        Scenario::Auth => recorder.users().await,
     }
-    Ok(recorder.story)
+    Ok(recorder.transcript)
 }
 
 struct Recorder {
     client: Client,
-    story: Story,
+    transcript: Transcript,
 }
 
 /// The result of a call, or a timeout.
@@ -75,10 +75,10 @@ impl Recorder {
             Ok(Ok(response)) => format!("{response:?}"),
             Ok(Err(Error::GRpcStatus(status))) => format!("{:?}: {}", status.code(), status.message()),
             Ok(Err(error)) => format!("{error:?}"),
-            Err(_) => "no answer".to_owned(),
+            Err(_) => "no response".to_owned(),
         };
         let words: Vec<&str> = call.split_whitespace().collect();
-        self.story.push((words.join(" "), formatted));
+        self.transcript.push((words.join(" "), formatted));
     }
 
     async fn keys(&mut self) {
@@ -197,8 +197,8 @@ impl Recorder {
             lease_time_to_live(404, Some(LeaseTimeToLiveOptions::new().with_keys()))
         );
         call!(self, leases());
-        if let Some((mut keeper, mut responses)) = open!(self, lease_keep_alive(11)) {
-            let renewed = timeout(CALL_TIMEOUT, keeper.keep_alive()).await;
+        if let Some((mut sender, mut responses)) = open!(self, lease_keep_alive(11)) {
+            let renewed = timeout(CALL_TIMEOUT, sender.keep_alive()).await;
             self.record("keep_alive()", &renewed);
             let response = timeout(CALL_TIMEOUT, responses.message()).await;
             self.record("message()", &response);
@@ -273,7 +273,7 @@ impl Recorder {
             match timeout(CALL_TIMEOUT, watch.message()).await {
                 Ok(Ok(Some(response))) => {
                     for event in response.events() {
-                        self.story.push(("event".to_owned(), format!("{event:?}")));
+                        self.transcript.push(("event".to_owned(), format!("{event:?}")));
                     }
                     left = left.saturating_sub(response.events().len());
                 }

@@ -19,8 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::EtcdShape;
-use super::link::Link;
+use super::connection::Connection;
 
 /// The timeout of one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -49,8 +48,8 @@ impl Leases {
 }
 
 /// A task that holds one lease after another.
-pub(super) struct Leaser {
-    link: Link,
+pub(super) struct LeaseHolder {
+    connection: Connection,
     keys: String,
     pause: Duration,
     rng: StdRng,
@@ -66,14 +65,20 @@ enum LeaseState {
     Unknown,
 }
 
-impl Leaser {
-    pub(super) fn new(link: Link, shape: &EtcdShape, number: usize) -> Self {
+impl LeaseHolder {
+    pub(super) fn new(
+        connection: Connection,
+        prefix: &str,
+        number: usize,
+        seed: u64,
+        pause: Duration,
+    ) -> Self {
         Self {
-            link,
+            connection,
             // Outside the prefix whose history is checked.
-            keys: format!("leased/{}/{number}", shape.prefix),
-            pause: shape.pause,
-            rng: StdRng::seed_from_u64(shape.seed.wrapping_mul(1_000).wrapping_add(number as u64)),
+            keys: format!("leased/{prefix}/{number}"),
+            pause,
+            rng: StdRng::seed_from_u64(seed.wrapping_mul(1_000).wrapping_add(number as u64)),
             leases: Leases::default(),
         }
     }
@@ -103,13 +108,13 @@ impl Leaser {
         let mut renewals = self.rng.random_range(0..=RENEWALS_MAX);
         while !stop.is_cancelled() && Instant::now() < until {
             let sent_at = Instant::now();
-            let (action, state) = match is_held {
-                false => ("bound to a key", self.bind(&key, lease).await),
-                true if renewals > 0 && self.rng.random_ratio(1, RENEW_ONE_IN) => {
-                    renewals -= 1;
-                    ("kept alive", self.renew(lease).await)
-                }
-                true => ("read", self.read_key(&key).await),
+            let (action, state) = if !is_held {
+                ("attached to a key", self.attach(&key, lease).await)
+            } else if renewals > 0 && self.rng.random_ratio(1, RENEW_ONE_IN) {
+                renewals -= 1;
+                ("kept alive", self.renew(lease).await)
+            } else {
+                ("read", self.read_key(&key).await)
             };
             let now = Instant::now();
             match state {
@@ -122,7 +127,7 @@ impl Leaser {
                 LeaseState::Gone if now < until => {
                     let left = until - now;
                     let lost = format!(
-                        "lease {lease} was gone when it was {action}, {left:?} before its time was over"
+                        "lease {lease} was gone when it was {action}, {left:?} before its TTL had passed"
                     );
                     self.leases.lost.push(lost);
                     return;
@@ -134,7 +139,7 @@ impl Leaser {
         }
     }
 
-    async fn bind(&mut self, key: &str, lease: i64) -> LeaseState {
+    async fn attach(&mut self, key: &str, lease: i64) -> LeaseState {
         let put = PutRequest {
             key: key.to_owned().into(),
             lease,
@@ -185,10 +190,10 @@ impl Leaser {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let channel = self.link.channel().await?;
+        let channel = self.connection.channel().await?;
         let response = timeout(CALL_TIMEOUT, call(channel)).await.ok();
         if !matches!(response, Some(Ok(_))) {
-            self.link.switch_replica();
+            self.connection.switch_replica();
         }
         response.map(|response| response.map(Response::into_inner))
     }

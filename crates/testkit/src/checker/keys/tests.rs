@@ -10,9 +10,9 @@ use quorate_api::mvccpb::Event;
 use quorate_api::mvccpb::event::EventType;
 
 use super::*;
-use crate::judge::linear::{Verdict, check};
+use crate::checker::linearizability::{self, Verdict};
 use crate::record::Span;
-use crate::record::keys::Watched;
+use crate::record::keys::RecordedWatch;
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -105,22 +105,26 @@ impl Scenario {
             Response::ResponseDeleteRange(inner) => inner.header = header,
             Response::ResponseTxn(inner) => inner.header = header,
         }
-        self.record_call(request, Told::Answered(response))
+        self.record_call(request, CallOutcome::Answered(response))
     }
 
-    fn record_call(&mut self, request: Request, told: Told) -> &mut Self {
+    fn record_call(&mut self, request: Request, outcome: CallOutcome) -> &mut Self {
         let at = 10 * self.record.calls.len() as u64;
         let span = Span {
             called_ns: at + 1,
             returned_ns: at + 9,
         };
-        self.record.calls.push(Call { request, span, told });
+        self.record.calls.push(Call {
+            request,
+            span,
+            told: outcome,
+        });
         self
     }
 
     /// Adds a watch that received every event, with one response for each revision.
     fn watch(&mut self, request: WatchCreateRequest) -> &mut Self {
-        let mut watched = Watched {
+        let mut watched = RecordedWatch {
             request,
             responses: vec![WatchResponse {
                 created: true,
@@ -134,12 +138,13 @@ impl Scenario {
                 continue;
             }
             let last = watched.responses.last_mut().expect("it was created");
-            match last.events.first().map(revision_of) == Some(revision_of(event)) {
-                true => last.events.push(event.clone()),
-                false => watched.responses.push(WatchResponse {
+            if last.events.first().map(revision_of) == Some(revision_of(event)) {
+                last.events.push(event.clone())
+            } else {
+                watched.responses.push(WatchResponse {
                     events: vec![event.clone()],
                     ..Default::default()
-                }),
+                })
             }
         }
         watched.responses.push(progress(self.revision));
@@ -194,7 +199,7 @@ fn good() -> Scenario {
 }
 
 fn violations(record: &KeysRecord) -> Vec<String> {
-    judge(record).iter().map(ToString::to_string).collect()
+    check(record).iter().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -211,7 +216,7 @@ fn correct_record_passes() {
 
 #[test]
 fn calls_with_unknown_outcome_may_or_may_not_take_effect() {
-    let lost = || Told::Unknown("lost".to_owned());
+    let lost = || CallOutcome::Unknown("lost".to_owned());
     let mut scenario = good();
     scenario.record.watches.clear();
     scenario.record_call(put("a", "never"), lost());
@@ -233,7 +238,7 @@ fn calls_with_unknown_outcome_may_or_may_not_take_effect() {
 /// Returns the response of the call at index `call`.
 fn response(record: &mut KeysRecord, call: usize) -> &mut Response {
     match &mut record.calls[call].told {
-        Told::Answered(response) => response,
+        CallOutcome::Answered(response) => response,
         other => panic!("{other:?}"),
     }
 }
@@ -254,10 +259,10 @@ fn each_injected_fault_is_reported() {
             |record| {
                 range_of(record, 2).kvs.pop();
             },
-            &["at revision 2, `get a..z` was answered"],
+            &["at revision 2, `get a..z` returned"],
         ),
         (
-            "a read shows an old state, and says so",
+            "a read returns an old state with its old revision",
             |record| {
                 let header = ResponseHeader {
                     revision: 0,
@@ -268,15 +273,15 @@ fn each_injected_fault_is_reported() {
                     ..Default::default()
                 };
             },
-            &["`get a..z` took place at revision 0, although 2 was known"],
+            &["`get a..z` took effect at revision 0, although 2 was known"],
         ),
         (
-            "a condition was judged on an old state",
+            "a comparison was evaluated on an old state",
             |record| match response(record, 4) {
                 Response::ResponseTxn(inner) => inner.succeeded = true,
                 other => panic!("{other:?}"),
             },
-            &["at revision 3, `txn on a (put a=x; else get a)` was answered"],
+            &["at revision 3, `txn on a (put a=x; else get a)` returned"],
         ),
         (
             "half of a transaction",
@@ -287,8 +292,8 @@ fn each_injected_fault_is_reported() {
                     .retain(|event| event.kv.as_ref().is_none_or(|kv| kv.value != "4"));
             },
             &[
-                "at revision 3, `txn on a (put a=3, put c=4, get a..z; else )` made",
-                "at revision 6, `delete b..d` was answered",
+                "at revision 3, `txn on a (put a=3, put c=4, get a..z; else )` changed",
+                "at revision 6, `delete b..d` returned",
             ],
         ),
         (
@@ -299,32 +304,32 @@ fn each_injected_fault_is_reported() {
             },
             &[
                 "`put d=6` was acknowledged at revision 7, and is lost",
-                "at revision 7, `get a..z` was answered",
+                "at revision 7, `get a..z` returned",
             ],
         ),
         (
-            "a write that was not executed was",
-            |record| record.calls[9].told = Told::NotExecuted("no leader".to_owned()),
-            &["`put d=6` took effect at revision 7; its client was told: no leader"],
+            "a write takes effect after a definite failure",
+            |record| record.calls[9].told = CallOutcome::NotExecuted("no leader".to_owned()),
+            &["`put d=6` took effect at revision 7; its client got the error: no leader"],
         ),
         (
-            "a write that nobody made",
+            "a write that no client sent",
             |record| {
                 record.calls.remove(9);
             },
-            &["nobody asked for what happened at revision 7: [\"d=6"],
+            &["no client requested the change at revision 7: [\"d=6"],
         ),
         (
-            "a refusal without a reason",
+            "a valid request is rejected",
             |record| {
-                let told = Told::Refused("it exists".to_owned());
+                let told = CallOutcome::Refused("it exists".to_owned());
                 record.calls.push(Call {
                     request: put("a", "y"),
                     told,
                     ..record.calls[0].clone()
                 });
             },
-            &["`put a=y` was refused: it exists"],
+            &["`put a=y` was rejected: it exists"],
         ),
         (
             "one revision for two writes",
@@ -332,7 +337,7 @@ fn each_injected_fault_is_reported() {
                 let twin = record.calls[9].clone();
                 record.calls.push(twin);
             },
-            &["revision 7 was made by `put d=6` and by another call"],
+            &["revision 7 was created by `put d=6` and by another call"],
         ),
         (
             "a write that was called later comes first",
@@ -340,7 +345,7 @@ fn each_injected_fault_is_reported() {
                 let (first, second) = (record.calls[0].span, record.calls[1].span);
                 (record.calls[0].span, record.calls[1].span) = (second, first);
             },
-            &["`put a=1` took place at revision 1, although 2 was known"],
+            &["`put a=1` took effect at revision 1, although 2 was known"],
         ),
     ];
     for (name, break_it, want) in cases {
@@ -370,7 +375,7 @@ fn a_write_that_is_executed_twice_is_caught() {
 fn each_watch_guarantee_is_checked() {
     use Guarantee::*;
     // Responses of the first watch: created, revisions 1 to 7, progress.
-    type Break = fn(&mut Watched);
+    type Break = fn(&mut RecordedWatch);
     let cases: &[(&str, Break, &[Guarantee])] = &[
         (
             "an event of another key",
@@ -404,14 +409,14 @@ fn each_watch_guarantee_is_checked() {
             &[Bookmarkable],
         ),
         (
-            "progress over what never comes",
+            "progress skips an event",
             |watched| {
                 watched.responses.remove(7);
             },
             &[Bookmarkable],
         ),
         (
-            "it begins too late",
+            "the first event is missing",
             |watched| {
                 watched.responses.remove(1);
             },
@@ -433,24 +438,28 @@ fn each_watch_guarantee_is_checked() {
             &[Reliable],
         ),
         (
-            "the key as it was, wrongly",
+            "a wrong previous value",
             |watched| watched.responses[3].events[0].prev_kv = None,
             &[PreviousValue],
         ),
         (
-            "a key that is not new",
+            "an update that looks like a creation",
             |watched| {
                 let kv = watched.responses[3].events[0].kv.as_mut();
                 kv.expect("events have keys").create_revision = 3;
             },
             &[IsCreate],
         ),
-        ("silence", |watched| watched.responses.truncate(1), &[Reliable]),
+        (
+            "no event arrives",
+            |watched| watched.responses.truncate(1),
+            &[Reliable],
+        ),
     ];
     for (name, break_it, want) in cases {
         let mut scenario = good();
         break_it(&mut scenario.record.watches[0]);
-        let got: Vec<Guarantee> = judge(&scenario.record)
+        let got: Vec<Guarantee> = check(&scenario.record)
             .into_iter()
             .map(|violation| match violation {
                 KeysViolation::Watch(broken) => broken.guarantee,
@@ -474,11 +483,11 @@ fn register_calls_are_checked_for_linearizability() {
         .call(get("a", ""));
     let operations = operations_of(&scenario.record.calls, b"a");
     assert_eq!(operations.len(), 7);
-    assert_eq!(check(&operations, 1_000), Verdict::Linearizable);
+    assert_eq!(linearizability::check(&operations, 1_000), Verdict::Linearizable);
     range_of(&mut scenario.record, 6).kvs.push(KeyValue {
         value: "3".into(),
         ..Default::default()
     });
     let operations = operations_of(&scenario.record.calls, b"a");
-    assert_eq!(check(&operations, 1_000), Verdict::Violated(6));
+    assert_eq!(linearizability::check(&operations, 1_000), Verdict::Violated(6));
 }

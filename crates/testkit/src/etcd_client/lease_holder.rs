@@ -10,7 +10,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// The client abandons a connection that does not respond within this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn keep(endpoint: &str, lease: i64) -> String {
+pub(super) async fn keep_lease_alive(endpoint: &str, lease: i64) -> String {
     loop {
         match keep_on_one_connection(endpoint, lease).await {
             Ok(lost) => return lost,
@@ -22,7 +22,7 @@ pub(super) async fn keep(endpoint: &str, lease: i64) -> String {
 /// Renews the lease until it is lost (`Ok`, with the reason) or the connection fails (`Err`).
 async fn keep_on_one_connection(endpoint: &str, lease: i64) -> Result<String, Error> {
     let mut client = Client::connect([endpoint], None).await?;
-    let (mut keeper, mut responses) = match client.lease_keep_alive(lease).await {
+    let (mut sender, mut responses) = match client.lease_keep_alive(lease).await {
         Ok(opened) => opened,
         Err(Error::LeaseKeepAliveError(why)) if why.contains("not found") => {
             return Ok(format!("lease {lease} is gone"));
@@ -30,10 +30,10 @@ async fn keep_on_one_connection(endpoint: &str, lease: i64) -> Result<String, Er
         Err(error) => return Err(error),
     };
     loop {
-        keeper.keep_alive().await?;
+        sender.keep_alive().await?;
         let response = match timeout(RESPONSE_TIMEOUT, responses.message()).await {
             Ok(response) => response?,
-            Err(_) => return Err(Error::LeaseKeepAliveError("no answer".to_owned())),
+            Err(_) => return Err(Error::LeaseKeepAliveError("no response".to_owned())),
         };
         let ttl_s = match response {
             Some(response) => response.ttl(),

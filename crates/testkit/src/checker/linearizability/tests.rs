@@ -47,12 +47,12 @@ fn known_histories_get_the_expected_result() {
         ),
         ("a stale read", vec![write(1, 1, 2), read(0, 3, 4)], Violated(1)),
         (
-            "a read beside a write sees either",
+            "a read during a write sees either value",
             vec![write(1, 1, 9), read(0, 2, 3), read(1, 4, 5)],
             Linearizable,
         ),
         (
-            "but not the new one first",
+            "the old value cannot follow the new one",
             vec![write(1, 1, 9), read(1, 2, 3), read(0, 4, 5)],
             Violated(2),
         ),
@@ -62,12 +62,12 @@ fn known_histories_get_the_expected_result() {
             Linearizable,
         ),
         (
-            "once",
+            "a lost write takes effect only once",
             vec![write(1, 1, 0), read(1, 2, 3), write(2, 4, 5), read(1, 6, 7)],
             Violated(3),
         ),
         (
-            "and not before it was called",
+            "a lost write cannot take effect before its call",
             vec![read(1, 1, 2), write(1, 3, 0)],
             Violated(0),
         ),
@@ -77,7 +77,7 @@ fn known_histories_get_the_expected_result() {
             Violated(1),
         ),
         (
-            "a deletion that nobody knows of explains two empty reads, and not a third behind a write",
+            "one lost deletion cannot explain empty reads both before and after a write",
             vec![
                 write(1, 1, 2),
                 write(0, 3, 0),
@@ -88,7 +88,7 @@ fn known_histories_get_the_expected_result() {
             Violated(4),
         ),
         (
-            "two of them do",
+            "two lost deletions can",
             vec![
                 write(1, 1, 2),
                 write(0, 3, 0),
@@ -100,7 +100,7 @@ fn known_histories_get_the_expected_result() {
             Linearizable,
         ),
         (
-            "the same moment is together",
+            "calls that touch at one instant overlap",
             vec![write(1, 1, 5), read(0, 5, 6)],
             Linearizable,
         ),
@@ -218,7 +218,7 @@ fn stale_read_among_ten_thousand_calls_is_found() {
         })
         .expect("there are earlier ones");
     assert!(matches!(check(&stale, STEPS), Verdict::Violated(_)));
-    assert_eq!(check(&good, 100), Verdict::Undecided, "steps have an end");
+    assert_eq!(check(&good, 100), Verdict::Undecided, "the step limit applies");
 }
 
 #[test]

@@ -8,17 +8,17 @@
 //! The history is under test too: if the watch that collected it drops a change, an acknowledged write is
 //! reported as lost.
 //!
-//! [`linear`] searches for an order instead, without revisions or a history. [`keys`] checks etcd clients.
+//! [`linearizability`] searches for an order instead, without revisions or a history. [`keys`] checks etcd clients.
 
 pub mod keys;
-pub mod linear;
+pub mod linearizability;
 mod order;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::record::{Change, Fate, Record};
+use crate::record::{Change, Record, WriteOutcome};
 use order::{Point, too_early};
 
 /// A violation of the cluster's consistency guarantees.
@@ -53,7 +53,7 @@ pub enum Violation {
     },
     /// A write took effect although the cluster reported that it was not executed.
     #[error(
-        "the write of {value} to {key} took effect at revision {revision}; its client was told that it did not"
+        "the write of {value} to {key} took effect at revision {revision}; its client got a definite failure"
     )]
     NotSupposed {
         /// The key.
@@ -64,7 +64,7 @@ pub enum Violation {
         revision: u64,
     },
     /// The history has a change that no client requested.
-    #[error("{key} changed to {value} at revision {revision}, which nobody wrote there")]
+    #[error("{key} changed to {value} at revision {revision}, but no client wrote that")]
     Invented {
         /// The key.
         key: String,
@@ -74,7 +74,7 @@ pub enum Violation {
         revision: u64,
     },
     /// A valid write was rejected, probably because it had already been executed.
-    #[error("the write of {value} to {key} was refused: {why}")]
+    #[error("the write of {value} to {key} was rejected: {why}")]
     Refused {
         /// The key.
         key: String,
@@ -100,7 +100,7 @@ pub enum Violation {
     },
     /// A read returned an older state than a call that had returned before the read started.
     #[error(
-        "a stale read of {key}: it shows revision {revision}, although revision {floor} was known to a client before \
+        "a stale read of {key}: it returned revision {revision}, although revision {floor} was known to a client before \
          it was called"
     )]
     Stale {
@@ -112,7 +112,7 @@ pub enum Violation {
         floor: u64,
     },
     /// A read's value is not what the history has at its revision.
-    #[error("a read of {key} at revision {revision} shows {shown:?}; the history has {has:?}")]
+    #[error("a read of {key} at revision {revision} returned {shown:?}; the history has {has:?}")]
     WrongValue {
         /// The key.
         key: String,
@@ -134,7 +134,7 @@ pub enum Violation {
         want: Option<String>,
     },
     /// An id was allocated twice.
-    #[error("the ids {first}..{end} overlap with others that were given out")]
+    #[error("the ids {first}..{end} overlap with others that were allocated")]
     IdTwice {
         /// The first id of the overlapping range.
         first: u64,
@@ -145,7 +145,7 @@ pub enum Violation {
 
 /// Checks `record` against the cluster's `history` and its final state, `end`.
 #[must_use]
-pub fn judge(record: &Record, history: &[Change], end: &BTreeMap<String, String>) -> Vec<Violation> {
+pub fn check(record: &Record, history: &[Change], end: &BTreeMap<String, String>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for pair in history.windows(2) {
         if pair[1].revision < pair[0].revision {
@@ -209,15 +209,16 @@ fn check_outcomes(record: &Record, effects: &Effects<'_>, violations: &mut Vec<V
             violations.push(Violation::Doubled { key, value, times });
         }
         match (&write.fate, revisions.first()) {
-            (Fate::Acknowledged, None) => violations.push(Violation::Lost { key, value }),
-            (Fate::NotExecuted(_), Some(&revision)) => {
+            (WriteOutcome::Acknowledged, None) => violations.push(Violation::Lost { key, value }),
+            (WriteOutcome::NotExecuted(_), Some(&revision)) => {
                 violations.push(Violation::NotSupposed { key, value, revision });
             }
-            (Fate::Refused(why), _) => {
+            (WriteOutcome::Refused(why), _) => {
                 let why = why.clone();
                 violations.push(Violation::Refused { key, value, why });
             }
-            (Fate::Acknowledged | Fate::Unknown(_), _) | (Fate::NotExecuted(_), None) => {}
+            (WriteOutcome::Acknowledged | WriteOutcome::Unknown(_), _)
+            | (WriteOutcome::NotExecuted(_), None) => {}
         }
     }
 }
@@ -251,7 +252,7 @@ fn check_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Viol
                 span: write.span,
                 revision: *revision,
                 wrote: true,
-                answered: write.fate == Fate::Acknowledged,
+                has_response: write.fate == WriteOutcome::Acknowledged,
                 stale: false,
             });
         }
@@ -262,7 +263,7 @@ fn check_order(record: &Record, effects: &Effects<'_>, violations: &mut Vec<Viol
             span: read.span,
             revision: read.revision,
             wrote: false,
-            answered: true,
+            has_response: true,
             stale: false,
         });
     }

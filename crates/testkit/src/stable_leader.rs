@@ -32,13 +32,12 @@ impl LeaderCheck {
 }
 
 /// Runs `test`, and repeats it if its only failure was a leader change while the machine stalled for `pause`
-/// or longer.
+/// or longer. Each repetition is reported on standard error.
 ///
 /// `pause` is a little less than the shortest election timeout of the tested replicas.
 ///
 /// # Panics
-/// When `test` panics; when the leader changed without such a stall, or in each of four runs; and when no temporary file can be
-/// written.
+/// If `test` panics, or if the leader changed without such a stall or in four runs in a row.
 pub fn with_stable_leader(pause: Duration, test: impl Fn(&LeaderCheck)) {
     for run in 1.. {
         let (meter, check) = (StallMeter::start(), LeaderCheck::default());
@@ -49,14 +48,11 @@ pub fn with_stable_leader(pause: Duration, test: impl Fn(&LeaderCheck)) {
         };
         let outcome = format!("run {run}: {change}; the machine's longest stall was {longest:?}");
         assert!(longest >= pause && run < RUNS_MAX, "{outcome}");
-        println!("{outcome}; repeating the test");
+        // Unlike `eprintln!`, this bypasses the test harness, which hides the output of a test that passes.
+        let thread = std::thread::current();
+        let name = thread.name().unwrap_or("a test");
+        let _ = writeln!(std::io::stderr(), "repeating {name} after {outcome}");
     }
-}
-
-/// Runs `test` once. A panic may report a safety failure instead of a leader change, so none is retried.
-#[deprecated(note = "use `with_stable_leader`, which retries only an unexpected leader change")]
-pub fn on_a_calm_machine(_pause: Duration, test: impl Fn()) {
-    test();
 }
 
 /// Measures the longest stall of the machine, or of the disk below the temporary directory.

@@ -11,7 +11,7 @@ use quorate_api::mvccpb::Event;
 use quorate_api::mvccpb::event::EventType;
 
 use super::history::{History, covers, revision_of};
-use crate::record::keys::Watched;
+use crate::record::keys::RecordedWatch;
 
 /// A guarantee that etcd gives for watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ pub enum Guarantee {
 
 /// A watch that broke a guarantee.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a watch from revision {from} on is not {guarantee:?} at revision {revision}")]
+#[error("a watch from revision {from} violates the guarantee {guarantee:?} at revision {revision}")]
 pub struct WatchViolation {
     /// The guarantee.
     pub guarantee: Guarantee,
@@ -49,8 +49,8 @@ pub struct WatchViolation {
 }
 
 /// Checks all watches. Each guarantee is reported at most once for each watch.
-pub(super) fn judge(
-    watches: &[Watched],
+pub(super) fn check(
+    watches: &[RecordedWatch],
     history: &History<'_>,
     end: i64,
 ) -> impl Iterator<Item = WatchViolation> {
@@ -70,7 +70,7 @@ pub(super) fn judge(
 }
 
 /// Returns whether an event matches a watch's range and filters.
-pub(super) fn wants(watched: &Watched, event: &Event) -> bool {
+pub(super) fn wants(watched: &RecordedWatch, event: &Event) -> bool {
     let request = &watched.request;
     let unwanted = match event.r#type() {
         EventType::Put => FilterType::Noput,
@@ -80,7 +80,7 @@ pub(super) fn wants(watched: &Watched, event: &Event) -> bool {
     covers(&request.key, &request.range_end, key) && !request.filters().any(|filter| filter == unwanted)
 }
 
-fn violations_of(watched: &Watched, history: &History<'_>, end: i64) -> Vec<(Guarantee, i64)> {
+fn violations_of(watched: &RecordedWatch, history: &History<'_>, end: i64) -> Vec<(Guarantee, i64)> {
     let mut broken = Vec::new();
     // The highest revision of any event received so far.
     let mut last = 0;
@@ -122,7 +122,7 @@ fn violations_of(watched: &Watched, history: &History<'_>, end: i64) -> Vec<(Gua
 }
 
 /// Returns the guarantee that a single event violates, if any.
-fn check_event(watched: &Watched, history: &History<'_>, event: &Event) -> Option<Guarantee> {
+fn check_event(watched: &RecordedWatch, history: &History<'_>, event: &Event) -> Option<Guarantee> {
     let kv = event.kv.as_ref()?;
     let before = history.at(&kv.key, kv.mod_revision - 1);
     let Some(happened) = history.event(&kv.key, kv.mod_revision) else {
@@ -141,7 +141,7 @@ fn check_event(watched: &Watched, history: &History<'_>, event: &Event) -> Optio
 
 /// Finds missing events: before the first one, between two, below a progress notification, or at the end.
 fn check_omissions(
-    watched: &Watched,
+    watched: &RecordedWatch,
     history: &History<'_>,
     end: i64,
     received: &BTreeSet<(i64, &[u8])>,

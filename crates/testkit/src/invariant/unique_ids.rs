@@ -3,25 +3,20 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::Verdict;
-
 /// The allocated numbers, as a map from start to end of non-adjacent ranges.
 #[derive(Debug, Clone, Default)]
-pub struct Given(BTreeMap<u64, u64>);
+pub struct UniqueIds(BTreeMap<u64, u64>);
 
-impl Given {
-    /// Records an allocated range.
-    ///
-    /// # Errors
-    /// One of them was given out before.
-    pub fn give(&mut self, numbers: Range<u64>) -> Verdict {
+impl UniqueIds {
+    /// Records an allocated range. Fails if it overlaps an earlier one.
+    pub fn record(&mut self, numbers: Range<u64>) -> Result<(), String> {
         if numbers.is_empty() {
             return Ok(());
         }
         let before = self.0.range(..numbers.end).next_back();
         let before = before.map(|(first, end)| *first..*end);
         if let Some(before) = before.as_ref().filter(|before| before.end > numbers.start) {
-            return Err(format!("{numbers:?} were allocated after {before:?}"));
+            return Err(format!("{numbers:?} overlaps the earlier allocation {before:?}"));
         }
         let first = match before {
             Some(before) if before.end == numbers.start => before.start,
@@ -41,18 +36,18 @@ mod tests {
     fn overlapping_allocations_are_rejected() {
         let cases = [
             ("nothing", vec![], true),
-            ("apart", vec![1..3, 5..6], true),
-            ("side by side, in any order", vec![3..5, 1..3, 5..6], true),
+            ("disjoint", vec![1..3, 5..6], true),
+            ("adjacent, in any order", vec![3..5, 1..3, 5..6], true),
             ("an empty span", vec![1..3, 2..2], true),
             ("the same", vec![1..3, 1..3], false),
             ("the last one again", vec![1..3, 2..4], false),
             ("the first one again", vec![2..4, 1..3], false),
-            ("all around", vec![2..3, 1..9], false),
+            ("enclosing", vec![2..3, 1..9], false),
             ("within joined spans", vec![1..3, 3..5, 2..4], false),
         ];
         for (name, spans, want) in cases {
-            let mut given = Given::default();
-            let is_good = spans.into_iter().all(|span: Range<u64>| given.give(span).is_ok());
+            let mut ids = UniqueIds::default();
+            let is_good = spans.into_iter().all(|span: Range<u64>| ids.record(span).is_ok());
             assert_eq!(is_good, want, "{name}");
         }
     }

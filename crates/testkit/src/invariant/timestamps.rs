@@ -2,17 +2,16 @@
 
 use std::ops::Range;
 
-use super::Verdict;
-use super::given::Given;
+use super::unique_ids::UniqueIds;
 
 /// The timestamps that all clients have received.
 #[derive(Debug, Clone, Default)]
-pub struct Rising {
+pub struct IncreasingTimestamps {
     floor: u64,
-    given: Given,
+    allocated: UniqueIds,
 }
 
-impl Rising {
+impl IncreasingTimestamps {
     /// Returns the lowest timestamp that a request sent from now on may receive.
     #[must_use]
     pub fn floor(&self) -> u64 {
@@ -20,10 +19,7 @@ impl Rising {
     }
 
     /// Records the response to a request that was sent when [`Self::floor`] was `floor`.
-    ///
-    /// # Errors
-    /// They are not larger than what had been answered by then, or somebody has one of them.
-    pub fn take(&mut self, floor: u64, taken: Range<u64>) -> Verdict {
+    pub fn record(&mut self, floor: u64, taken: Range<u64>) -> Result<(), String> {
         self.floor = self.floor.max(taken.end);
         if taken.start < floor {
             let last = floor - 1;
@@ -31,8 +27,8 @@ impl Rising {
                 "the timestamps {taken:?} were requested after {last} had been returned"
             ));
         }
-        self.given
-            .give(taken)
+        self.allocated
+            .record(taken)
             .map_err(|twice| format!("timestamps: {twice}"))
     }
 }
@@ -45,14 +41,14 @@ mod tests {
     fn later_requests_must_get_larger_timestamps() {
         // The floor when each request was sent, and its response.
         let cases = [
-            ("rising", vec![(0, 5..7), (7, 7..8), (8, 20..21)], true),
+            ("increasing", vec![(0, 5..7), (7, 7..8), (8, 20..21)], true),
             ("two in flight at once", vec![(0, 7..9), (0, 5..7)], true),
             ("going back", vec![(0, 7..9), (9, 5..7)], false),
             ("twice, in flight at once", vec![(0, 5..7), (0, 6..8)], false),
         ];
         for (name, responses, want) in cases {
-            let mut rising = Rising::default();
-            let mut take = |(floor, taken)| rising.take(floor, taken).is_ok();
+            let mut checker = IncreasingTimestamps::default();
+            let mut take = |(floor, taken)| checker.record(floor, taken).is_ok();
             assert_eq!(responses.into_iter().all(&mut take), want, "{name}");
         }
     }
