@@ -1,4 +1,4 @@
-//! Memory that many calls share. Nobody waits for it, so calls that hold a part cannot deadlock.
+//! A memory budget that many calls share. A reservation fails instead of waiting, so calls cannot deadlock.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ impl Budget {
         Self(Arc::new(Semaphore::new(bytes)))
     }
 
-    /// An empty share.
+    /// A reservation of zero bytes.
     pub(crate) fn reservation(&self) -> Reservation {
         Reservation {
             budget: self.clone(),

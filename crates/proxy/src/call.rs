@@ -1,4 +1,4 @@
-//! Sends a call with one request, and again if that is safe, until there is a response or the caller's time is up.
+//! Sends a unary call, and retries it while that is safe, until it has a response or its deadline passes.
 //!
 //! A write that may have been applied is resent only under the same request id, to a replica that knows such ids. From then
 //! on, only the state machine's own result is passed on. Any other error becomes a timeout, because the client would take
@@ -12,25 +12,27 @@ use http::HeaderMap;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use prost::Message;
+use quorate_api::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse};
 use quorate_etcd::proxy::{EXPIRED, OUTCOME, REJECTED, REJECTED_STALE, REQUEST_ID};
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::caller::Caller;
-use crate::grpc::{self, Messages};
+use crate::grpc::{self, Messages, REVOKE};
 use crate::upstream::{Link, Upstream};
 
 /// How long a call without a deadline is retried: as long as a replica holds one.
 const RETRY_FOR: Duration = Duration::from_secs(7);
 const RETRY_FOR_MAX: Duration = Duration::from_secs(60);
-/// The last error leaves this long before the caller's deadline, at most.
+/// Retries stop up to this long before the caller's deadline, so that the caller receives the last error.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Request ids that one write may use up.
+/// The maximum number of request ids for one write.
 const IDS_MAX: u32 = 4;
 
+/// When a call may be resent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Repeating it does no harm.
@@ -52,7 +54,7 @@ enum Next {
 struct Attempts {
     kind: Kind,
     may_be_applied: bool,
-    ids: u32,
+    ids_used: u32,
 }
 
 impl Attempts {
@@ -62,8 +64,8 @@ impl Attempts {
             self.may_be_applied = false;
         }
         match outcome {
-            Some(REJECTED_STALE | EXPIRED) if !self.may_be_applied && self.ids < IDS_MAX => {
-                self.ids += 1;
+            Some(REJECTED_STALE | EXPIRED) if !self.may_be_applied && self.ids_used < IDS_MAX => {
+                self.ids_used += 1;
                 Next::RetryWithNewId
             }
             Some(_) => Next::Return,
@@ -96,7 +98,7 @@ fn retry_until(deadline: Option<Instant>) -> Instant {
 }
 
 impl Upstream {
-    /// Returns the chunks of the response.
+    /// Sends a call, with retries. Returns the chunks of the response.
     pub(crate) async fn call(
         &self,
         caller: &Caller,
@@ -108,7 +110,7 @@ impl Upstream {
         let mut attempts = Attempts {
             kind,
             may_be_applied: false,
-            ids: 1,
+            ids_used: 1,
         };
         let (mut id, mut error, mut pause) = (None, None, PAUSE_MIN);
         while let Ok(link) = timeout_at(until, self.link()).await {
@@ -161,7 +163,7 @@ impl Upstream {
         Err(error)
     }
 
-    /// [`Self::call`] with messages.
+    /// Like [`Self::call`], but encodes the request and decodes the response.
     pub(crate) async fn unary<M: Message + Default>(
         &self,
         caller: &Caller,
@@ -170,6 +172,12 @@ impl Upstream {
         request: &impl Message,
     ) -> Result<M, Status> {
         grpc::collect(self.call(caller, kind, path, grpc::encode(request)).await?).await
+    }
+
+    pub(crate) async fn revoke(&self, caller: &Caller, id: i64) -> Result<(), Status> {
+        let request = LeaseRevokeRequest { id };
+        let _: LeaseRevokeResponse = self.unary(caller, Kind::Write, REVOKE, &request).await?;
+        Ok(())
     }
 
     /// Holds the response back until it is complete, so that a failure in its middle can be retried too.
@@ -214,7 +222,7 @@ impl Upstream {
     }
 }
 
-/// `None` at the status OK.
+/// The next chunk of a response, or `None` if it has ended with the status OK.
 async fn next_chunk(body: &mut Incoming) -> Result<Option<Bytes>, Status> {
     let frame = body
         .frame()
@@ -272,7 +280,7 @@ mod tests {
             let mut attempts = Attempts {
                 kind,
                 may_be_applied: false,
-                ids: 1,
+                ids_used: 1,
             };
             let steps: Vec<_> = errors
                 .iter()

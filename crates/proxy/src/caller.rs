@@ -16,10 +16,10 @@ const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// A value that is not text prevents that, and counts as no token, in every release.
 const ANONYMOUS: &[u8] = b"\xff";
 
-/// The newest token that stands for a client's token.
+/// The latest renewal of a client's auth token.
 pub(crate) struct Token {
     newest: Mutex<HeaderValue>,
-    /// Since the last renewal.
+    /// Whether a call has used the token since its last renewal.
     pub(crate) was_used: AtomicBool,
 }
 
@@ -40,6 +40,7 @@ impl Token {
     }
 }
 
+/// The credentials, deadline and other headers of one call.
 #[derive(Clone)]
 pub(crate) struct Caller {
     headers: HeaderMap,
@@ -57,13 +58,16 @@ impl Caller {
         let mut headers = metadata.into_headers();
         // Only the proxy decides that there is no leader: one replica's loss of it ends no stream.
         let requires_leader = headers.remove(HAS_LEADER).is_some_and(|value| value == "true");
-        let is_ours = |name: &&HeaderName| {
+        let is_internal = |name: &&HeaderName| {
             name.as_str()
                 .trim_start_matches("grpc-metadata-")
                 .starts_with("quorate-")
         };
-        let ours: Vec<HeaderName> = headers.keys().filter(is_ours).cloned().collect();
-        for name in ours.into_iter().chain([TIMEOUT, CONTENT_LENGTH, HOST, EXPECT]) {
+        let internal: Vec<HeaderName> = headers.keys().filter(is_internal).cloned().collect();
+        for name in internal
+            .into_iter()
+            .chain([TIMEOUT, CONTENT_LENGTH, HOST, EXPECT])
+        {
             headers.remove(name);
         }
         Self {
@@ -74,7 +78,7 @@ impl Caller {
         }
     }
 
-    /// A call of the proxy itself, as the owner of this token.
+    /// The caller of the proxy's own requests with this token.
     pub(crate) fn with_token(token: HeaderValue) -> Self {
         Self::new(HeaderMap::from_iter([(TOKEN, token)]))
     }
@@ -93,7 +97,7 @@ impl Caller {
         self.headers.get(self.token_header())
     }
 
-    /// The headers for an attempt that leaves now.
+    /// The headers for an attempt that is sent now.
     pub(crate) fn headers(&self) -> HeaderMap {
         let mut headers = self.headers.clone();
         if let Some(token) = &self.renewed {

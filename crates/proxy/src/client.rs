@@ -14,6 +14,7 @@ use crate::metrics::Metrics;
 use crate::tokens::Tokens;
 use crate::upstream::Upstream;
 
+/// The state that all client connections share.
 pub(crate) struct Shared {
     /// The address that clients connect to.
     pub(crate) address: String,
@@ -27,10 +28,11 @@ pub(crate) struct Shared {
     pub(crate) calls: Arc<Semaphore>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stopping: CancellationToken,
-    /// What an orderly stop waits for.
+    /// The tasks that a graceful shutdown waits for.
     pub(crate) tasks: TaskTracker,
 }
 
+/// The state of one client connection.
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) upstream: Upstream,

@@ -13,8 +13,8 @@ use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::watch_create_request::FilterType;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse, ResponseHeader,
-    TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    LeaseGrantRequest, LeaseGrantResponse, ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest,
+    WatchRequest, WatchResponse,
 };
 use quorate_api::v3electionpb::{CampaignRequest, CampaignResponse, LeaderKey};
 use quorate_api::v3lockpb::{LockRequest, LockResponse};
@@ -27,9 +27,9 @@ use tonic::{Code, Status};
 use crate::call::Kind;
 use crate::caller::Caller;
 use crate::client::Shared;
-use crate::duplex::Duplex;
-use crate::grpc::{self, GRANT, REVOKE};
+use crate::grpc::{self, GRANT};
 use crate::limits::REQUEST_BYTES_MAX;
+use crate::replica_stream::ReplicaStream;
 use crate::watch::WATCH;
 
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -74,9 +74,9 @@ pub(crate) async fn campaign(
 struct Acquired {
     entry: QueueEntry,
     lease: i64,
-    /// Of the write that created the key.
+    /// The header of the write that created the key.
     enqueue_header: ResponseHeader,
-    /// Of the read that showed it to be the first.
+    /// The header of the read that found the waiter first in its queue.
     header: ResponseHeader,
 }
 
@@ -84,7 +84,7 @@ type Outcome = oneshot::Sender<Result<Acquired, Status>>;
 
 struct Waiter {
     shared: Arc<Shared>,
-    /// Without a deadline: a write is seen to its end, so that it can be undone.
+    /// Has no deadline, because the waiter must learn a write's outcome in order to undo it.
     caller: Caller,
     deadline: Option<Instant>,
     lease: i64,
@@ -134,9 +134,12 @@ impl Waiter {
             return Err(too_large());
         }
         let response = self.shared.upstream.unary(&self.caller, kind, TXN, request).await;
-        response.map_err(|status| match status.message().starts_with(grpc::TOO_LARGE) {
-            true => too_large(),
-            false => from_internal_call(status),
+        response.map_err(|status| {
+            if status.message().starts_with(grpc::TOO_LARGE) {
+                too_large()
+            } else {
+                from_internal_call(status)
+            }
         })
     }
 
@@ -149,11 +152,11 @@ impl Waiter {
         if self.lease == 0 {
             let (id, ttl) = (new_lease_id(), LEASE_TTL_S);
             let request = LeaseGrantRequest { id, ttl };
-            let granted =
-                self.shared
-                    .upstream
-                    .unary::<LeaseGrantResponse>(&self.caller, Kind::Write, GRANT, &request);
-            granted.await.map_err(from_internal_call)?;
+            let granted = self
+                .shared
+                .upstream
+                .unary(&self.caller, Kind::Write, GRANT, &request);
+            let _: LeaseGrantResponse = granted.await.map_err(from_internal_call)?;
             (self.lease, self.owns_lease) = (id, true);
         }
         let (key, lease) = (queue.key(self.lease), self.lease);
@@ -185,14 +188,15 @@ impl Waiter {
                 None => pending().await,
             }
         };
-        let header = match enqueued.is_first {
-            true => enqueued.header,
-            false => tokio::select! {
+        let header = if enqueued.is_first {
+            enqueued.header
+        } else {
+            tokio::select! {
                 header = self.wait(&entry) => header?,
                 () = outcome.closed() => return Err(grpc::client_gone()),
                 () = self.shared.stopping.cancelled() => return Err(grpc::stopped()),
                 () = timed_out => return Err(Status::deadline_exceeded("context deadline exceeded")),
-            },
+            }
         };
         Ok(Acquired {
             entry,
@@ -241,7 +245,7 @@ impl Waiter {
     /// Returns when one of the keys is deleted after `revision`, or the watch fails.
     async fn wait_for_deletion(&self, keys: [&Bytes; 2], revision: i64) {
         let link = self.shared.upstream.link().await;
-        let mut stream = Duplex::open(link.clone(), WATCH, self.caller.headers());
+        let mut stream = ReplicaStream::open(link.clone(), WATCH, self.caller.headers());
         for key in keys {
             let request = WatchCreateRequest {
                 key: key.clone(),
@@ -264,19 +268,10 @@ impl Waiter {
         link.pause(RETRY_AFTER).await;
     }
 
-    /// Deletes the key. If that fails, it goes when its lease ends.
+    /// Deletes the key. If that fails, the key stays until its lease ends.
     async fn clean_up(&self) {
         let result = match &self.entry {
-            _ if self.owns_lease => {
-                let request = LeaseRevokeRequest { id: self.lease };
-                let revoked = self.shared.upstream.unary::<LeaseRevokeResponse>(
-                    &self.caller,
-                    Kind::Write,
-                    REVOKE,
-                    &request,
-                );
-                revoked.await.map(drop)
-            }
+            _ if self.owns_lease => self.shared.upstream.revoke(&self.caller, self.lease).await,
             Some(entry) => self.txn(Kind::Write, &entry.dequeue()).await.map(drop),
             None => Ok(()),
         };

@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval and the timeout of pings. A replica that was frozen for this long does not take the closed connection for a
 /// dead client.
 const PING_EVERY: Duration = Duration::from_secs(5);
-/// Longer than a replica needs to give up on a client that answers no pings.
+/// Longer than a replica needs to give up on a client that does not respond to pings.
 const SILENT_FOR: Duration = Duration::from_secs(45);
 
 /// Ends all connections of one client, in the way that the client's own ended. The lease policy then sees what it would see
@@ -39,7 +39,7 @@ pub(crate) struct Lifetime {
 }
 
 impl Lifetime {
-    /// Closes the connections, or if `is_silent` leaves them open and answers nothing on them.
+    /// Closes the connections, or if `is_silent` leaves them open and stops responding.
     pub(crate) fn end(&self, is_silent: bool) {
         self.is_silent.store(is_silent, Ordering::SeqCst);
         self.ended.cancel();
@@ -67,7 +67,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Lifetime {
     }
 }
 
-/// Dropping it closes the socket, even if streams are open.
+/// A connection to a replica. Dropping it closes the socket, even if streams are open.
 pub(crate) struct Connection {
     sender: SendRequest<Body>,
     address: String,
@@ -101,7 +101,7 @@ impl Connection {
                 .handshake(TokioIo::new(stream))
                 .await
                 .map_err(io::Error::other)?;
-            // Its error reaches the calls.
+            // The calls report the connection's error.
             lifetime.execute(async { drop(driver.await) });
             let mut connection = Self {
                 sender,
@@ -124,7 +124,6 @@ impl Connection {
         timeout(CONNECT_TIMEOUT, open).await?
     }
 
-    /// Whether it takes no further request.
     pub(crate) fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }

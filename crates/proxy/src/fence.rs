@@ -1,7 +1,7 @@
 //! Fencing: a deadline for the program, before which none of its leases can expire.
 //!
-//! The proxy grants each lease with the short fencing TTL, and renews it for as long as the program keeps the TTL that it
-//! asked for. A lease lasts at least one TTL after a confirmed renewal was sent, also across elections. The program's
+//! The proxy grants each lease with the short fencing TTL, and renews it for as long as the program renews it within the
+//! TTL that it asked for. A lease lasts at least one TTL after a confirmed renewal was sent, also across elections. The program's
 //! deadline is the earliest of these ends, less a margin.
 
 use std::collections::BTreeMap;
@@ -9,8 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
-    LeaseRevokeResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
 };
 use quorate_etcd::limits::LEASE_TTL_S_MIN;
 use quorate_host::entropy;
@@ -22,13 +21,13 @@ use tonic::Status;
 
 use crate::call::Kind;
 use crate::caller::Caller;
-use crate::grpc::{self, GRANT, KEEP_ALIVE, REVOKE};
+use crate::grpc::{self, GRANT, KEEP_ALIVE};
 use crate::limits::FENCED_LEASES_MAX;
 use crate::upstream::Upstream;
 
 const RENEWALS_PER_TTL: u32 = 10;
 /// The program may run for this part of the TTL. The rest is for differing clock rates, and for the kill.
-const USABLE: f64 = 0.8;
+const USABLE_FRACTION: f64 = 0.8;
 
 pub(crate) struct Fence {
     pub(crate) ttl: Duration,
@@ -42,9 +41,8 @@ struct Lease {
     /// The TTL that the program asked for.
     requested: Duration,
     granted: Instant,
-    /// The program's latest keepalive.
-    kept: Option<Instant>,
-    /// Whose login the proxy renews the lease with.
+    last_keepalive: Option<Instant>,
+    /// The credentials with which the proxy renews the lease.
     caller: Caller,
     deadline: Instant,
 }
@@ -81,39 +79,40 @@ impl Fence {
         let granted = self.upstream.unary(caller, Kind::Write, GRANT, &short);
         let mut response: LeaseGrantResponse = granted.await?;
         // After a slow grant, the deadline could pass before the first renewal.
-        let deadline = match sent.elapsed() < self.renewal_timeout() {
-            true => deadline(sent, response.ttl),
-            false => self.renew(id, caller.clone()).await?,
+        let deadline = if sent.elapsed() < self.renewal_timeout() {
+            deadline(sent, response.ttl)
+        } else {
+            self.renew(id, caller.clone()).await?
         };
         let requested_s = u64::try_from(request.ttl).unwrap_or(0);
         let requested_s = requested_s.clamp(LEASE_TTL_S_MIN, KV_LEASE_TTL_S_MAX);
         let lease = Lease {
             requested: Duration::from_secs(requested_s),
             granted: Instant::now(),
-            kept: None,
+            last_keepalive: None,
             caller: caller.clone(),
             deadline: deadline.ok_or_else(grpc::timed_out)?,
         };
         self.update(|leases| leases.insert(id, lease));
-        tokio::spawn(Arc::clone(self).keep(id));
+        tokio::spawn(Arc::clone(self).keep_alive(id));
         response.ttl = requested_s.cast_signed();
         Ok(response)
     }
 
-    /// Notes the program's keepalive, and restores the TTL that the program asked for.
-    pub(crate) fn kept(&self, response: &mut LeaseKeepAliveResponse, caller: &Caller) {
+    /// Records the program's keepalive, and restores the TTL that the program asked for.
+    pub(crate) fn record_keepalive(&self, response: &mut LeaseKeepAliveResponse, caller: &Caller) {
         if let Some(lease) = self.leases().get_mut(&response.id).filter(|_| response.ttl > 0) {
-            (lease.kept, lease.caller) = (Some(Instant::now()), caller.clone());
+            (lease.last_keepalive, lease.caller) = (Some(Instant::now()), caller.clone());
             response.ttl = lease.requested.as_secs().cast_signed();
         }
     }
 
-    /// The program is about to revoke this lease.
+    /// Stops renewing a lease, for example because the program is about to revoke it.
     pub(crate) fn release(&self, id: i64) {
         self.update(|leases| leases.remove(&id));
     }
 
-    /// The program has exited.
+    /// Stops renewing all leases, because the program has exited.
     pub(crate) fn release_all(&self) {
         self.update(BTreeMap::clear);
     }
@@ -159,13 +158,13 @@ impl Fence {
     }
 
     /// Renews a lease until it is released, gone, or past the TTL that the program asked for.
-    async fn keep(self: Arc<Self>, id: i64) {
+    async fn keep_alive(self: Arc<Self>, id: i64) {
         let mut sent = Instant::now();
         loop {
             sleep_until((sent + self.ttl / RENEWALS_PER_TTL).into()).await;
             sent = Instant::now();
             let found = self.leases().get(&id).map(|lease| {
-                let idle = lease.kept.unwrap_or(lease.granted).elapsed();
+                let idle = lease.last_keepalive.unwrap_or(lease.granted).elapsed();
                 (lease.caller.clone(), idle > lease.requested)
             });
             let Some((caller, has_expired)) = found else {
@@ -179,7 +178,11 @@ impl Fence {
                     self.update(|leases| leases.get_mut(&id).map(|lease| lease.deadline = deadline));
                 }
                 Ok(None) => {
-                    if self.leases().get(&id).is_some_and(|lease| lease.kept.is_some()) {
+                    if self
+                        .leases()
+                        .get(&id)
+                        .is_some_and(|lease| lease.last_keepalive.is_some())
+                    {
                         self.stop_program("one of its leases was revoked");
                     }
                     return self.release(id);
@@ -198,15 +201,13 @@ impl Fence {
     async fn revoke(&self, id: i64, mut caller: Caller) {
         self.release(id);
         caller.deadline = None;
-        let request = LeaseRevokeRequest { id };
-        let revoked = self.upstream.unary(&caller, Kind::Write, REVOKE, &request);
         // If this fails, the lease expires after the fencing TTL.
-        let _: Result<LeaseRevokeResponse, _> = revoked.await;
+        let _ = self.upstream.revoke(&caller, id).await;
     }
 }
 
 /// `ttl_s` is from the response, because the cluster may grant less than it was asked for.
 fn deadline(sent: Instant, ttl_s: i64) -> Option<Instant> {
     let ttl_s = u64::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0)?;
-    Some(sent + Duration::from_secs(ttl_s).mul_f64(USABLE))
+    Some(sent + Duration::from_secs(ttl_s).mul_f64(USABLE_FRACTION))
 }

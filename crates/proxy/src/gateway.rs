@@ -18,7 +18,7 @@ use crate::caller::Caller;
 use crate::client::Client;
 use crate::grpc;
 
-/// As long as a replica holds a request during an election.
+/// How long to wait for a replica: as long as a replica holds a request during an election.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a request may still take at a replica that the proxy has left, or while the proxy stops.
 const GRACE: Duration = Duration::from_secs(1);

@@ -32,7 +32,7 @@ pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
 
-/// The call was not executed.
+/// A limit was reached. The call was not executed.
 pub(crate) fn too_many_requests() -> Status {
     Status::resource_exhausted("etcdserver: too many requests")
 }
@@ -93,18 +93,18 @@ pub(crate) fn check_status(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Accounts for the buffered part of a client's request.
-fn admit(buffer: &[u8], reservation: &mut Reservation) -> Result<(), Status> {
+/// Reserves memory for the buffered part of a client's request.
+fn reserve(buffer: &[u8], reservation: &mut Reservation) -> Result<(), Status> {
     let length = framed_length(buffer).unwrap_or(0).max(buffer.len());
     if length > REQUEST_BYTES_MAX {
         return Err(Status::resource_exhausted(format!(
             "{TOO_LARGE} ({length} vs. {REQUEST_BYTES_MAX})"
         )));
     }
-    match reservation.resize(buffer.len()) {
-        true => Ok(()),
-        false => Err(too_many_requests()),
-    }
+    reservation
+        .resize(buffer.len())
+        .then_some(())
+        .ok_or_else(too_many_requests)
 }
 
 /// The message of a client's unary call.
@@ -116,7 +116,7 @@ pub(crate) async fn read_request(mut body: Incoming, reservation: &mut Reservati
     {
         if let Some(data) = frame.map_err(|_| client_gone())?.data_ref() {
             buffer.extend_from_slice(data);
-            admit(&buffer, reservation)?;
+            reserve(&buffer, reservation)?;
         }
     }
     Ok(buffer.freeze())
@@ -140,7 +140,7 @@ fn messages(body: Incoming, from_client: Option<Reservation>) -> Messages {
     let messages = stream::try_unfold(state, |(mut body, mut buffer, mut from_client)| async move {
         loop {
             if let Some(reservation) = &mut from_client {
-                admit(&buffer, reservation)?;
+                reserve(&buffer, reservation)?;
             }
             if let Some(length) = framed_length(&buffer).filter(|length| *length <= buffer.len()) {
                 let message = take_message(&mut buffer, length);

@@ -17,10 +17,10 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::client::Client;
-use crate::duplex::{Duplex, Ended};
+use crate::client_stream::ClientStream;
 use crate::grpc::{self, KEEP_ALIVE, Messages};
-use crate::leases::ByLease;
-use crate::responder::Responder;
+use crate::leases::LeaseMap;
+use crate::replica_stream::{Ended, ReplicaStream};
 use crate::upstream::Link;
 
 /// A replica ties leases to a connection for two more seconds after their stream has closed.
@@ -31,19 +31,19 @@ struct Renewal {
     is_from_client: bool,
 }
 
-pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Result<(), Status> {
-    let Responder { client, caller, .. } = &responder;
+pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> Result<(), Status> {
+    let ClientStream { client, caller, .. } = &downstream;
     // Responses come in the order of the requests.
     let mut in_flight: VecDeque<Renewal> = VecDeque::new();
     // Only the client's renewals extend an entry, so switches cannot keep an abandoned lease alive.
-    let mut kept = ByLease::<()>::default();
+    let mut renewed = LeaseMap::<()>::default();
     let mut is_half_closed = false;
     loop {
         let link = client.upstream.link().await;
-        let mut renewing = Renewing::open(&responder, link.clone());
-        let stream = renewing.stream.as_mut().expect("it was just opened");
+        let mut keep_alives = KeepAliveStream::open(&downstream, link.clone());
+        let stream = keep_alives.stream.as_mut().expect("it was just opened");
         in_flight.retain(|renewal| renewal.is_from_client);
-        in_flight.extend(kept.live().map(|(lease, ())| Renewal {
+        in_flight.extend(renewed.live().map(|(lease, ())| Renewal {
             lease,
             is_from_client: false,
         }));
@@ -63,14 +63,14 @@ pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Resul
                     if in_flight.pop_front().is_some_and(|renewal| renewal.is_from_client) {
                         let mut response: LeaseKeepAliveResponse = grpc::decode(&response)?;
                         if let Some(fence) = &client.shared.fence {
-                            fence.kept(&mut response, caller);
+                            fence.record_keepalive(&mut response, caller);
                         }
                         let LeaseKeepAliveResponse { id, ttl, .. } = response;
-                        kept.set(id, ttl, ());
+                        renewed.set(id, ttl, ());
                         if let Some(leases) = &client.shared.program_leases {
                             leases.renewed(id, ttl, caller, &client.upstream.lifetime);
                         }
-                        responder.send(grpc::encode(&response)).await?;
+                        downstream.send(grpc::encode(&response)).await?;
                     }
                 }
                 request = requests.next(), if !is_half_closed && in_flight.len() < KEEPALIVES_IN_FLIGHT_MAX => {
@@ -84,39 +84,39 @@ pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Resul
             }
         };
         match ended {
-            Ended::Replaced => renewing.is_replaced = true,
+            Ended::Replaced => keep_alives.is_replaced = true,
             // A replica that ends a stream releases its leases.
-            Ended::Unavailable | Ended::Failed(_) => renewing.stream = None,
+            Ended::Unavailable | Ended::Failed(_) => keep_alives.stream = None,
         }
-        drop(renewing);
+        drop(keep_alives);
         ended.before_reopening(&link).await?;
-        responder.count_resumption();
+        downstream.count_resumption();
     }
 }
 
 /// A keepalive stream to a replica. After it is dropped, its connection stays open until closing it costs no lease.
-struct Renewing {
+struct KeepAliveStream {
     client: Arc<Client>,
-    stream: Option<Duplex>,
+    stream: Option<ReplicaStream>,
     end_marker: i64,
     is_replaced: bool,
 }
 
-impl Renewing {
-    fn open(responder: &Responder, link: Link) -> Self {
+impl KeepAliveStream {
+    fn open(downstream: &ClientStream, link: Link) -> Self {
         let end_marker = entropy::random_u64().cast_signed();
-        let mut headers = responder.caller.headers();
+        let mut headers = downstream.caller.headers();
         headers.insert(END_MARKER, end_marker.into());
         Self {
-            client: Arc::clone(&responder.client),
-            stream: Some(Duplex::open(link, KEEP_ALIVE, headers)),
+            client: Arc::clone(&downstream.client),
+            stream: Some(ReplicaStream::open(link, KEEP_ALIVE, headers)),
             end_marker,
             is_replaced: false,
         }
     }
 }
 
-impl Drop for Renewing {
+impl Drop for KeepAliveStream {
     fn drop(&mut self) {
         let Some(mut stream) = self.stream.take() else {
             return;

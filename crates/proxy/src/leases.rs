@@ -5,14 +5,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use quorate_api::etcdserverpb::{LeaseRevokeRequest, LeaseRevokeResponse};
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
-use crate::call::Kind;
 use crate::caller::Caller;
 use crate::connection::Lifetime;
-use crate::grpc::REVOKE;
 use crate::limits::PROGRAM_LEASES_MAX;
 use crate::upstream::Upstream;
 
@@ -22,13 +19,13 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REVOCATIONS_IN_FLIGHT_MAX: usize = 256;
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
 
-/// Values that last as long as their leases.
-pub(crate) struct ByLease<T> {
+/// A map from lease ids whose entries expire with their leases.
+pub(crate) struct LeaseMap<T> {
     entries: BTreeMap<i64, (Instant, T)>,
     swept: Instant,
 }
 
-impl<T> Default for ByLease<T> {
+impl<T> Default for LeaseMap<T> {
     fn default() -> Self {
         Self {
             entries: BTreeMap::new(),
@@ -37,8 +34,8 @@ impl<T> Default for ByLease<T> {
     }
 }
 
-impl<T> ByLease<T> {
-    /// Notes the TTL of a grant or a renewal. A TTL of zero means that the lease is gone.
+impl<T> LeaseMap<T> {
+    /// Records the TTL of a grant or a renewal. A TTL of zero means that the lease is gone.
     pub(crate) fn set(&mut self, lease: i64, ttl_s: i64, value: T) {
         let now = Instant::now();
         if now - self.swept >= SWEEP_EVERY {
@@ -60,7 +57,7 @@ impl<T> ByLease<T> {
     }
 }
 
-/// Who renewed a lease last.
+/// The client that renewed a lease last.
 #[derive(Clone)]
 struct Holder {
     caller: Caller,
@@ -68,10 +65,10 @@ struct Holder {
 }
 
 #[derive(Default)]
-pub(crate) struct ProgramLeases(Mutex<ByLease<Option<Holder>>>);
+pub(crate) struct ProgramLeases(Mutex<LeaseMap<Option<Holder>>>);
 
 impl ProgramLeases {
-    fn leases(&self) -> MutexGuard<'_, ByLease<Option<Holder>>> {
+    fn leases(&self) -> MutexGuard<'_, LeaseMap<Option<Holder>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -90,7 +87,7 @@ impl ProgramLeases {
         }
     }
 
-    /// Another client may be granted the same id afterwards.
+    /// Removes a lease, because another client may be granted the same id afterwards.
     pub(crate) fn revoked(&self, lease: i64) {
         self.leases().entries.remove(&lease);
     }
@@ -113,11 +110,8 @@ impl ProgramLeases {
                 return;
             }
             holder.caller.deadline = Some(now + REVOKE_TIMEOUT);
-            let request = LeaseRevokeRequest { id };
-            let revoked =
-                upstream.unary::<LeaseRevokeResponse>(&holder.caller, Kind::Write, REVOKE, &request);
-            match revoked.await {
-                Ok(_) => tracing::info!(lease = id, "revoked a lease of the program"),
+            match upstream.revoke(&holder.caller, id).await {
+                Ok(()) => tracing::info!(lease = id, "revoked a lease of the program"),
                 Err(status) if status.code() == Code::NotFound => {}
                 Err(status) => tracing::warn!(
                     lease = id,

@@ -11,15 +11,16 @@
 //! | `call`, `request_ids`, `tokens` | Resend unary calls, and keep logins valid at every replica |
 //! | `watch`, `keep_alive`, `concurrency`, `observe` | Continue streams, locks and elections |
 //! | `leases`, `fence` | End a program's leases when it exits, and set a deadline for it before they expire |
-//! | `routes`, `server` | Accept clients, and dispatch their requests |
+//! | `client_stream`, `replica_stream`, `grpc` | Read and write the messages of calls and streams |
+//! | `routes`, `gateway`, `server` | Accept clients, and dispatch their requests |
 
 mod budget;
 mod call;
 mod caller;
 mod client;
+mod client_stream;
 mod concurrency;
 mod connection;
-mod duplex;
 mod fence;
 mod gateway;
 mod grpc;
@@ -28,9 +29,9 @@ mod leases;
 mod limits;
 mod metrics;
 mod observe;
+mod replica_stream;
 mod replicas;
 mod request_ids;
-mod responder;
 mod routes;
 mod selector;
 mod server;

@@ -14,9 +14,9 @@ pub(crate) const REQUEST_BYTES_MAX: usize = REQUEST_BYTES_CEILING + MESSAGE_OVER
 pub(crate) const REQUEST_BUDGET_BYTES: usize = 128 << 20;
 /// All responses that are held until they are complete. A further one is passed on as it arrives, and cannot be retried.
 pub(crate) const RESPONSE_BUDGET_BYTES: usize = 64 << 20;
-/// What a replica may send on one stream before the client has read it.
+/// The flow control window of one stream: what a replica may send before the client has read it.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-/// The same for all streams of a client. It is much larger, so that stalled watches do not block keepalives.
+/// The flow control window for all streams of a client. It is much larger, so that stalled watches do not block keepalives.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 /// Tokens that are renewed. A further one is passed on as it is.
 pub(crate) const TOKENS_MAX: usize = 16_384;

@@ -3,17 +3,17 @@
 use quorate_api::v3electionpb::{LeaderRequest, LeaderResponse};
 use tonic::Status;
 
-use crate::duplex::Duplex;
+use crate::client_stream::ClientStream;
 use crate::grpc;
-use crate::responder::Responder;
+use crate::replica_stream::ReplicaStream;
 
 pub(crate) const OBSERVE: &str = "/v3electionpb.Election/Observe";
 
-pub(crate) async fn serve(responder: Responder, request: LeaderRequest) -> Result<(), Status> {
+pub(crate) async fn serve(downstream: ClientStream, request: LeaderRequest) -> Result<(), Status> {
     let mut last = None;
     loop {
-        let link = responder.client.upstream.link().await;
-        let mut stream = Duplex::open(link.clone(), OBSERVE, responder.caller.headers());
+        let link = downstream.client.upstream.link().await;
+        let mut stream = ReplicaStream::open(link.clone(), OBSERVE, downstream.caller.headers());
         stream.send(&request);
         stream.half_close();
         let ended = loop {
@@ -26,11 +26,11 @@ pub(crate) async fn serve(responder: Responder, request: LeaderRequest) -> Resul
             let version = kv.map(|kv| (kv.key.to_vec(), kv.mod_revision));
             if version != last {
                 last = version;
-                responder.send(response).await?;
+                downstream.send(response).await?;
             }
         };
         drop(stream);
         ended.before_reopening(&link).await?;
-        responder.count_resumption();
+        downstream.count_resumption();
     }
 }

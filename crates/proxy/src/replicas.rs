@@ -24,14 +24,14 @@ use crate::selector::{Selector, Target};
 
 const PROBE: &str = "/readyz/linearizable_read";
 const TOPOLOGY: &str = "/quorate.v1.Cluster/WatchTopology";
-/// Between probes of a replica that is not needed at the moment.
+/// The interval between probes of a replica that is not in use.
 const SPARE_PROBE_EVERY: Duration = Duration::from_millis(500);
 const TOPOLOGY_EVERY: Duration = Duration::from_secs(1);
 /// A replica fails its probe sooner than this, unless it is frozen or unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 const REDIAL_AFTER: Duration = Duration::from_millis(200);
 
-/// What calls and streams need to know.
+/// The selector's latest decision, as calls and streams see it.
 #[derive(Clone, Default)]
 struct View {
     target: Option<Arc<Target>>,
@@ -107,7 +107,7 @@ impl Replicas {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the selector of an event, and publishes its decision.
+    /// Passes an event to the selector, and publishes its decision.
     fn update(&self, event: impl FnOnce(&mut Selector)) {
         let (mut state, now) = (self.state(), Instant::now());
         let selector = &mut state.selector;
@@ -206,8 +206,8 @@ impl Replicas {
         let sockets = resolved
             .map_err(|_| "DNS does not respond")?
             .map_err(|error| error.to_string())?;
-        let turn = if hint.is_some() { attempt / 2 } else { attempt };
-        let socket = sockets.get(turn % sockets.len().max(1));
+        let index = if hint.is_some() { attempt / 2 } else { attempt };
+        let socket = sockets.get(index % sockets.len().max(1));
         socket
             .copied()
             .ok_or_else(|| "the name has no address".to_owned())
@@ -270,7 +270,7 @@ impl Replicas {
         }
     }
 
-    /// Asks a replica for the members, and notes them. The hints come only when a stream opens, so each read opens one.
+    /// Asks a replica for the members, and records them. The hints come only when a stream opens, so each read opens one.
     async fn read_topology(&self, connection: &Connection) -> Result<Topology, String> {
         let read = async {
             let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));

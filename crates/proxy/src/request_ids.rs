@@ -1,4 +1,4 @@
-//! Gives out the request ids of writes. A replica registers an id's client on first use.
+//! Allocates the request ids of writes. A replica registers an id's client on first use.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -14,6 +14,7 @@ use tokio::time::Instant;
 /// would have an unknown outcome.
 const REPLACE_AFTER: Duration = Duration::from_millis(CLIENT_IDLE_MS / 4);
 
+/// The current ids, and when their secrets were created.
 pub(crate) struct WriteIds(Mutex<(RequestIds, Instant)>);
 
 /// The id of one write. The cluster keeps its result until it is dropped.
@@ -40,7 +41,7 @@ impl WriteIds {
         id.map(WriteId)
     }
 
-    /// Later writes get another secret than this one.
+    /// Records that the cluster has evicted this id's client, so that later writes get another secret.
     pub(crate) fn expired(&self, id: &WriteId) {
         let guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         guard.0.forgotten(&id.0);

@@ -20,17 +20,17 @@ use tonic::body::Body;
 use crate::call::Kind;
 use crate::caller::Caller;
 use crate::client::{Client, Shared};
+use crate::client_stream::ClientStream;
 use crate::concurrency;
 use crate::gateway::{self, page};
 use crate::grpc::{self, GRANT, KEEP_ALIVE, Messages, REVOKE};
 use crate::keep_alive;
 use crate::observe::{self, OBSERVE};
-use crate::responder::Responder;
 use crate::watch::{self, WATCH};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// The beginnings of the paths of etcd's HTTP API.
+/// The path prefixes of etcd's HTTP API.
 const HTTP_API: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health", "/livez", "/readyz"];
 
 /// How a call may be resent, or `None` if it is not part of etcd's API. A method of a later release is sent once.
@@ -125,12 +125,11 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
         })?;
         let mut caller = Caller::new(head.headers.clone());
         caller.renewed = caller.token().and_then(|token| shared.tokens.renewed(token));
-        let response = match is_grpc {
-            true => grpc::response(call(client, caller, &head, body).await?),
-            false => {
-                let (request, url) = ((head.method.clone(), path), proxy_url(&shared, &head));
-                Box::pin(gateway::forward(&client, caller, request, body, &url)).await?
-            }
+        let response = if is_grpc {
+            grpc::response(call(client, caller, &head, body).await?)
+        } else {
+            let (request, url) = ((head.method.clone(), path), proxy_url(&shared, &head));
+            Box::pin(gateway::forward(&client, caller, request, body, &url)).await?
         };
         // The body holds the permit.
         Ok(response.map(|body| {
@@ -140,9 +139,12 @@ pub(crate) async fn handle(client: Arc<Client>, request: Request<Incoming>) -> R
             }))
         }))
     };
-    response.await.unwrap_or_else(|status: Status| match is_grpc {
-        true => status.into_http(),
-        false => gateway::error(&status),
+    response.await.unwrap_or_else(|status: Status| {
+        if is_grpc {
+            status.into_http()
+        } else {
+            gateway::error(&status)
+        }
     })
 }
 
@@ -154,9 +156,9 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
     }
     if path == WATCH || path == KEEP_ALIVE {
         let requests = grpc::requests(body, reservation);
-        return Ok(Responder::spawn(client, caller, |responder| match path {
-            WATCH => watch::serve(responder, requests).boxed(),
-            _ => keep_alive::serve(responder, requests).boxed(),
+        return Ok(ClientStream::spawn(client, caller, |downstream| match path {
+            WATCH => watch::serve(downstream, requests).boxed(),
+            _ => keep_alive::serve(downstream, requests).boxed(),
         }));
     }
     let kind = kind(path).ok_or_else(|| Status::unimplemented("quorate proxy serves only the etcd API"))?;
@@ -164,8 +166,8 @@ async fn call(client: Arc<Client>, caller: Caller, head: &Parts, body: Incoming)
     match path {
         OBSERVE => {
             let request = grpc::decode(&request)?;
-            Ok(Responder::spawn(client, caller, |responder| {
-                observe::serve(responder, request).boxed()
+            Ok(ClientStream::spawn(client, caller, |downstream| {
+                observe::serve(downstream, request).boxed()
             }))
         }
         "/v3lockpb.Lock/Lock" => Ok(grpc::single(

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 const LOST_AFTER: Duration = Duration::from_secs(3);
 /// An older probe does not show that a replica works.
 const PROBE_VALID_FOR: Duration = Duration::from_secs(1);
-/// A working replica is left only for one that has been better for this long,
+/// A working replica is left only for one that has been better for this long.
 const BETTER_FOR: Duration = Duration::from_secs(2);
-/// and that was not itself left within this time.
+/// The proxy does not switch to a better replica that it has left within this time.
 const NO_RETURN_FOR: Duration = Duration::from_secs(30);
 
 /// A replica, for as long as the proxy's probes have one connection to it.
@@ -37,9 +37,9 @@ struct Health {
     target: Arc<Target>,
     /// When the latest probe was sent, if it passed.
     passed: Option<Instant>,
-    /// When a probe last passed.
-    heard: Option<Instant>,
-    /// The moving average of the probes.
+    /// When the response to a successful probe last arrived.
+    last_response: Option<Instant>,
+    /// The moving average of the probes' latency.
     latency: Duration,
 }
 
@@ -92,7 +92,7 @@ impl Selector {
         let health = Health {
             target,
             passed: None,
-            heard: None,
+            last_response: None,
             latency: Duration::ZERO,
         };
         self.replicas.insert(health.target.address.clone(), health);
@@ -108,11 +108,11 @@ impl Selector {
         };
         health.passed = has_passed.then_some(sent);
         if has_passed {
-            health.heard = Some(now);
+            health.last_response = Some(now);
             health.latency = (health.latency * 3 + (now - sent)) / 4;
             // A false suspicion raises the threshold.
-            if let Some((_, heard)) = self.suspect.take_if(|(suspect, _)| suspect == address) {
-                self.detector.record_gap(now - heard);
+            if let Some((_, last_response)) = self.suspect.take_if(|(suspect, _)| suspect == address) {
+                self.detector.record_gap(now - last_response);
             }
         }
     }
@@ -153,8 +153,8 @@ impl Selector {
 
     /// Call it after each event, and at every probe interval. Returns the reason if it has chosen another replica.
     pub(crate) fn decide(&mut self, now: Instant) -> Option<&'static str> {
-        let heard = self.current().and_then(|current| current.heard);
-        let is_silent = self.detector.tick(now, heard);
+        let last_response = self.current().and_then(|current| current.last_response);
+        let is_silent = self.detector.tick(now, last_response);
         let failure = match self.current() {
             None => Some("disconnected"),
             Some(current) if current.passed.is_none() => Some("not_ready"),
@@ -169,11 +169,11 @@ impl Selector {
         };
         if let Some(old) = self.chosen.replace(next) {
             self.left = Some((old.node, now));
-            self.suspect = heard
+            self.suspect = last_response
                 .filter(|_| is_silent)
-                .map(|heard| (old.address.clone(), heard));
+                .map(|last_response| (old.address.clone(), last_response));
         }
-        // The silence of one replica is no gap between the responses of the next.
+        // Reset the detector, so that the old replica's silence is not counted against the new one.
         self.detector.tick(now, None);
         (self.failing_since, self.worse_since) = (None, None);
         Some(reason)
@@ -203,14 +203,14 @@ impl Selector {
 
     fn improvement(&mut self, now: Instant) -> Option<(Arc<Target>, &'static str)> {
         let current = self.current()?;
-        let was_left = |other: &Health| {
+        let was_recently_left = |other: &Health| {
             self.left
                 .is_some_and(|(node, at)| node == other.target.node && now - at < NO_RETURN_FOR)
         };
         let better = self.others(now).filter(|other| {
             let works = other.passed.is_some_and(|sent| now - sent < PROBE_VALID_FOR);
             let is_preferred = other.rank() > current.rank() && !other.is_much_slower_than(current);
-            works && !was_left(other) && (is_preferred || current.is_much_slower_than(other))
+            works && !was_recently_left(other) && (is_preferred || current.is_much_slower_than(other))
         });
         let best = better.max_by_key(|other| other.rank()).map(|best| {
             let reason = if current.is_much_slower_than(best) {

@@ -4,7 +4,7 @@ const STEP: Duration = Duration::from_millis(20);
 const FAST: Option<u64> = Some(1);
 const FROZEN: Option<u64> = None;
 
-struct Scene {
+struct Simulation {
     selector: Selector,
     now: Instant,
     /// When the probe in flight to each replica was sent.
@@ -22,20 +22,20 @@ fn target(node: u64) -> Target {
     }
 }
 
-impl Scene {
+impl Simulation {
     /// Replica 0 is in use.
     fn with(first: Target, second: Target) -> Self {
         let now = Instant::now();
-        let mut scene = Self {
+        let mut sim = Self {
             selector: Selector::new(now),
             now,
             sent: [now + STEP; 2],
         };
-        scene.selector.connected(Arc::new(first));
-        assert_eq!(scene.run(100, [FAST, FROZEN]), ["disconnected"]);
-        scene.selector.connected(Arc::new(second));
-        scene.sent[1] = scene.now;
-        scene
+        sim.selector.connected(Arc::new(first));
+        assert_eq!(sim.run(100, [FAST, FROZEN]), ["disconnected"]);
+        sim.selector.connected(Arc::new(second));
+        sim.sent[1] = sim.now;
+        sim
     }
 
     fn new() -> Self {
@@ -70,35 +70,35 @@ impl Scene {
 
 #[test]
 fn a_frozen_replica_is_left_at_the_detectors_threshold_and_not_returned_to() {
-    let mut scene = Scene::new();
-    assert!(scene.run(5_000, [FAST, FAST]).is_empty());
-    assert!(scene.run(80, [FROZEN, FAST]).is_empty());
-    assert_eq!(scene.run(80, [FROZEN, FAST]), ["silent"]);
-    assert!(scene.run(60_000, [FAST, FAST]).is_empty());
-    assert_eq!(scene.node(), Some(1));
+    let mut sim = Simulation::new();
+    assert!(sim.run(5_000, [FAST, FAST]).is_empty());
+    assert!(sim.run(80, [FROZEN, FAST]).is_empty());
+    assert_eq!(sim.run(80, [FROZEN, FAST]), ["silent"]);
+    assert!(sim.run(60_000, [FAST, FAST]).is_empty());
+    assert_eq!(sim.node(), Some(1));
 }
 
 #[test]
 fn without_a_quorum_the_proxy_stays_and_reports_the_loss() {
-    let mut scene = Scene::new();
-    scene.run(1_000, [FAST, FAST]);
-    assert!(scene.run(2_000, [FROZEN, FROZEN]).is_empty());
-    assert!(scene.selector.is_ready(scene.now));
-    assert!(scene.run(2_000, [FROZEN, FROZEN]).is_empty());
-    assert!(scene.selector.is_lost(scene.now));
-    assert!(scene.run(100, [FAST, FAST]).is_empty());
-    assert!(scene.selector.is_ready(scene.now));
+    let mut sim = Simulation::new();
+    sim.run(1_000, [FAST, FAST]);
+    assert!(sim.run(2_000, [FROZEN, FROZEN]).is_empty());
+    assert!(sim.selector.is_ready(sim.now));
+    assert!(sim.run(2_000, [FROZEN, FROZEN]).is_empty());
+    assert!(sim.selector.is_lost(sim.now));
+    assert!(sim.run(100, [FAST, FAST]).is_empty());
+    assert!(sim.selector.is_ready(sim.now));
 }
 
 #[test]
 fn a_persistently_slow_replica_is_left_but_a_briefly_slow_one_is_not() {
-    let mut scene = Scene::new();
-    assert!(scene.run(1_000, [Some(60), FAST]).is_empty());
-    assert!(scene.run(1_000, [FAST, FAST]).is_empty());
-    assert!(scene.run(5_000, [Some(60), Some(60)]).is_empty());
-    assert_eq!(scene.run(3_000, [Some(60), FAST]), ["slow"]);
+    let mut sim = Simulation::new();
+    assert!(sim.run(1_000, [Some(60), FAST]).is_empty());
+    assert!(sim.run(1_000, [FAST, FAST]).is_empty());
+    assert!(sim.run(5_000, [Some(60), Some(60)]).is_empty());
+    assert_eq!(sim.run(3_000, [Some(60), FAST]), ["slow"]);
     // The load that the proxy brings along must not drive it back at once.
-    assert!(scene.run(20_000, [FAST, Some(60)]).is_empty());
+    assert!(sim.run(20_000, [FAST, Some(60)]).is_empty());
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_replica_that_knows_request_ids_is_preferred() {
         ..target(0)
     };
     assert_eq!(
-        Scene::with(old, target(1)).run(3_000, [FAST, FAST]),
+        Simulation::with(old, target(1)).run(3_000, [FAST, FAST]),
         ["preferred"]
     );
 }
@@ -119,8 +119,8 @@ fn another_cluster_is_used_only_when_nothing_is_left_of_the_first() {
         cluster: vec![2],
         ..target(1)
     };
-    let mut scene = Scene::with(target(0), foreign);
-    assert!(scene.run(10_000, [FROZEN, FAST]).is_empty());
-    scene.selector.disconnected("0");
-    assert_eq!(scene.run(40, [FROZEN, FAST]), ["disconnected"]);
+    let mut sim = Simulation::with(target(0), foreign);
+    assert!(sim.run(10_000, [FROZEN, FAST]).is_empty());
+    sim.selector.disconnected("0");
+    assert_eq!(sim.run(40, [FROZEN, FAST]), ["disconnected"]);
 }

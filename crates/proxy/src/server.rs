@@ -41,7 +41,7 @@ use crate::upstream::{Cluster, Upstream};
 /// The interval of pings, and their timeout for a client that uses leases, as at a replica.
 const PING_EVERY: Duration = Duration::from_secs(2);
 /// The timeout for other clients, which is etcd's.
-const PATIENT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
+const DEFAULT_PING_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 const HTTP1_IDLE_MAX: Duration = Duration::from_secs(600);
 const HTTP1_HEAD_BYTES_MAX: usize = 16 << 10;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,9 +86,6 @@ pub struct Proxy {
 
 impl Proxy {
     /// Listens, and connects to the cluster in the background.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub fn start(settings: Settings) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(Self::launch(settings))
     }
@@ -253,14 +250,17 @@ async fn serve_client(shared: Arc<Shared>, stream: Stream) {
         }
         Protocol::Http2 => {
             // `Monitored` adds at least 400 ms to the timeout.
-            let (ping_every, prompt) = match &shared.fence {
+            let (ping_every, lease_holder_timeout) = match &shared.fence {
                 Some(fence) => (fence.ttl / 10, fence.ttl / 2),
                 None => (PING_EVERY, PING_EVERY),
             };
-            let is_prompt = Arc::clone(&uses_leases);
-            let ping_timeout = move || match is_prompt.load(Ordering::Relaxed) {
-                true => prompt,
-                false => PATIENT_PING_TIMEOUT,
+            let holds_leases = Arc::clone(&uses_leases);
+            let ping_timeout = move || {
+                if holds_leases.load(Ordering::Relaxed) {
+                    lease_holder_timeout
+                } else {
+                    DEFAULT_PING_TIMEOUT
+                }
             };
             let io = TokioIo::new(Monitored::new(stream, socket, ping_every, ping_timeout));
             let connection = http2::Builder::new(TokioExecutor::new())

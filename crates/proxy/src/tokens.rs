@@ -21,12 +21,12 @@ use crate::upstream::Upstream;
 
 const RENEWALS_PER_TTL: u32 = 3;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// Between attempts while authentication is off, or the replica cannot renew tokens.
+/// The delay between attempts while authentication is off, or the replica cannot renew tokens.
 const UNSUPPORTED_RETRY_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Tokens {
     upstream: Arc<Upstream>,
-    /// By the token that the client sends.
+    /// Keyed by the token that the client sends.
     tokens: Mutex<HashMap<HeaderValue, Arc<Token>>>,
 }
 
@@ -42,7 +42,7 @@ impl Tokens {
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What stands for a client's token from now on.
+    /// The token to send in place of the client's. The first call for a token starts its renewals.
     pub(crate) fn renewed(self: &Arc<Self>, original: &HeaderValue) -> Option<Arc<Token>> {
         let mut tokens = self.tokens();
         if let Some(token) = tokens.get(original) {
@@ -55,16 +55,16 @@ impl Tokens {
         let original = HeaderValue::from_bytes(original.as_bytes()).ok()?;
         let token = Arc::new(Token::new(original.clone()));
         tokens.insert(original.clone(), Arc::clone(&token));
-        let (this, kept) = (Arc::clone(self), Arc::clone(&token));
+        let (this, renewed) = (Arc::clone(self), Arc::clone(&token));
         tokio::spawn(async move {
-            this.keep(&kept).await;
+            this.keep_renewing(&renewed).await;
             this.tokens().remove(&original);
         });
         Some(token)
     }
 
-    /// Returns when the token is invalid, or has not been used for its lifetime.
-    async fn keep(&self, token: &Arc<Token>) {
+    /// Renews a token until it is invalid, or has not been used for its lifetime.
+    async fn keep_renewing(&self, token: &Arc<Token>) {
         'renew: loop {
             token.was_used.store(false, Ordering::Relaxed);
             let interval = match self.renew(token).await {

@@ -1,4 +1,4 @@
-//! One client's connection to the replica in use. Clients share none, because the lease policy goes by connections.
+//! One client's connection to the replica in use. Clients share none, because the lease policy tracks clients by their connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(crate) struct Cluster {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// A connection, which stays open while a clone of this exists.
+/// A connection and its replica. The connection stays open while a clone of this exists.
 #[derive(Clone)]
 pub(crate) struct Link {
     pub(crate) connection: Arc<Connection>,
@@ -37,7 +37,7 @@ impl Link {
         self.replicas.replaced(&self.target).await;
     }
 
-    /// Waits before a retry. There is no need to if it goes to another replica.
+    /// Waits before a retry. Returns early if the proxy switches to another replica.
     pub(crate) async fn pause(&self, duration: Duration) {
         let _ = tokio::time::timeout(duration, self.replaced()).await;
     }

@@ -7,23 +7,23 @@ use quorate_api::etcdserverpb::WatchRequest;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::Status;
 
-use crate::duplex::{Duplex, Ended};
+use crate::client_stream::ClientStream;
 use crate::grpc::{self, Messages};
-use crate::responder::Responder;
+use crate::replica_stream::{Ended, ReplicaStream};
 use crate::watches::{Step, Watches};
 
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
-pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Result<(), Status> {
+pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> Result<(), Status> {
     let mut watches = Watches::default();
     let mut ticks = interval_at(Instant::now() + PROGRESS_EVERY, PROGRESS_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // As in etcd, watches go on after the client has closed its side.
     let mut is_half_closed = false;
     loop {
-        let link = responder.client.upstream.link().await;
-        let mut stream = Duplex::open(link.clone(), WATCH, responder.caller.headers());
+        let link = downstream.client.upstream.link().await;
+        let mut stream = ReplicaStream::open(link.clone(), WATCH, downstream.caller.headers());
         watches.resume();
         let ended = loop {
             for request in watches.outbox.drain(..) {
@@ -36,7 +36,7 @@ pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Resul
                     Ok(response) => match watches.response(grpc::decode(&response)?)? {
                         Step::Deliver(responses) => {
                             for response in responses {
-                                responder.send(grpc::encode(&response)).await?;
+                                downstream.send(grpc::encode(&response)).await?;
                             }
                         }
                         Step::Reopen => break Ended::Replaced,
@@ -56,6 +56,6 @@ pub(crate) async fn serve(responder: Responder, mut requests: Messages) -> Resul
         };
         drop(stream);
         ended.before_reopening(&link).await?;
-        responder.count_resumption();
+        downstream.count_resumption();
     }
 }

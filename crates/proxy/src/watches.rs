@@ -1,4 +1,4 @@
-//! The watches of one client stream, and how far each has come. No I/O.
+//! The watches of one client stream, and the revision that each has reached. No I/O.
 //!
 //! A watch has the same id at the replica as at the client. The proxy chooses the ids that a replica would choose, because
 //! the next replica would begin at zero again.
@@ -43,12 +43,12 @@ enum Pending {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asker {
+enum Requester {
     Client,
     Proxy,
 }
 
-/// What follows from a replica's response.
+/// What to do with a replica's response.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Step {
     Deliver(Vec<WatchResponse>),
@@ -63,12 +63,12 @@ pub(crate) struct Watches {
     /// The replica keeps the id of a compacted watch until the client cancels it.
     compacted: BTreeSet<i64>,
     next_id: i64,
-    /// Created again, and not confirmed yet, in order.
+    /// The watches that were created again and are not confirmed yet, in order.
     resuming: VecDeque<i64>,
     pending: Option<Pending>,
-    /// Held until the last one, so that a switch does not split a revision.
+    /// Fragments are held until the last one arrives, so that a switch does not split a revision.
     fragments: Vec<WatchResponse>,
-    progress_in_flight: Option<Asker>,
+    progress_in_flight: Option<Requester>,
     is_progress_wanted: bool,
 }
 
@@ -125,14 +125,14 @@ impl Watches {
 
     /// Also repeats the client's request, which a replica may have left without a response.
     pub(crate) fn ask_for_progress(&mut self) {
-        let is_for_client =
-            std::mem::take(&mut self.is_progress_wanted) || self.progress_in_flight == Some(Asker::Client);
+        let is_for_client = std::mem::take(&mut self.is_progress_wanted)
+            || self.progress_in_flight == Some(Requester::Client);
         self.progress_in_flight = None;
         if !self.live.is_empty() {
             self.progress_in_flight = Some(if is_for_client {
-                Asker::Client
+                Requester::Client
             } else {
-                Asker::Proxy
+                Requester::Proxy
             });
             self.outbox
                 .push(RequestUnion::ProgressRequest(WatchProgressRequest {}));
@@ -197,11 +197,11 @@ impl Watches {
             watch.advance(last);
         } else if id == ALL {
             self.live.values_mut().for_each(|watch| watch.advance(revision));
-            let asker = self.progress_in_flight.take();
+            let requester = self.progress_in_flight.take();
             if self.is_progress_wanted {
                 self.ask_for_progress();
             }
-            if asker != Some(Asker::Client) {
+            if requester != Some(Requester::Client) {
                 return nothing;
             }
         } else if let Some(watch) = self.live.get_mut(&id) {

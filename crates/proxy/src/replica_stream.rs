@@ -1,4 +1,4 @@
-//! A stream to a replica.
+//! A bidirectional gRPC stream to a replica.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use tonic::{Code, Status};
 use crate::grpc::{self, Messages};
 use crate::upstream::Link;
 
-/// Before a stream is opened again at the same replica.
+/// The delay before a stream is opened again at the same replica.
 const REOPEN_AFTER: Duration = Duration::from_millis(100);
 
-pub(crate) struct Duplex {
+pub(crate) struct ReplicaStream {
     pub(crate) link: Link,
-    /// Unbounded, so that sending never blocks reading. Each user limits its requests that have no response yet.
+    /// Unbounded, so that sending never blocks reading. Each caller limits its requests that have no response yet.
     requests: Option<UnboundedSender<Bytes>>,
     responses: Messages,
 }
@@ -26,13 +26,13 @@ pub(crate) struct Duplex {
 pub(crate) enum Ended {
     /// The proxy uses another replica. The stream is still open.
     Replaced,
-    /// The replica cannot serve it at the moment.
+    /// The replica cannot serve it now.
     Unavailable,
     /// The client must get this error.
     Failed(Status),
 }
 
-impl Duplex {
+impl ReplicaStream {
     pub(crate) fn open(link: Link, path: &str, headers: HeaderMap) -> Self {
         let (requests, mut queued) = unbounded_channel();
         let body = grpc::request_body(stream::poll_fn(move |context| queued.poll_recv(context)));
@@ -57,7 +57,6 @@ impl Duplex {
         }
     }
 
-    /// Sends no more requests.
     pub(crate) fn half_close(&mut self) {
         self.requests = None;
     }

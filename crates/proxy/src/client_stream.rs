@@ -12,14 +12,14 @@ use crate::caller::Caller;
 use crate::client::Client;
 use crate::grpc::{self, Messages};
 
-/// One stream of a client.
-pub(crate) struct Responder {
+/// The sending side of a client's stream.
+pub(crate) struct ClientStream {
     pub(crate) client: Arc<Client>,
     pub(crate) caller: Caller,
     responses: Sender<Result<Bytes, Status>>,
 }
 
-impl Responder {
+impl ClientStream {
     /// Runs `serve` until it returns, the client leaves or the proxy stops. Returns what it sends.
     pub(crate) fn spawn(
         client: Arc<Client>,
