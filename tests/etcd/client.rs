@@ -6,26 +6,26 @@ use std::path::Path;
 
 use quorate_testkit::etcd_client::{Scenario, run_scenario};
 
-use crate::answer::{Line, Response, difference};
+use crate::response::{Line, Response, difference};
 use crate::servers::Servers;
 
-/// Each scenario's test name, and the service it needs that Quorate does not implement yet, if any.
-pub(crate) const PARTS: &[(&str, Scenario, Option<&str>)] = &[
-    ("client_kv", Scenario::Kv, None),
-    ("client_lease", Scenario::Lease, None),
-    ("client_watch", Scenario::Watch, None),
-    ("client_cluster", Scenario::Cluster, None),
-    ("client_lock", Scenario::Lock, None),
-    ("client_auth", Scenario::Auth, None),
+/// The scenarios, with the names of their tests.
+pub(crate) const SCENARIOS: &[(&str, Scenario)] = &[
+    ("client_kv", Scenario::Kv),
+    ("client_lease", Scenario::Lease),
+    ("client_watch", Scenario::Watch),
+    ("client_cluster", Scenario::Cluster),
+    ("client_lock", Scenario::Lock),
+    ("client_auth", Scenario::Auth),
 ];
 /// The `Debug`-formatted fields that identify the responding member and its term.
 const RESPONDER_FIELDS: &[&str] = &["cluster_id: ", "member_id: ", "raft_term: "];
 
 /// Runs a scenario against both servers and compares the transcripts.
-pub(crate) async fn run(part: Scenario, programs: &Path) -> Result<(), String> {
+pub(crate) async fn run(scenario: Scenario, programs: &Path) -> Result<(), String> {
     let servers = Servers::start(programs).await?;
     let (etcd, other) = (servers.etcd(), servers.other());
-    let (etcd, other) = tokio::join!(run_scenario(part, &etcd), run_scenario(part, &other));
+    let (etcd, other) = tokio::join!(run_scenario(scenario, &etcd), run_scenario(scenario, &other));
     let (etcd, other) = (etcd?, other?);
     println!("{} calls", etcd.len());
     let flatten = |transcript: &[(String, String)]| {

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::answer::{Line, Response, json};
+use crate::response::{Line, Response, json};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use quorate_local::{Cluster, Plan};
+use quorate_local::Cluster;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
@@ -12,18 +12,19 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::servers::{LONG, wait_until_serving};
+use crate::servers::{LONG, plan, start_quorate};
 
 /// Longer than a replica takes to report that it has lost the leader.
 const OUTAGE: Duration = Duration::from_secs(5);
 
-struct Etcdctl<'a> {
+/// etcdctl with long timeouts.
+struct GoClient<'a> {
     programs: &'a Path,
     endpoints: String,
     user: Option<&'a str>,
 }
 
-impl Etcdctl<'_> {
+impl GoClient<'_> {
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(self.programs.join("etcdctl"));
         command
@@ -73,7 +74,7 @@ struct Running {
 }
 
 impl Running {
-    async fn prints(&mut self, text: &str) {
+    async fn wait_for_line(&mut self, text: &str) {
         let reading = async { while !self.lines.next_line().await.unwrap().expect(text).contains(text) {} };
         timeout(LONG, reading).await.expect(text);
     }
@@ -81,14 +82,10 @@ impl Running {
 
 async fn cluster(replicas: usize) -> Result<(Cluster, TempDir), String> {
     let directory = tempfile::tempdir().unwrap();
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path())
+    let plan = plan(directory.path())
         .replicas(replicas)
         .argument("--lease-orphan-grace=1500ms");
-    let cluster = Cluster::start(plan).await.unwrap();
-    cluster.ready(LONG).await.unwrap();
-    for seed in cluster.seeds() {
-        wait_until_serving(&seed, || true).await?;
-    }
+    let cluster = start_quorate(plan).await?;
     Ok((cluster, directory))
 }
 
@@ -108,10 +105,10 @@ async fn service(backend: watch::Receiver<String>) -> String {
 }
 
 /// A replica without peers simulates a partitioned one, and a second cluster simulates the majority.
-pub(crate) async fn calls_move(programs: &Path) -> Result<(), String> {
+pub(crate) async fn calls_move_to_a_healthy_replica(programs: &Path) -> Result<(), String> {
     let ((minority, _directory), (majority, _other_directory)) = tokio::try_join!(cluster(3), cluster(1))?;
     let (cut_off, healthy) = (minority.seeds().remove(0), majority.seeds().remove(0));
-    let at = |endpoints: &str| Etcdctl {
+    let at = |endpoints: &str| GoClient {
         programs,
         endpoints: endpoints.to_owned(),
         user: None,
@@ -121,14 +118,14 @@ pub(crate) async fn calls_move(programs: &Path) -> Result<(), String> {
     for replica in [&cut_off, &healthy] {
         at(replica).run("put key before").await;
     }
-    watcher.prints("before").await;
+    watcher.wait_for_line("before").await;
 
     backend.send_replace(healthy.clone());
     for peer in &minority.processes()[1..] {
         peer.pause().unwrap();
     }
     at(&healthy).run("put key moved").await;
-    watcher.prints("moved").await;
+    watcher.wait_for_line("moved").await;
 
     // Each process picks its first endpoint at random.
     let both = at(&format!("{cut_off},{healthy}"));
@@ -157,9 +154,9 @@ pub(crate) async fn calls_move(programs: &Path) -> Result<(), String> {
 
 /// The client has a login, which it renews for each new stream, and its idle watch is older than the last
 /// compaction.
-pub(crate) async fn quorum_loss_ends_nothing(programs: &Path) -> Result<(), String> {
+pub(crate) async fn streams_survive_a_loss_of_quorum(programs: &Path) -> Result<(), String> {
     let (cluster, _directory) = cluster(3).await?;
-    let mut etcdctl = Etcdctl {
+    let mut etcdctl = GoClient {
         programs,
         endpoints: cluster.seeds().remove(0),
         user: None,
@@ -171,11 +168,11 @@ pub(crate) async fn quorum_loss_ends_nothing(programs: &Path) -> Result<(), Stri
     let granted = etcdctl.run("lease grant 30").await;
     let lease = granted.split(' ').nth(1).unwrap();
     let mut keepalive = etcdctl.start(&format!("lease keep-alive {lease}"));
-    keepalive.prints("keepalived").await;
+    keepalive.wait_for_line("keepalived").await;
     // `etcdctl watch` asks for a leader, and so ends without one, as it does with etcd. A mirror's watch does
     // not.
     let (copy, _other_directory) = self::cluster(1).await?;
-    let at_copy = Etcdctl {
+    let at_copy = GoClient {
         programs,
         endpoints: copy.seeds().remove(0),
         user: None,
@@ -183,9 +180,9 @@ pub(crate) async fn quorum_loss_ends_nothing(programs: &Path) -> Result<(), Stri
     let mut copied = at_copy.start("watch --prefix mirrored --rev=2");
     etcdctl.run("put mirrored first").await;
     let mut mirror = etcdctl.start(&format!("make-mirror --prefix=mirrored {}", at_copy.endpoints));
-    copied.prints("first").await;
+    copied.wait_for_line("first").await;
     etcdctl.run("put mirrored second").await;
-    copied.prints("second").await;
+    copied.wait_for_line("second").await;
     for line in ["put other 4", "put other 5", "put other 6", "compact 6"] {
         etcdctl.run(line).await;
     }
@@ -197,9 +194,9 @@ pub(crate) async fn quorum_loss_ends_nothing(programs: &Path) -> Result<(), Stri
     sleep(Duration::from_secs(1)).await;
     peers.iter().for_each(|peer| peer.resume().unwrap());
 
-    waiting.prints("OK").await;
-    copied.prints("third").await;
-    keepalive.prints("keepalived").await;
+    waiting.wait_for_line("OK").await;
+    copied.wait_for_line("third").await;
+    keepalive.wait_for_line("keepalived").await;
     for running in [&mut keepalive, &mut mirror] {
         assert!(running.process.try_wait().unwrap().is_none());
     }

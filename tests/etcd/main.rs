@@ -3,7 +3,7 @@
 //! Each area starts one etcd node and three Quorate replicas, and runs a script (see `script`) against both:
 //! with etcdctl 3.4 and 3.5, over HTTP, and with a client that can set every field of every message.
 //! Responses are compared field by field, and errors by code and message. Ids, terms and the like are masked
-//! (see `answer`). The file `differences` lists the intentional differences. The `proxy_*` tests run each
+//! (see `response`). The file `differences` lists the intentional differences. The `proxy_*` tests run each
 //! area through `quorate proxy`.
 //!
 //! Other tests compare scenarios of the `etcd-client` crate (see `client`) and random transactions;
@@ -12,44 +12,43 @@
 //! The tests need etcd and etcdctl 3.5 in the directory `QUORATE_ETCD_BIN`. Those for `etcd-client` also need
 //! the feature `quorate-testkit/etcd-client`, which needs `protoc`. `.ci/run` shows how to get both. If
 //! something is missing, it is printed and the affected tests are ignored, or fail with
-//! `QUORATE_REQUIRE_ETCD=1`. Areas that Quorate does not implement yet are also ignored (see `areas`).
+//! `QUORATE_REQUIRE_ETCD=1`.
 //!
 //! `QUORATE_ETCD_SHOW=1` prints every operation with etcd's response. `QUORATE_ETCD_TWICE=1` compares etcd
 //! with itself, which reveals faulty scripts.
-#![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod answer;
-mod areas;
 mod client;
-mod ctl;
+mod comparison;
+mod etcdctl;
+mod grpc;
 mod http;
-mod known;
+mod known_differences;
 mod leaderless;
 mod message;
 #[path = "../cluster/proxy/process.rs"]
 mod proxy;
 mod random;
-mod raw;
 mod redials;
 mod resets;
-mod run;
+mod response;
 mod script;
 mod servers;
-mod side;
+mod system;
 mod tls;
 mod tools;
 
-use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use rand::RngExt;
 
-use areas::{AREAS, Area};
-use client::PARTS;
+use client::SCENARIOS;
+use comparison::Comparison;
 use quorate_testkit::etcd_client::IS_BUILT;
-use run::Run;
+use resets::Language;
+use script::AREAS;
 use servers::Route;
 
 /// The variable that names the directory of etcd and etcdctl.
@@ -60,15 +59,6 @@ const REQUIRED: &str = "QUORATE_REQUIRE_ETCD";
 const UNBUILT: &str = "built without `--features quorate-testkit/etcd-client`, which needs protoc";
 /// The variable with the seed for random transactions. By default, one fixed and one random seed run.
 const SEED: &str = "QUORATE_SEED";
-
-/// Why a test does not run.
-#[derive(Debug, Clone)]
-enum SkipReason {
-    /// A prerequisite is missing on this machine. This is a failure if all tests are required.
-    Missing(String),
-    /// Quorate does not implement this service yet.
-    Unimplemented(&'static str),
-}
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
@@ -82,120 +72,85 @@ fn main() -> ExitCode {
         }
     };
     let mut trials = vec![Trial::test("scripts_can_be_read", || Ok(check_scripts()?))];
-    for area in AREAS {
-        let skip_reason = skip_reason(area.waits_for);
-        trials.push(trial(area.name.to_owned(), skip_reason, |programs| {
-            blocking(in_area(area, programs, Route::Direct))
-        }));
-        let (name, skip_reason) = (format!("proxy_{}", area.name), self::skip_reason(area.waits_for));
-        trials.push(trial(name, skip_reason, |programs| {
-            blocking(in_area(area, programs, Route::Proxy))
-        }));
+    for &area in AREAS {
+        for (prefix, route) in [("", Route::Direct), ("proxy_", Route::Proxy)] {
+            let test = async move |programs: &Path| run_script(area, programs, programs, route).await;
+            trials.push(trial(&format!("{prefix}{area}"), None, test));
+        }
     }
-    for area in AREAS.iter().filter(|area| area.name.starts_with("etcdctl")) {
+    for &area in AREAS.iter().filter(|area| area.starts_with("etcdctl")) {
         let missing = programs().and_then(|programs| old_etcdctl(&programs)).err();
-        let name = format!("{}_3_4", area.name);
-        trials.push(trial(name, missing.map(SkipReason::Missing), move |programs| {
-            blocking(async move {
-                let mut run =
-                    Run::with_etcdctl(area.name, &programs, &old_etcdctl(&programs)?, Route::Direct).await?;
-                run.script(&area.script()?).await?;
-                run.finish(area.name).await
-            })
+        trials.push(trial(&format!("{area}_3_4"), missing, async move |programs| {
+            run_script(area, programs, &old_etcdctl(programs)?, Route::Direct).await
         }));
     }
-    for (name, part, waits_for) in PARTS {
-        let unbuilt = (!IS_BUILT).then(|| SkipReason::Missing(UNBUILT.to_owned()));
-        let skip_reason = skip_reason(*waits_for).or(unbuilt);
-        trials.push(trial((*name).to_owned(), skip_reason, move |programs| {
-            blocking(async move { Box::pin(client::run(*part, &programs)).await })
-        }));
+    let unbuilt = || (!IS_BUILT).then(|| UNBUILT.to_owned());
+    for &(name, scenario) in SCENARIOS {
+        let test = async move |programs: &Path| Box::pin(client::run(scenario, programs)).await;
+        trials.push(trial(name, unbuilt(), test));
     }
-    let unbuilt = (!IS_BUILT).then(|| SkipReason::Missing(UNBUILT.to_owned()));
-    let holders = [
-        ("resets_go", resets::Language::Go, None),
-        ("resets_rust", resets::Language::Rust, unbuilt),
-    ];
-    for (name, language, unbuilt) in holders {
-        let skip_reason = skip_reason(None).or(unbuilt);
-        trials.push(trial(name.to_owned(), skip_reason, move |programs| {
-            blocking(async move { resets::run(language, &programs).await })
-        }));
-    }
-    trials.push(trial("redials".to_owned(), skip_reason(None), |programs| {
-        blocking(async move { Box::pin(redials::run(&programs)).await })
-    }));
-    trials.push(trial(
-        "leaderless_calls_move".to_owned(),
-        skip_reason(None),
-        |programs| blocking(async move { Box::pin(leaderless::calls_move(&programs)).await }),
-    ));
-    trials.push(trial(
-        "leaderless_quorum_loss".to_owned(),
-        skip_reason(None),
-        |programs| blocking(async move { Box::pin(leaderless::quorum_loss_ends_nothing(&programs)).await }),
-    ));
-    trials.push(trial("tls".to_owned(), skip_reason(None), |programs| {
-        blocking(async move { tls::run(&programs).await })
-    }));
-    trials.push(trial("tools".to_owned(), skip_reason(None), |programs| {
-        blocking(async move { Box::pin(tools::run(&programs)).await })
-    }));
+    let resets = |language| async move |programs: &Path| resets::run(language, programs).await;
+    trials.extend([
+        trial("resets_go", None, resets(Language::Go)),
+        trial("resets_rust", unbuilt(), resets(Language::Rust)),
+        trial("redials", None, redials::run),
+        trial(
+            "leaderless_calls_move",
+            None,
+            leaderless::calls_move_to_a_healthy_replica,
+        ),
+        trial(
+            "leaderless_quorum_loss",
+            None,
+            leaderless::streams_survive_a_loss_of_quorum,
+        ),
+        trial("tls", None, tls::run),
+        trial("tools", None, tools::run),
+    ]);
     for seed in seeds {
-        trials.push(trial(
-            format!("random_{seed}"),
-            skip_reason(None),
-            move |programs| blocking(async move { random::run(seed, &programs).await }),
-        ));
+        let test = async move |programs: &Path| random::run(seed, programs).await;
+        trials.push(trial(&format!("random_{seed}"), None, test));
     }
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// Returns why a test must be skipped, if it must. `waits_for` is an unimplemented service that it needs.
-fn skip_reason(waits_for: Option<&'static str>) -> Option<SkipReason> {
-    let unimplemented_service = waits_for.map(SkipReason::Unimplemented);
-    unimplemented_service.or_else(|| programs().err().map(SkipReason::Missing))
-}
-
-/// Creates a test. If there is a reason to skip it, prints the reason and marks the test as ignored.
+/// Creates a test, which gets the directory of etcd. If etcd or another prerequisite is `missing`, prints the
+/// reason and marks the test as ignored, or makes it fail if all tests are required.
 fn trial(
-    name: String,
-    skip_reason: Option<SkipReason>,
-    test: impl FnOnce(PathBuf) -> Result<(), String> + Send + 'static,
+    name: &str,
+    missing: Option<String>,
+    test: impl AsyncFnOnce(&Path) -> Result<(), String> + Send + 'static,
 ) -> Trial {
-    let is_required = std::env::var_os(REQUIRED).is_some_and(|value| value == "1");
-    match skip_reason {
-        Some(SkipReason::Missing(why)) if is_required => {
-            return Trial::test(name, move || {
-                Err(Failed::from(format!("required, but it cannot run here: {why}")))
-            });
+    let missing = programs().err().or(missing);
+    if let Some(why) = &missing {
+        if std::env::var_os(REQUIRED).is_some_and(|value| value == "1") {
+            let failed = Failed::from(format!("required, but it cannot run here: {why}"));
+            return Trial::test(name, || Err(failed));
         }
-        Some(SkipReason::Missing(why)) => eprintln!("skipped: {name}: {why}"),
-        Some(SkipReason::Unimplemented(service)) => eprintln!("skipped: {name}: {service} is not served yet"),
-        None => return Trial::test(name, || Ok(test(programs()?)?)),
+        eprintln!("skipped: {name}: {why}");
     }
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(2).enable_all().build()?;
+        Ok(runtime.block_on(Box::pin(test(&programs()?)))?)
+    };
     // With --include-ignored it runs as far as it can.
-    Trial::test(name, || Ok(test(programs()?)?)).with_ignored_flag(true)
+    Trial::test(name, run).with_ignored_flag(missing.is_some())
 }
 
-fn blocking(test: impl Future<Output = Result<(), String>>) -> Result<(), String> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|error| error.to_string())?;
-    runtime.block_on(test)
-}
-
-async fn in_area(area: &Area, programs: PathBuf, route: Route) -> Result<(), String> {
-    let mut run = Run::with_etcdctl(area.name, &programs, &programs, route).await?;
-    run.script(&area.script()?).await?;
-    run.finish(area.name).await
+async fn run_script(area: &str, programs: &Path, etcdctl: &Path, route: Route) -> Result<(), String> {
+    let mut comparison = Comparison::start(area, programs, etcdctl, route).await?;
+    for step in script::load(area)? {
+        comparison.perform(&step).await;
+    }
+    comparison.finish(area).await
 }
 
 fn programs() -> Result<PathBuf, String> {
     let Some(directory) = std::env::var_os(PROGRAMS).filter(|directory| !directory.is_empty()) else {
-        return Err(format!("{PROGRAMS} names no directory with etcd and etcdctl"));
+        return Err(format!(
+            "{PROGRAMS} is not set to a directory with etcd and etcdctl"
+        ));
     };
     let directory = PathBuf::from(directory);
     let missing = ["etcd", "etcdctl"].map(|name| directory.join(name));
@@ -211,12 +166,13 @@ fn programs() -> Result<PathBuf, String> {
 /// The directory of etcdctl 3.4.
 fn old_etcdctl(programs: &Path) -> Result<PathBuf, String> {
     let directory = programs.join("3.4");
-    match directory.join("etcdctl").is_file() {
-        true => Ok(directory),
-        false => Err(format!(
+    if directory.join("etcdctl").is_file() {
+        Ok(directory)
+    } else {
+        Err(format!(
             "{} has no etcdctl; run tests/etcd/install",
             directory.display()
-        )),
+        ))
     }
 }
 
@@ -225,7 +181,7 @@ fn seeds() -> Result<Vec<u64>, String> {
         Some(seed) => {
             let seed = seed.parse();
             seed.map(|seed| vec![seed])
-                .map_err(|_| format!("{SEED} is no number"))
+                .map_err(|_| format!("{SEED} is not a number"))
         }
         None => Ok(vec![1, rand::rng().random_range(2..1_000_000)]),
     }
@@ -234,25 +190,22 @@ fn seeds() -> Result<Vec<u64>, String> {
 /// Checks that every script parses, and that every intentional difference refers to an operation in its
 /// script.
 fn check_scripts() -> Result<(), String> {
-    let known = known::all()?;
+    let known = known_differences::all()?;
     let mut operations = 0;
-    for area in AREAS {
-        let steps = script::parse(&area.script()?).map_err(|why| format!("{}: {why}", area.name))?;
+    for &area in AREAS {
+        let steps = script::load(area)?;
         operations += steps.len();
-        for known in known.iter().filter(|known| known.area == area.name) {
+        for known in known.iter().filter(|known| known.area == area) {
             if !steps.iter().any(|step| step.text == known.operation) {
-                return Err(format!("differences: {} has no {:?}", area.name, known.operation));
+                return Err(format!("differences: {area} has no {:?}", known.operation));
             }
         }
     }
-    if let Some(stray) = known
-        .iter()
-        .find(|known| AREAS.iter().all(|area| area.name != known.area))
-    {
+    if let Some(stray) = known.iter().find(|known| !AREAS.contains(&known.area.as_str())) {
         return Err(format!("differences: there is no area {}", stray.area));
     }
     println!(
-        "{operations} operations in {} areas, {} differences on purpose",
+        "{operations} operations in {} areas, {} intentional differences",
         AREAS.len(),
         known.len()
     );

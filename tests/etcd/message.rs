@@ -2,7 +2,7 @@
 //! field, including unknown ones.
 //!
 //! Requests are written in protobuf's text format. A response becomes one line for each field that is set, in
-//! field number order. The module `answer` compares the lines.
+//! field number order. The module `response` compares the lines.
 
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -12,13 +12,14 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Met
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-use crate::answer::Line;
+use crate::response::Line;
 
 /// Packages whose calls scripts may name.
 const PACKAGES: [&str; 3] = ["etcdserverpb", "v3lockpb", "v3electionpb"];
 
-static POOL: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("our own protos"));
+static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("the built-in descriptors are valid")
+});
 
 /// Finds a method by name, in any service.
 pub(crate) fn method(name: &str) -> Option<MethodDescriptor> {

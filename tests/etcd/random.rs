@@ -10,8 +10,9 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::run::Run;
-use crate::script::call;
+use crate::comparison::Comparison;
+use crate::script::parse_step;
+use crate::servers::Route;
 
 /// The number of calls in a run.
 const CALLS: usize = 600;
@@ -23,28 +24,28 @@ const DEPTH_MAX: usize = 3;
 
 /// Runs one seed.
 pub(crate) async fn run(seed: u64, programs: &Path) -> Result<(), String> {
-    let mut run = Run::start("random", programs).await?;
+    let mut comparison = Comparison::start("random", programs, programs, Route::Direct).await?;
     let mut generator = Generator {
         rng: StdRng::seed_from_u64(seed),
         risk: Risk::All,
         revision: 1,
-        floor: 0,
+        compacted: 0,
         values: 0,
     };
     for _ in 0..CALLS {
         let text = generator.call();
-        run.perform(&call(text.clone())?).await;
-        if run.differs() {
+        comparison.perform(&parse_step(&text)?).await;
+        if comparison.differs() {
             // Later calls would differ as a consequence.
             break;
         }
-        generator.revision = run.revision().max(1);
-        let is_compaction = text.starts_with("Compact") && run.last().get("code").is_none();
+        generator.revision = comparison.revision().max(1);
+        let is_compaction = text.starts_with("Compact") && comparison.last().get("code").is_none();
         if let Some(revision) = text.strip_prefix("Compact revision: ").filter(|_| is_compaction) {
-            generator.floor = revision.parse().unwrap_or_default();
+            generator.compacted = revision.parse().unwrap_or_default();
         }
     }
-    run.finish(&format!("seed {seed}")).await
+    comparison.finish(&format!("seed {seed}")).await
 }
 
 /// The kind of rejection that a call may provoke. A transaction has only one kind, because when several
@@ -68,7 +69,7 @@ struct Generator {
     /// The latest revision that etcd has reported.
     revision: i64,
     /// The latest compaction revision.
-    floor: i64,
+    compacted: i64,
     /// A counter for generating distinct values.
     values: u32,
 }
@@ -107,7 +108,9 @@ impl Generator {
                 format!("Txn {}", self.txn(DEPTH_MAX))
             }
             _ => {
-                let revision = self.rng.random_range((self.floor - 1).max(1)..=self.revision + 1);
+                let revision = self
+                    .rng
+                    .random_range((self.compacted - 1).max(1)..=self.revision + 1);
                 format!("Compact revision: {revision}")
             }
         }
@@ -142,16 +145,18 @@ impl Generator {
         if !self.chance(25) {
             return String::new();
         }
-        let revision = match self.may(Risk::Revisions) {
-            true => self.some_revision(),
-            false => self.rng.random_range(self.floor.max(1)..=self.revision),
+        let revision = if self.may(Risk::Revisions) {
+            self.some_revision()
+        } else {
+            self.rng.random_range(self.compacted.max(1)..=self.revision)
         };
         format!("revision: {revision}")
     }
 
     /// Returns a revision within or just outside the readable range.
     fn some_revision(&mut self) -> i64 {
-        self.rng.random_range((self.floor - 2).max(0)..=self.revision + 1)
+        self.rng
+            .random_range((self.compacted - 2).max(0)..=self.revision + 1)
     }
 
     fn range(&mut self) -> String {

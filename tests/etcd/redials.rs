@@ -10,12 +10,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_api::etcdserverpb::LeaseGrantRequest;
-use quorate_local::{Cluster, Plan};
 use quorate_testkit::proxy::Proxy;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::resets::{Language, LeaseHolder, leases, remaining_ttl};
-use crate::servers::{LONG, wait_until_serving};
+use crate::servers::{LONG, plan, start_quorate};
 
 const GRACE: Duration = Duration::from_millis(1_500);
 const TTL_S: u8 = 18;
@@ -111,14 +110,9 @@ async fn notices_after_a_ttl(mut holder: Holder) {
 
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let directory = tempfile::tempdir().unwrap();
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path())
-        .argument(format!("--lease-orphan-grace={}ms", GRACE.as_millis()));
-    let cluster = Cluster::start(plan).await.unwrap();
-    cluster.ready(LONG).await.unwrap();
+    let plan = plan(directory.path()).argument(format!("--lease-orphan-grace={}ms", GRACE.as_millis()));
+    let cluster = start_quorate(plan).await?;
     let seeds = cluster.seeds();
-    for seed in &seeds {
-        wait_until_serving(seed, || true).await?;
-    }
     let holder = |number: u8| Holder::start(programs, &seeds[usize::from(number) - 1], number);
     tokio::join!(
         async { survives_one_failed_redial(holder(1).await).await },

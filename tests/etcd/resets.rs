@@ -11,17 +11,16 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorate_api::etcdserverpb::LeaseGrantRequest;
-use quorate_api::etcdserverpb::LeaseTimeToLiveRequest;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
-use quorate_local::{Cluster, Plan};
+use quorate_api::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest};
+use quorate_local::Cluster;
 use quorate_testkit::etcd_client;
 use quorate_testkit::proxy::Proxy;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::servers::{LONG, wait_until_serving};
+use crate::servers::{LONG, plan, start_quorate};
 
 const HOLDERS: u8 = 10;
 const ROUNDS: usize = 10;
@@ -75,7 +74,7 @@ impl Language {
                     .spawn();
                 process
                     .map(LeaseHolder::Process)
-                    .map_err(|error| format!("etcdctl does not start: {error}"))
+                    .map_err(|error| format!("cannot start etcdctl: {error}"))
             }
             Self::Rust => {
                 let endpoint = endpoint.to_owned();
@@ -109,7 +108,7 @@ impl Drop for LeaseHolder {
 }
 
 pub(crate) fn leases(address: &str) -> LeaseClient<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     LeaseClient::new(endpoint.connect_lazy())
 }
 
@@ -121,26 +120,18 @@ pub(crate) async fn remaining_ttl(address: &str, id: i64) -> Result<i64, String>
 }
 
 pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), String> {
-    let text = |error: std::io::Error| error.to_string();
-    let directory = tempfile::Builder::new()
-        .prefix("quorate-resets-")
-        .tempdir()
-        .map_err(text)?;
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path())
+    let directory = tempfile::tempdir().unwrap();
+    let plan = plan(directory.path())
         .argument("--lease-orphan-grace=1s")
         .argument(format!("--lease-ttl-max-s={TTL_S}"));
-    let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
-    cluster.ready(LONG).await.map_err(|error| error.to_string())?;
+    let cluster = start_quorate(plan).await?;
     let seeds = cluster.seeds();
-    for seed in &seeds {
-        wait_until_serving(seed, || true).await?;
-    }
     let mut holders = Vec::new();
     for number in 0..HOLDERS {
         let seed = &seeds[usize::from(number) % seeds.len()];
         let target: SocketAddr = seed.parse().map_err(|error| format!("{seed}: {error}"))?;
         let host = Ipv4Addr::new(127, 0, 1, 1 + number);
-        let proxy = Proxy::start_from(host, target).await.map_err(text)?;
+        let proxy = Proxy::start_from(host, target).await.unwrap();
         let lease = 100 + i64::from(number);
         let request = LeaseGrantRequest {
             id: lease,
@@ -149,9 +140,7 @@ pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), Strin
         let granted = leases(seed).lease_grant(request).await;
         let granted = granted.map_err(|status| status.to_string())?.into_inner().ttl;
         if u64::try_from(granted) != Ok(TTL_S) {
-            return Err(format!(
-                "a lease has {granted} s, and not the most that is granted"
-            ));
+            return Err(format!("granted a TTL of {granted} s instead of the cap"));
         }
         let holder = language.start_holder(programs, proxy.address(), lease)?;
         holders.push((lease, proxy, holder));
@@ -190,15 +179,14 @@ pub(crate) async fn run(language: Language, programs: &Path) -> Result<(), Strin
         ROUNDS * usize::from(HOLDERS),
         begun.elapsed()
     );
-    let revoked = revoked(&cluster).await?;
-    match revoked {
+    match revoked_orphans(&cluster).await? {
         1 => Ok(()),
-        other => Err(format!("{other} leases were revoked as orphans, and not one")),
+        other => Err(format!("{other} leases were revoked as orphans instead of one")),
     }
 }
 
 /// Returns the number of leases revoked as orphans, summed over all replicas.
-async fn revoked(cluster: &Cluster) -> Result<u64, String> {
+async fn revoked_orphans(cluster: &Cluster) -> Result<u64, String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut revoked = 0;
     for process in cluster.processes() {

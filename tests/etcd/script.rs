@@ -1,6 +1,6 @@
 //! The script language of the differential tests, with one file for each area.
 //!
-//! A file is parsed completely before it runs, and errors give the line number. The module `run` executes
+//! A file is parsed completely before it runs, and errors give the line number. The module `comparison` executes
 //! scripts.
 //!
 //! A line that starts with a space continues the previous one. The operations are:
@@ -30,8 +30,33 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::path::Path;
+
+use prost_reflect::MethodDescriptor;
 
 use crate::http::Request;
+
+/// The areas of the API. Each has a script of that name in `scripts`.
+pub(crate) const AREAS: &[&str] = &[
+    "kv",
+    "range",
+    "txn",
+    "compare",
+    "compaction",
+    "errors",
+    "etcdctl",
+    "lease",
+    "watch",
+    "etcdctl_more",
+    "cluster",
+    "alarms",
+    "member_add",
+    "lock",
+    "election",
+    "auth",
+    "auth_calls",
+    "gateway",
+];
 
 /// One operation.
 #[derive(Debug, Clone)]
@@ -48,57 +73,26 @@ pub(crate) struct Step {
 /// What a step does. The module documentation lists the syntax.
 #[derive(Debug, Clone)]
 pub(crate) enum Action {
-    Call {
-        method: String,
-        message: String,
-        mode: CallMode,
-    },
-    Let {
-        name: String,
-        method: String,
-        message: String,
-    },
-    Token {
-        name: String,
-        method: String,
-        message: String,
-    },
-    Begin {
-        name: String,
-        method: String,
-        message: String,
-    },
-    End {
-        name: String,
-    },
-    Drop {
-        name: String,
-    },
-    Open {
-        stream: String,
-        method: String,
-        message: String,
-    },
-    Send {
-        stream: String,
-        message: String,
-    },
-    Take {
-        stream: String,
-        items: usize,
-    },
-    Close {
-        stream: String,
-    },
+    Call(Call, CallMode),
+    Let { name: String, call: Call },
+    Token { name: String, call: Call },
+    Begin { name: String, call: Call },
+    End { name: String },
+    Drop { name: String },
+    Open { name: String, call: Call },
+    Send { name: String, message: String },
+    Take { name: String, items: usize },
+    Close { name: String },
     Http(Request),
-    Ctl {
-        arguments: Vec<String>,
-        input: String,
-    },
-    Follow {
-        lines: usize,
-        arguments: Vec<String>,
-    },
+    Etcdctl { arguments: Vec<String>, input: String },
+    Follow { lines: usize, arguments: Vec<String> },
+}
+
+/// A gRPC method, and its request in protobuf's text format.
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    pub(crate) method: MethodDescriptor,
+    pub(crate) message: String,
 }
 
 /// Which replicas a call goes to, and how often.
@@ -123,18 +117,26 @@ impl Step {
     }
 }
 
-/// Parses a script.
-pub(crate) fn parse(script: &str) -> Result<Vec<Step>, String> {
+/// Reads and parses an area's script.
+pub(crate) fn load(area: &str) -> Result<Vec<Step>, String> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("etcd/scripts")
+        .join(area);
+    let script = std::fs::read_to_string(path).map_err(|error| format!("{area}: {error}"))?;
+    parse(&script).map_err(|why| format!("{area}: {why}"))
+}
+
+fn parse(script: &str) -> Result<Vec<Step>, String> {
     let mut steps: Vec<(usize, String, String)> = Vec::new();
     for (number, line) in (1..).zip(script.lines()) {
         let last = steps.last_mut();
         if line.trim().is_empty() || line.starts_with('#') {
         } else if let Some(input) = line.strip_prefix('|') {
-            let (_, _, all) = last.ok_or_else(|| format!("line {number} is input of nothing"))?;
+            let (_, _, all) = last.ok_or_else(|| format!("line {number} is input without a step"))?;
             *all += input.strip_prefix(' ').unwrap_or(input);
             all.push('\n');
         } else if line.starts_with(' ') {
-            let (_, text, _) = last.ok_or_else(|| format!("line {number} continues nothing"))?;
+            let (_, text, _) = last.ok_or_else(|| format!("line {number} continues no step"))?;
             text.push(' ');
             *text += line.trim();
         } else {
@@ -148,8 +150,8 @@ pub(crate) fn parse(script: &str) -> Result<Vec<Step>, String> {
 }
 
 /// Parses one generated step.
-pub(crate) fn call(text: String) -> Result<Step, String> {
-    step(0, &text, String::new()).map_err(|why| format!("{why}: {text}"))
+pub(crate) fn parse_step(text: &str) -> Result<Step, String> {
+    step(0, text, String::new()).map_err(|why| format!("{why}: {text}"))
 }
 
 fn http(method: &'static str, text: &str, lines_max: usize) -> Action {
@@ -172,7 +174,7 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
         return Ok(Step { text, token, ..same });
     }
     let action = match word {
-        "ctl" => Action::Ctl {
+        "ctl" => Action::Etcdctl {
             arguments: split_arguments(rest)?,
             input,
         },
@@ -180,104 +182,55 @@ fn step(line: usize, text: &str, input: String) -> Result<Step, String> {
         "post" => http("POST", rest, usize::MAX),
         "lines" => {
             let (lines, rest) = split(rest);
-            http("POST", rest, lines.parse().map_err(|_| "how many lines?")?)
+            http(
+                "POST",
+                rest,
+                lines.parse().map_err(|_| "expected a number of lines")?,
+            )
         }
         "follow" => {
             let (lines, rest) = split(rest);
-            let lines = lines.parse().map_err(|_| "how many lines?")?;
+            let lines = lines.parse().map_err(|_| "expected a number of lines")?;
             let arguments = split_arguments(rest)?;
             Action::Follow { lines, arguments }
         }
-        "open" => {
-            let (stream, rest) = split(rest);
-            let (method, message) = parse_call(rest)?;
-            let stream = stream.to_owned();
-            Action::Open {
-                stream,
-                method,
-                message,
-            }
-        }
-        "send" => {
-            let (stream, message) = split(rest);
-            let (stream, message) = (stream.to_owned(), message.to_owned());
-            Action::Send { stream, message }
-        }
-        "take" => {
-            let (stream, items) = split(rest);
-            let items = items.parse().map_err(|_| "how many things?")?;
-            let stream = stream.to_owned();
-            Action::Take { stream, items }
-        }
-        "close" => Action::Close {
-            stream: rest.to_owned(),
-        },
-        "let" => {
-            let (name, rest) = rest.split_once(" = ").ok_or("let NAME = CALL")?;
-            let (method, message) = parse_call(rest)?;
-            let name = name.to_owned();
-            Action::Let {
-                name,
-                method,
-                message,
-            }
-        }
-        "token" => {
-            let (name, rest) = rest.split_once(" = ").ok_or("token NAME = CALL")?;
-            let (method, message) = parse_call(rest)?;
-            let name = name.to_owned();
-            Action::Token {
-                name,
-                method,
-                message,
-            }
-        }
-        "begin" => {
+        "open" | "begin" | "send" | "take" => {
             let (name, rest) = split(rest);
-            let (method, message) = parse_call(rest)?;
             let name = name.to_owned();
-            Action::Begin {
-                name,
-                method,
-                message,
+            match word {
+                "open" => parse_call(rest).map(|call| Action::Open { name, call })?,
+                "begin" => parse_call(rest).map(|call| Action::Begin { name, call })?,
+                "send" => Action::Send {
+                    name,
+                    message: rest.to_owned(),
+                },
+                _ => Action::Take {
+                    name,
+                    items: rest.parse().map_err(|_| "expected a number of items")?,
+                },
             }
         }
-        "end" => Action::End {
-            name: rest.to_owned(),
-        },
-        "drop" => Action::Drop {
-            name: rest.to_owned(),
-        },
-        "every" | "gone" | "there" => {
-            let (method, message) = parse_call(rest)?;
-            let mode = match word {
-                "every" => CallMode::Every,
-                "gone" => CallMode::UntilGone,
-                _ => CallMode::UntilPresent,
-            };
-            Action::Call {
-                method,
-                message,
-                mode,
+        "let" | "token" => {
+            let (name, rest) = rest.split_once(" = ").ok_or("expected NAME = CALL")?;
+            let (name, call) = (name.to_owned(), parse_call(rest)?);
+            match word {
+                "let" => Action::Let { name, call },
+                _ => Action::Token { name, call },
             }
         }
-        _ => {
-            let (method, message) = parse_call(text)?;
-            let mode = CallMode::Once;
-            Action::Call {
-                method,
-                message,
-                mode,
-            }
-        }
+        "close" => Action::Close { name: rest.into() },
+        "end" => Action::End { name: rest.into() },
+        "drop" => Action::Drop { name: rest.into() },
+        "every" => Action::Call(parse_call(rest)?, CallMode::Every),
+        "gone" => Action::Call(parse_call(rest)?, CallMode::UntilGone),
+        "there" => Action::Call(parse_call(rest)?, CallMode::UntilPresent),
+        _ => Action::Call(parse_call(text)?, CallMode::Once),
     };
-    let text = text.to_owned();
-    let token = None;
     Ok(Step {
-        text,
+        text: text.to_owned(),
         line,
         action,
-        token,
+        token: None,
     })
 }
 
@@ -287,12 +240,11 @@ fn split(text: &str) -> (&str, &str) {
 }
 
 /// Splits a call into its method, which must exist, and its message.
-fn parse_call(text: &str) -> Result<(String, String), String> {
-    let (method, message) = split(text);
-    match crate::message::method(method) {
-        Some(_) => Ok((method.to_owned(), message.to_owned())),
-        None => Err(format!("there is no call {method:?}")),
-    }
+pub(crate) fn parse_call(text: &str) -> Result<Call, String> {
+    let (name, message) = split(text);
+    let method = crate::message::method(name).ok_or_else(|| format!("there is no method {name:?}"))?;
+    let message = message.to_owned();
+    Ok(Call { method, message })
 }
 
 /// Splits arguments at spaces, except inside quotes.

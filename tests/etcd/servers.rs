@@ -13,9 +13,9 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
+use crate::grpc::GrpcClient;
 use crate::message;
 use crate::proxy::Proxy;
-use crate::raw::Raw;
 
 /// A timeout that only a hanging test reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
@@ -62,7 +62,9 @@ impl Servers {
                 let etcd = Etcd::start(programs, directory.path().join("other"));
                 return Ok(Other::Etcd(etcd.await?));
             }
-            Ok::<_, String>(Other::Quorate(quorate(directory.path()).await?))
+            Ok::<_, String>(Other::Quorate(
+                start_quorate(plan(&directory.path().join("quorate"))).await?,
+            ))
         };
         let (etcd, other) = tokio::join!(etcd, other);
         Ok(Self {
@@ -95,12 +97,13 @@ impl Servers {
     }
 }
 
-/// Starts three replicas.
-async fn quorate(directory: &Path) -> Result<Cluster, String> {
-    let plan = Plan::new(
-        env!("CARGO_BIN_EXE_quorate-under-test"),
-        directory.join("quorate"),
-    );
+/// The plan for three replicas of the binary under test.
+pub(crate) fn plan(directory: &Path) -> Plan {
+    Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory)
+}
+
+/// Starts a cluster, and waits until every replica serves the etcd API.
+pub(crate) async fn start_quorate(plan: Plan) -> Result<Cluster, String> {
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
     cluster.ready(LONG).await.map_err(|error| error.to_string())?;
     for seed in cluster.seeds() {
@@ -131,7 +134,7 @@ impl Etcd {
     }
 
     fn spawn(programs: &Path, directory: &Path) -> Result<Self, String> {
-        let failed = |error: std::io::Error| format!("etcd does not start: {error}");
+        let failed = |error: std::io::Error| format!("cannot start etcd: {error}");
         let ports = free_ports(2).map_err(|error| error.to_string())?;
         let (address, peers) = (
             format!("127.0.0.1:{}", ports[0]),
@@ -179,16 +182,13 @@ impl Drop for Etcd {
 
 /// Waits until the server handles lease calls, which are the last to become available, or until it dies.
 /// Revoking a missing lease changes no key or revision.
-pub(crate) async fn wait_until_serving(
-    address: &str,
-    mut is_alive: impl FnMut() -> bool,
-) -> Result<(), String> {
-    let method = message::method("LeaseRevoke").expect("a call of etcd's");
-    let raw = Raw::new(address);
+async fn wait_until_serving(address: &str, mut is_alive: impl FnMut() -> bool) -> Result<(), String> {
+    let method = message::method("LeaseRevoke").unwrap();
+    let client = GrpcClient::new(address);
     let polling = async {
         loop {
-            let request = message::parse(method.input(), "ID: 404").expect("a message of etcd's");
-            match raw.call(&method, request, None).await {
+            let request = message::parse(method.input(), "ID: 404").unwrap();
+            match client.call(&method, request, None).await {
                 Err(status) if status.code() == Code::NotFound => return true,
                 _ if !is_alive() => return false,
                 _ => sleep(POLL_INTERVAL).await,
@@ -197,7 +197,7 @@ pub(crate) async fn wait_until_serving(
     };
     match timeout(LONG, polling).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(format!("the server at {address} ended")),
-        Err(_) => Err(format!("{address} does not serve")),
+        Ok(false) => Err(format!("the server at {address} exited")),
+        Err(_) => Err(format!("timed out waiting for {address}")),
     }
 }

@@ -5,18 +5,18 @@
 
 use std::path::Path;
 
-use quorate_local::{Cluster, Plan};
+use quorate_local::Cluster;
 use quorate_testkit::certificates::{Authority, CertificateOptions};
 use tokio::time::{Instant, sleep};
 
-use crate::answer::Response;
-use crate::ctl::Ctl;
-use crate::servers::{LONG, POLL_INTERVAL};
+use crate::etcdctl::Etcdctl;
+use crate::response::Response;
+use crate::servers::{LONG, POLL_INTERVAL, plan};
 
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let directory = tempfile::Builder::new().prefix("quorate-tls-").tempdir();
     let directory = directory.map_err(|error| error.to_string())?;
-    let paths = Authority::new("house").write(&directory.path().join("tls"), &CertificateOptions::LOOPBACK);
+    let paths = Authority::new("cluster").write(&directory.path().join("tls"), &CertificateOptions::LOOPBACK);
     let [cert, key, ca] = [&paths.cert, &paths.key, &paths.ca].map(|path| path.display().to_string());
     let flags = [
         "--tls-cert",
@@ -28,29 +28,29 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
         "--tls-client-ca",
         &ca,
     ];
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"), directory.path());
+    let plan = plan(directory.path());
     let plan = flags.iter().fold(plan, |plan, flag| plan.argument(*flag));
     let cluster = Cluster::start(plan).await.map_err(|error| error.to_string())?;
     let with_certificate = ["--cacert", &ca, "--cert", &cert, "--key", &key];
     for (number, seed) in cluster.seeds().iter().enumerate() {
-        let ctl = Ctl::new(programs, &format!("https://{seed}"));
+        let ctl = Etcdctl::new(programs, &format!("https://{seed}"));
         let (name, value) = (format!("key{number}"), format!("value{number}"));
         let begun = Instant::now();
-        // The group may still be forming.
+        // The cluster may still be forming.
         while !call(&ctl, &with_certificate, &["put", &name, &value])
             .await
             .has("stdout", "OK")
         {
             if begun.elapsed() > LONG {
-                return Err(format!("{seed} takes no put over TLS"));
+                return Err(format!("{seed} accepts no put over TLS"));
             }
             sleep(POLL_INTERVAL).await;
         }
         for other in cluster.seeds() {
-            let ctl = Ctl::new(programs, &format!("https://{other}"));
+            let ctl = Etcdctl::new(programs, &format!("https://{other}"));
             let got = call(&ctl, &with_certificate, &["get", "--print-value-only", &name]).await;
             if !got.has("stdout", &value) {
-                return Err(format!("{other} gives no value over TLS: {got:?}"));
+                return Err(format!("{other} returns no value over TLS: {got:?}"));
             }
         }
         let without_certificate =
@@ -64,7 +64,7 @@ pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     Ok(())
 }
 
-async fn call(ctl: &Ctl, tls: &[&str], call: &[&str]) -> Response {
+async fn call(ctl: &Etcdctl, tls: &[&str], call: &[&str]) -> Response {
     let arguments: Vec<String> = [tls, call].concat().iter().map(|&word| word.to_owned()).collect();
     ctl.run(&arguments, "").await
 }

@@ -8,21 +8,21 @@ use std::path::Path;
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use crate::answer::Response;
-use crate::ctl::Ctl;
+use crate::etcdctl::Etcdctl;
+use crate::response::Response;
 use crate::servers::{POLL_INTERVAL, Servers};
 
 pub(crate) async fn run(programs: &Path) -> Result<(), String> {
     let servers = Servers::start(programs).await?;
     let (etcd, quorate) = (&servers.etcd()[0], &servers.other()[0]);
-    mirror(programs, etcd, quorate, "there").await?;
-    mirror(programs, quorate, etcd, "back").await?;
-    backup(&Ctl::new(programs, quorate)).await
+    mirror(programs, etcd, quorate, "to_quorate").await?;
+    mirror(programs, quorate, etcd, "to_etcd").await?;
+    backup(&Etcdctl::new(programs, quorate)).await
 }
 
 /// Checks that a mirror copies both the existing keys and later changes.
 async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(), String> {
-    let (source, copy) = (Ctl::new(programs, from), Ctl::new(programs, to));
+    let (source, copy) = (Etcdctl::new(programs, from), Etcdctl::new(programs, to));
     for line in [format!("put {name}/stays 1"), format!("put {name}/goes 2")] {
         call(&source, &line).await?;
     }
@@ -43,7 +43,7 @@ async fn mirror(programs: &Path, from: &str, to: &str, name: &str) -> Result<(),
 }
 
 /// Waits until both have the same keys and values.
-async fn wait_until_equal(source: &Ctl, copy: &Ctl) -> Result<(), String> {
+async fn wait_until_equal(source: &Etcdctl, copy: &Etcdctl) -> Result<(), String> {
     const ALL: &str = "get --from-key !";
     let want = call(source, ALL).await?.print();
     while call(copy, ALL).await?.print() != want {
@@ -52,7 +52,7 @@ async fn wait_until_equal(source: &Ctl, copy: &Ctl) -> Result<(), String> {
     Ok(())
 }
 
-async fn backup(quorate: &Ctl) -> Result<(), String> {
+async fn backup(quorate: &Etcdctl) -> Result<(), String> {
     let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
     let file = directory.path().join("backup");
     let save = ["snapshot", "save", &file.to_string_lossy()].map(str::to_owned);
@@ -61,18 +61,19 @@ async fn backup(quorate: &Ctl) -> Result<(), String> {
     let inspected = inspect.args(["snapshot", "inspect"]).arg(&file).output().await;
     match inspected.map_err(|error| error.to_string())? {
         inspected if inspected.status.success() => Ok(()),
-        inspected => Err(format!("etcdctl's file is no backup: {inspected:?}")),
+        inspected => Err(format!("etcdctl's file is not a valid backup: {inspected:?}")),
     }
 }
 
-async fn call(ctl: &Ctl, line: &str) -> Result<Response, String> {
+async fn call(ctl: &Etcdctl, line: &str) -> Result<Response, String> {
     let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
     succeeded(ctl.run(&arguments, "").await)
 }
 
 fn succeeded(response: Response) -> Result<Response, String> {
-    match response.has("exit", "0") {
-        true => Ok(response),
-        false => Err(format!("etcdctl failed: {response:?}")),
+    if response.has("exit", "0") {
+        Ok(response)
+    } else {
+        Err(format!("etcdctl failed: {response:?}"))
     }
 }

@@ -11,7 +11,7 @@ const FILE: &str = include_str!("differences");
 
 /// One intentional difference.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct Entry {
     pub(crate) area: String,
     pub(crate) operation: String,
     /// Lines with the signs `-` (etcd) and `+` (Quorate).
@@ -21,52 +21,54 @@ pub(crate) struct Known {
 /// Matches any output of etcd, for cases where that is long and irrelevant.
 const ANYTHING: &str = "- ...";
 
-impl Known {
+impl Entry {
     fn matches(&self, printed: &[String]) -> bool {
         let differing = printed.iter().filter(|line| !line.starts_with(' '));
         if self.lines.iter().any(|line| line == ANYTHING) {
-            let ours = |line: &&String| line.starts_with('+');
-            return self.lines.iter().filter(ours).eq(differing.filter(ours));
+            let is_quorates = |line: &&String| line.starts_with('+');
+            return self
+                .lines
+                .iter()
+                .filter(is_quorates)
+                .eq(differing.filter(is_quorates));
         }
         self.lines.iter().eq(differing)
     }
 }
 
-/// Returns all intentional differences.
-pub(crate) fn all() -> Result<Vec<Known>, String> {
-    read(FILE)
-}
-
-fn read(file: &str) -> Result<Vec<Known>, String> {
-    let mut all: Vec<Known> = Vec::new();
+/// Parses all intentional differences.
+pub(crate) fn all() -> Result<Vec<Entry>, String> {
+    let mut all: Vec<Entry> = Vec::new();
     let mut reasons = 0;
-    for (number, line) in (1..).zip(file.lines()) {
-        let wrong = |what: &str| format!("differences, line {number}: {what}");
+    for (number, line) in (1..).zip(FILE.lines()) {
+        let invalid = |what: &str| format!("differences, line {number}: {what}");
         if let Some(head) = line.strip_prefix('[') {
             let (area, operation) = head
                 .split_once("] ")
-                .ok_or_else(|| wrong("no area and operation"))?;
+                .ok_or_else(|| invalid("no area and operation"))?;
             if reasons != all.len() {
-                return Err(wrong("the entry before has no reason"));
+                return Err(invalid("the entry before has no reason"));
             }
-            all.push(Known {
+            all.push(Entry {
                 area: area.to_owned(),
                 operation: operation.to_owned(),
                 lines: Vec::new(),
             });
         } else if line.starts_with(['-', '+']) {
-            let last = all.last_mut().ok_or_else(|| wrong("a difference of nothing"))?;
+            let last = all
+                .last_mut()
+                .ok_or_else(|| invalid("differing lines without an entry"))?;
             last.lines.push(line.to_owned());
         } else if let Some(reason) = line.strip_prefix("why: ") {
             reasons += usize::from(!reason.trim().is_empty());
         } else if !line.trim().is_empty() && !line.starts_with(['#', ' ']) {
-            return Err(wrong("neither an entry, a reason nor a difference"));
+            return Err(invalid("neither an entry, a reason nor a difference"));
         }
     }
-    match all.iter().find(|known| known.lines.is_empty()) {
-        Some(known) => Err(format!(
-            "differences: {:?} does not say what differs",
-            known.operation
+    match all.iter().find(|entry| entry.lines.is_empty()) {
+        Some(entry) => Err(format!(
+            "differences: {:?} has no differing lines",
+            entry.operation
         )),
         None if reasons != all.len() => Err("differences: an entry has no reason".to_owned()),
         None => Ok(all),
@@ -76,34 +78,34 @@ fn read(file: &str) -> Result<Vec<Known>, String> {
 /// Tracks which of an area's intentional differences have occurred.
 #[derive(Debug, Default)]
 pub(crate) struct KnownDifferences {
-    known: Vec<Known>,
-    met: BTreeSet<usize>,
+    entries: Vec<Entry>,
+    seen: BTreeSet<usize>,
 }
 
 impl KnownDifferences {
     pub(crate) fn of(area: &str) -> Result<Self, String> {
-        let known = all()?.into_iter().filter(|known| known.area == area).collect();
+        let entries = all()?.into_iter().filter(|entry| entry.area == area).collect();
         Ok(Self {
-            known,
-            met: BTreeSet::new(),
+            entries,
+            seen: BTreeSet::new(),
         })
     }
 
     /// Returns whether this difference is intentional, and if so records that it occurred.
     pub(crate) fn is_known(&mut self, operation: &str, printed: &[String]) -> bool {
-        let mut known = self.known.iter();
-        let at = known.position(|known| known.operation == operation && known.matches(printed));
-        self.met.extend(at);
+        let mut entries = self.entries.iter();
+        let at = entries.position(|entry| entry.operation == operation && entry.matches(printed));
+        self.seen.extend(at);
         at.is_some()
     }
 
     /// Returns the entries that have not occurred.
-    pub(crate) fn unmet(&self) -> Vec<&Known> {
-        let unmet = self
-            .known
+    pub(crate) fn unseen(&self) -> Vec<&Entry> {
+        let unseen = self
+            .entries
             .iter()
             .enumerate()
-            .filter(|(at, _)| !self.met.contains(at));
-        unmet.map(|(_, known)| known).collect()
+            .filter(|(at, _)| !self.seen.contains(at));
+        unseen.map(|(_, entry)| entry).collect()
     }
 }

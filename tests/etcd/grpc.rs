@@ -1,7 +1,7 @@
 //! A raw gRPC client that sends exactly the given message and reports every field of the response.
 //!
 //! It never retries. A stream's responses are split into items, in order for each watch, however the server
-//! grouped them. The module `ctl` covers etcd's own client.
+//! grouped them. The module `etcdctl` covers etcd's own client.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-use crate::answer::{Line, Response};
 use crate::message::{self, Dynamic};
+use crate::response::{Line, Response};
 
 /// A timeout that only a hanging call reaches.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,11 +29,11 @@ const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// A connection to one server.
 #[derive(Debug, Clone)]
-pub(crate) struct Raw(Channel);
+pub(crate) struct GrpcClient(Channel);
 
-impl Raw {
+impl GrpcClient {
     pub(crate) fn new(address: &str) -> Self {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("the address is valid");
         Self(endpoint.connect_lazy())
     }
 
@@ -43,10 +43,10 @@ impl Raw {
     ) -> Result<(Grpc<Channel>, PathAndQuery, Dynamic), Status> {
         let mut client = Grpc::new(self.0.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let unreachable =
-            |error: tonic::transport::Error| Status::unavailable(format!("not reached: {error:?}"));
+            |error: tonic::transport::Error| Status::unavailable(format!("unreachable: {error:?}"));
         client.ready().await.map_err(unreachable)?;
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-        let path = PathAndQuery::from_maybe_shared(path).expect("names of a proto");
+        let path = PathAndQuery::from_maybe_shared(path).expect("proto names form a valid path");
         Ok((client, path, Dynamic(method.output())))
     }
 
@@ -64,7 +64,7 @@ impl Raw {
         };
         timeout(CALL_TIMEOUT, calling)
             .await
-            .unwrap_or_else(|_| Err(hung()))
+            .unwrap_or_else(|_| Err(timed_out()))
     }
 
     /// Opens a stream and sends its first message.
@@ -87,12 +87,12 @@ impl Raw {
         let opening = client.streaming(with_token(unsent, token)?, path, codec);
         let responses = timeout(CALL_TIMEOUT, opening)
             .await
-            .unwrap_or_else(|_| Err(hung()))?;
+            .unwrap_or_else(|_| Err(timed_out()))?;
         Ok(Stream {
             method: method.clone(),
             requests,
             responses: responses.into_inner(),
-            untaken: VecDeque::new(),
+            received: VecDeque::new(),
             last: None,
         })
     }
@@ -104,25 +104,25 @@ fn with_token<T>(message: T, token: Option<&str>) -> Result<Request<T>, Status> 
     if let Some(token) = token {
         let token = token
             .parse()
-            .map_err(|_| Status::internal("the script is wrong: no token"))?;
+            .map_err(|_| Status::internal("the script has an invalid token"))?;
         request.metadata_mut().insert("token", token);
     }
     Ok(request)
 }
 
-fn hung() -> Status {
-    Status::deadline_exceeded("no answer: the test waited long enough")
+fn timed_out() -> Status {
+    Status::deadline_exceeded("the test timed out waiting for a response")
 }
 
 /// Flattens a response or an error to lines.
 pub(crate) fn flatten_result(response: &Result<DynamicMessage, Status>) -> Response {
     match response {
         Ok(message) => Response::new(message::lines("", message)),
-        Err(status) => Response::new(of_status("", status)),
+        Err(status) => Response::new(status_lines("", status)),
     }
 }
 
-fn of_status(path: &str, status: &Status) -> Vec<Line> {
+fn status_lines(path: &str, status: &Status) -> Vec<Line> {
     vec![
         Line::new(format!("{path}code"), format!("{:?}", status.code())),
         Line::new(format!("{path}text"), status.message()),
@@ -136,7 +136,7 @@ pub(crate) struct Stream {
     requests: Option<mpsc::Sender<DynamicMessage>>,
     responses: Streaming<DynamicMessage>,
     /// Items that have arrived but have not been taken.
-    untaken: VecDeque<Item>,
+    received: VecDeque<Item>,
     /// The watch and last revision of the latest response with events, unless that response was a fragment.
     last: Option<(i128, i128)>,
 }
@@ -152,10 +152,10 @@ impl Stream {
     pub(crate) async fn send(&self, text: &str) -> Response {
         let request = match message::parse(self.method.input(), text) {
             Ok(request) => request,
-            Err(error) => return Response::new(vec![Line::new("script", error)]),
+            Err(error) => return Response::single("script", error),
         };
         let Some(requests) = &self.requests else {
-            return Response::new(vec![Line::new("script", "it takes one message")]);
+            return Response::single("script", "the method takes only one message");
         };
         let _ = requests.send(request).await;
         Response::default()
@@ -164,15 +164,15 @@ impl Stream {
     /// Waits for `items` items and returns them sorted by watch, because servers may interleave watches in
     /// any order.
     pub(crate) async fn take(&mut self, items: usize) -> Response {
-        while self.untaken.len() < items {
+        while self.received.len() < items {
             match timeout(STREAM_TIMEOUT, self.responses.message()).await {
                 Ok(Ok(Some(message))) => self.unpack(&message),
                 Ok(ended) => {
                     let lines = match ended {
-                        Err(status) => of_status("end.", &status),
+                        Err(status) => status_lines("end.", &status),
                         _ => vec![Line::new("end", "in order")],
                     };
-                    self.untaken.push_back(Item {
+                    self.received.push_back(Item {
                         watch: i128::MAX,
                         lines,
                     });
@@ -181,13 +181,13 @@ impl Stream {
                 Err(_) => break,
             }
         }
-        let missing = items.saturating_sub(self.untaken.len());
-        let mut taken: Vec<Item> = self.untaken.drain(..items - missing).collect();
+        let missing = items.saturating_sub(self.received.len());
+        let mut taken: Vec<Item> = self.received.drain(..items - missing).collect();
         taken.sort_by_key(|item| item.watch);
         let mut response = Response::default();
         for (number, item) in taken.into_iter().enumerate() {
             let lines = item.lines.into_iter();
-            response.extend(lines.map(|line| line.under(&format!("[{number}]."))).collect());
+            response.extend(lines.map(|line| line.prefixed(&format!("[{number}]."))).collect());
         }
         if missing > 0 {
             response.push(Line::new("missing", missing.to_string()));
@@ -200,8 +200,8 @@ impl Stream {
         while let Ok(Ok(Some(message))) = timeout(Duration::ZERO, self.responses.message()).await {
             self.unpack(&message);
         }
-        let untaken = self.untaken.len();
-        self.take(untaken).await
+        let received = self.received.len();
+        self.take(received).await
     }
 
     /// Splits a response into items. For events, the header revision is omitted, because it depends on how
@@ -215,7 +215,7 @@ impl Stream {
             .unwrap_or_default();
         if events.is_empty() {
             let lines = message::lines("", message);
-            return self.untaken.push_back(Item { watch, lines });
+            return self.received.push_back(Item { watch, lines });
         }
         let covered = message::number(message, &["header", "revision"]).unwrap_or_default();
         for (index, event) in events.iter().filter_map(|event| event.as_message()).enumerate() {
@@ -228,11 +228,11 @@ impl Stream {
             if index == 0 && self.last == Some((watch, revision)) {
                 lines.push(Line::new(
                     "atomic",
-                    "false: the revision began in an earlier answer",
+                    "false: the revision began in an earlier response",
                 ));
             }
             self.last = Some((watch, revision));
-            self.untaken.push_back(Item { watch, lines });
+            self.received.push_back(Item { watch, lines });
         }
         let fragment = message
             .get_field_by_name("fragment")

@@ -59,7 +59,7 @@ impl Line {
     }
 
     /// Prefixes the path, for a line that is part of a larger response.
-    pub(crate) fn under(mut self, prefix: &str) -> Self {
+    pub(crate) fn prefixed(mut self, prefix: &str) -> Self {
         self.path.insert_str(0, prefix);
         self
     }
@@ -97,6 +97,11 @@ impl Response {
         Self(lines)
     }
 
+    /// A response of one line.
+    pub(crate) fn single(path: &str, value: impl Into<String>) -> Self {
+        Self(vec![Line::new(path, value)])
+    }
+
     pub(crate) fn push(&mut self, line: Line) {
         self.0.push(line);
     }
@@ -114,19 +119,17 @@ impl Response {
         }
     }
 
-    /// Formats all lines.
     pub(crate) fn print(&self) -> Vec<String> {
         self.0.iter().map(|line| line.print(' ')).collect()
     }
 
-    /// Returns the value at `path`.
     pub(crate) fn get(&self, path: &str) -> Option<&str> {
         let line = self.0.iter().find(|line| line.path == path)?;
         Some(&line.value)
     }
 
     /// Replaces numbers that the server chose with the script's names for them.
-    pub(crate) fn name(&mut self, names: &BTreeMap<String, i128>) {
+    pub(crate) fn replace_ids(&mut self, names: &BTreeMap<String, i128>) {
         // Quorate's member ids are small enough to occur in any value. They are masked anyway.
         for (name, number) in names.iter().filter(|(_, number)| number.abs() >= 1_000) {
             for form in [number.to_string(), format!("{number:x}")] {
@@ -150,10 +153,10 @@ impl Response {
         let Self(mut lines) = self.mask_responder();
         for line in &mut lines {
             let field = line.field();
-            let of_member = line.path.contains("member") && MEMBER_FIELDS.contains(&field);
+            let is_member_field = line.path.contains("member") && MEMBER_FIELDS.contains(&field);
             // A key's `version` must be compared, unlike a server's.
-            let of_build = field == "version" && !line.path.contains("kv");
-            if of_member || of_build || SERVER_SPECIFIC_FIELDS.contains(&field) {
+            let is_server_version = field == "version" && !line.path.contains("kv");
+            if is_member_field || is_server_version || SERVER_SPECIFIC_FIELDS.contains(&field) {
                 "*".clone_into(&mut line.value);
             }
         }

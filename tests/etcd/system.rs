@@ -2,7 +2,7 @@
 //! chose.
 //!
 //! Steps rotate through the endpoints. A serializable read goes to the previous step's endpoint, because its
-//! result at any other would depend on timing. The module `run` compares the two sides.
+//! result at any other would depend on timing. The module `comparison` compares the two systems.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,24 +13,24 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use crate::answer::{Line, Response};
-use crate::ctl::Ctl;
+use crate::etcdctl::Etcdctl;
+use crate::grpc::{GrpcClient, Stream, flatten_result};
 use crate::http;
 use crate::message;
-use crate::raw::{Raw, Stream, flatten_result};
-use crate::script::{Action, CallMode, Step, expand};
+use crate::response::Response;
+use crate::script::{Action, Call, CallMode, Step, expand, parse_call};
 
 /// How long to wait for a key to disappear or appear. Even the shortest lease lasts seconds.
 const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) struct Side {
+pub(crate) struct System {
     addresses: Vec<String>,
-    raws: Vec<Raw>,
-    ctls: Vec<Ctl>,
+    clients: Vec<GrpcClient>,
+    etcdctls: Vec<Etcdctl>,
     /// The index of the endpoint that was used last.
-    at: usize,
+    endpoint: usize,
     streams: BTreeMap<String, Stream>,
     calls: BTreeMap<String, JoinHandle<Result<DynamicMessage, Status>>>,
     names: BTreeMap<String, i128>,
@@ -39,16 +39,16 @@ pub(crate) struct Side {
     token: Option<String>,
 }
 
-impl Side {
+impl System {
     pub(crate) fn new(addresses: &[String], programs: &Path) -> Self {
         Self {
             addresses: addresses.to_vec(),
-            raws: addresses.iter().map(|address| Raw::new(address)).collect(),
-            ctls: addresses
+            clients: addresses.iter().map(|address| GrpcClient::new(address)).collect(),
+            etcdctls: addresses
                 .iter()
-                .map(|address| Ctl::new(programs, address))
+                .map(|address| Etcdctl::new(programs, address))
                 .collect(),
-            at: 0,
+            endpoint: 0,
             streams: BTreeMap::new(),
             calls: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -60,7 +60,7 @@ impl Side {
     /// Runs a step. Returns one response, or one for each endpoint.
     pub(crate) async fn perform(&mut self, step: &Step) -> Vec<Response> {
         if !step.is_stale_read() {
-            self.at = (self.at + 1) % self.raws.len();
+            self.endpoint = (self.endpoint + 1) % self.clients.len();
         }
         self.token = step.token.as_ref().map(|name| {
             let token = self.tokens.get(name);
@@ -68,27 +68,19 @@ impl Side {
         });
         let mut responses = match self.run_action(&step.action).await {
             Ok(responses) => responses,
-            Err(why) => vec![Response::new(vec![Line::new("script", why)])],
+            Err(why) => vec![Response::single("script", why)],
         };
         for response in &mut responses {
-            response.name(&self.names);
+            response.replace_ids(&self.names);
         }
         responses
     }
 
     async fn run_action(&mut self, action: &Action) -> Result<Vec<Response>, String> {
         let response = match action {
-            Action::Call {
-                method,
-                message,
-                mode,
-            } => return self.call(method, message, *mode).await,
-            Action::Let {
-                name,
-                method,
-                message,
-            } => {
-                let response = self.raw_call(self.at, method, message).await?;
+            Action::Call(call, mode) => return self.call(call, *mode).await,
+            Action::Let { name, call } => {
+                let response = self.call_at(self.endpoint, call).await?;
                 let number = |message| {
                     let number = message::number(message, &["ID"]);
                     let number = number.or_else(|| message::number(message, &["leader", "lease"]));
@@ -101,12 +93,8 @@ impl Side {
                 }
                 flatten_result(&response)
             }
-            Action::Token {
-                name,
-                method,
-                message,
-            } => {
-                let response = self.raw_call(self.at, method, message).await?;
+            Action::Token { name, call } => {
+                let response = self.call_at(self.endpoint, call).await?;
                 if let Ok(message) = &response
                     && let Some(token) = message::text(message, "token")
                 {
@@ -114,15 +102,10 @@ impl Side {
                 }
                 flatten_result(&response)
             }
-            Action::Begin {
-                name,
-                method,
-                message,
-            } => {
-                let method = message::method(method).ok_or("no such call")?;
-                let request = message::parse(method.input(), &expand(message, &self.names)?)?;
-                let (raw, token) = (self.raws[self.at].clone(), self.token.clone());
-                let call = tokio::spawn(async move { raw.call(&method, request, token.as_deref()).await });
+            Action::Begin { name, call } => {
+                let (method, request) = (call.method.clone(), self.request(call)?);
+                let (client, token) = (self.clients[self.endpoint].clone(), self.token.clone());
+                let call = tokio::spawn(async move { client.call(&method, request, token.as_deref()).await });
                 self.calls.insert(name.clone(), call);
                 Response::default()
             }
@@ -135,47 +118,42 @@ impl Side {
                 call.abort();
                 Response::default()
             }
-            Action::Open {
-                stream,
-                method,
-                message,
-            } => {
-                let method = message::method(method).ok_or("no such call")?;
-                let first = message::parse(method.input(), &expand(message, &self.names)?)?;
+            Action::Open { name, call } => {
+                let (method, first) = (call.method.clone(), self.request(call)?);
                 self.catch_up().await?;
                 let token = self.token.as_deref();
-                match self.raws[self.at].open(&method, first, token).await {
+                match self.clients[self.endpoint].open(&method, first, token).await {
                     Ok(opened) => {
-                        self.streams.insert(stream.clone(), opened);
+                        self.streams.insert(name.clone(), opened);
                         Response::default()
                     }
                     Err(status) => flatten_result(&Err(status)),
                 }
             }
-            Action::Send { stream, message } => {
+            Action::Send { name, message } => {
                 let message = expand(message, &self.names)?;
                 self.catch_up().await?;
-                self.stream(stream)?.send(&message).await
+                self.stream(name)?.send(&message).await
             }
-            Action::Take { stream, items } => self.stream(stream)?.take(*items).await,
-            Action::Close { stream } => {
-                let stream = self.streams.remove(stream).ok_or("no such stream")?;
+            Action::Take { name, items } => self.stream(name)?.take(*items).await,
+            Action::Close { name } => {
+                let stream = self.streams.remove(name).ok_or("no such stream")?;
                 stream.close().await
             }
             Action::Http(request) => {
                 self.catch_up().await?;
-                http::send(&self.addresses[self.at], request, self.token.as_deref()).await?
+                http::send(&self.addresses[self.endpoint], request, self.token.as_deref()).await?
             }
-            Action::Ctl { arguments, input } => {
+            Action::Etcdctl { arguments, input } => {
                 let arguments = self.expanded(arguments)?;
-                self.ctls[self.at]
+                self.etcdctls[self.endpoint]
                     .run(&arguments, &expand(input, &self.names)?)
                     .await
             }
             Action::Follow { lines, arguments } => {
                 let arguments = self.expanded(arguments)?;
                 self.catch_up().await?;
-                self.ctls[self.at].follow(*lines, &arguments).await
+                self.etcdctls[self.endpoint].follow(*lines, &arguments).await
             }
         };
         Ok(vec![response])
@@ -184,10 +162,9 @@ impl Side {
     /// Brings every replica up to date with a linearizable read. A watch starts from its replica's state,
     /// which may otherwise lag behind an acknowledged write.
     async fn catch_up(&self) -> Result<(), String> {
-        for at in 0..self.raws.len() {
-            let read = self
-                .raw_call(at, "Range", "key: \"none\" count_only: true")
-                .await?;
+        let range = parse_call(r#"Range key: "none" count_only: true"#)?;
+        for at in 0..self.clients.len() {
+            let read = self.call_at(at, &range).await?;
             // A denied read was also checked against the current state.
             let is_denied = |status: &Status| {
                 let codes = [
@@ -206,23 +183,23 @@ impl Side {
         Ok(())
     }
 
-    async fn call(&mut self, method: &str, message: &str, mode: CallMode) -> Result<Vec<Response>, String> {
+    async fn call(&mut self, call: &Call, mode: CallMode) -> Result<Vec<Response>, String> {
         match mode {
             CallMode::Once => {
-                let response = self.raw_call(self.at, method, message).await?;
+                let response = self.call_at(self.endpoint, call).await?;
                 Ok(vec![flatten_result(&response)])
             }
             CallMode::Every => {
                 let mut responses = Vec::new();
-                for at in 0..self.raws.len() {
-                    responses.push(flatten_result(&self.raw_call(at, method, message).await?));
+                for at in 0..self.clients.len() {
+                    responses.push(flatten_result(&self.call_at(at, call).await?));
                 }
                 Ok(responses)
             }
             CallMode::UntilGone | CallMode::UntilPresent => {
                 let until = Instant::now() + POLL_TIMEOUT;
                 loop {
-                    let response = flatten_result(&self.raw_call(self.at, method, message).await?);
+                    let response = flatten_result(&self.call_at(self.endpoint, call).await?);
                     let is_present = response.get("count").is_some();
                     if is_present == (mode == CallMode::UntilPresent) || Instant::now() > until {
                         return Ok(vec![response]);
@@ -233,16 +210,13 @@ impl Side {
         }
     }
 
-    async fn raw_call(
-        &self,
-        at: usize,
-        method: &str,
-        text: &str,
-    ) -> Result<Result<DynamicMessage, Status>, String> {
-        let method = message::method(method).ok_or("no such call")?;
-        let request = message::parse(method.input(), &expand(text, &self.names)?)?;
-        let token = self.token.as_deref();
-        Ok(self.raws[at].call(&method, request, token).await)
+    async fn call_at(&self, at: usize, call: &Call) -> Result<Result<DynamicMessage, Status>, String> {
+        let (request, token) = (self.request(call)?, self.token.as_deref());
+        Ok(self.clients[at].call(&call.method, request, token).await)
+    }
+
+    fn request(&self, call: &Call) -> Result<DynamicMessage, String> {
+        message::parse(call.method.input(), &expand(&call.message, &self.names)?)
     }
 
     fn stream(&mut self, name: &str) -> Result<&mut Stream, String> {

@@ -7,25 +7,25 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Instant;
 
-use crate::answer::{Response, difference};
-use crate::known::KnownDifferences;
+use crate::known_differences::KnownDifferences;
+use crate::response::{Response, difference};
 use crate::script::{self, Step};
 use crate::servers::{Route, Servers, compares_etcd_with_itself};
-use crate::side::Side;
+use crate::system::System;
 
 /// The number of differences that are printed. Later ones are often consequences of the first.
 const PRINTED_MAX: usize = 8;
 /// The maximum number of recent revisions that are compared at the end.
-const REVISIONS_MAX: i64 = 400;
+const REVISIONS_MAX: usize = 400;
 
 /// If this variable is `1`, every operation is printed with etcd's response.
 const SHOW: &str = "QUORATE_ETCD_SHOW";
 
 /// Both servers, and the differences found so far.
-pub(crate) struct Run {
+pub(crate) struct Comparison {
     servers: Servers,
-    etcd: Side,
-    quorate: Side,
+    etcd: System,
+    quorate: System,
     known_differences: KnownDifferences,
     steps: usize,
     differences: Vec<String>,
@@ -34,16 +34,12 @@ pub(crate) struct Run {
     /// etcd's latest response.
     last: Response,
     began: Instant,
-    shows: bool,
+    prints_steps: bool,
 }
 
-impl Run {
-    pub(crate) async fn start(area: &str, programs: &Path) -> Result<Self, String> {
-        Self::with_etcdctl(area, programs, programs, Route::Direct).await
-    }
-
-    /// Like `start`, with the etcdctl from the directory `etcdctl`.
-    pub(crate) async fn with_etcdctl(
+impl Comparison {
+    /// Starts the servers. `etcdctl` is the directory of the etcdctl to use.
+    pub(crate) async fn start(
         area: &str,
         programs: &Path,
         etcdctl: &Path,
@@ -54,8 +50,8 @@ impl Run {
             servers.add_proxy().await;
         }
         Ok(Self {
-            etcd: Side::new(&servers.etcd(), etcdctl),
-            quorate: Side::new(&servers.other(), etcdctl),
+            etcd: System::new(&servers.etcd(), etcdctl),
+            quorate: System::new(&servers.other(), etcdctl),
             known_differences: KnownDifferences::of(area)?,
             servers,
             steps: 0,
@@ -63,7 +59,7 @@ impl Run {
             revision: 0,
             last: Response::default(),
             began: Instant::now(),
-            shows: std::env::var_os(SHOW).is_some_and(|value| value == "1"),
+            prints_steps: std::env::var_os(SHOW).is_some_and(|value| value == "1"),
         })
     }
 
@@ -93,7 +89,7 @@ impl Run {
         if let Some(wrong) = ["missing", "script"].iter().find_map(|path| etcd.get(path)) {
             self.record_difference(
                 step,
-                &format!("the script is wrong, etcd itself does not do this ({wrong})"),
+                &format!("the script fails even against etcd ({wrong})"),
                 &[],
             );
         }
@@ -109,43 +105,29 @@ impl Run {
         {
             self.record_difference(step, "etcd (-) and Quorate (+) differ", &printed);
         }
-        if self.shows {
+        if self.prints_steps {
             println!("{}\n{}", step.text, etcd.print().join("\n"));
         }
         self.last = etcd;
     }
 
     fn record_difference(&mut self, step: &Step, what: &str, printed: &[String]) {
-        let mut text = String::new();
-        // Writing into a string does not fail.
-        let _ = writeln!(
-            text,
-            "step {}, line {}: {what}:\n    {}",
-            self.steps, step.line, step.text
-        );
+        let (number, line) = (self.steps, step.line);
+        let mut text = format!("step {number}, line {line}: {what}:\n    {}\n", step.text);
         for line in printed {
             let _ = writeln!(text, "    {line}");
         }
         self.differences.push(text);
     }
 
-    /// Runs all steps of a script.
-    pub(crate) async fn script(&mut self, script: &str) -> Result<(), String> {
-        for step in script::parse(script)? {
-            self.perform(&step).await;
-        }
-        Ok(())
-    }
-
     /// Compares all keys, at the current revision and at past ones.
-    pub(crate) async fn compare_all(&mut self) -> Result<(), String> {
+    async fn compare_all(&mut self) -> Result<(), String> {
         let all = r#"every Range key: "\0" range_end: "\0""#;
-        self.perform(&script::call(all.to_owned())?).await;
-        for revision in (1..=self.revision)
-            .rev()
-            .take(usize::try_from(REVISIONS_MAX).unwrap_or(0))
-        {
-            let step = script::call(format!(r#"Range key: "\0" range_end: "\0" revision: {revision}"#))?;
+        self.perform(&script::parse_step(all)?).await;
+        for revision in (1..=self.revision).rev().take(REVISIONS_MAX) {
+            let step = script::parse_step(&format!(
+                r#"Range key: "\0" range_end: "\0" revision: {revision}"#
+            ))?;
             self.perform(&step).await;
             if self.last.get("code").is_some() {
                 // This revision is compacted, and so are all earlier ones.
@@ -158,9 +140,10 @@ impl Run {
     /// Compares all stored data, and returns a report of the differences, if there are any.
     pub(crate) async fn finish(mut self, what: &str) -> Result<(), String> {
         self.compare_all().await?;
-        let unmet = match compares_etcd_with_itself() {
-            true => Vec::new(),
-            false => self.known_differences.unmet(),
+        let unseen = if compares_etcd_with_itself() {
+            Vec::new()
+        } else {
+            self.known_differences.unseen()
         };
         let mut report = String::new();
         for difference in self.differences.iter().take(PRINTED_MAX) {
@@ -169,7 +152,7 @@ impl Run {
         if let Some(more) = self.differences.len().checked_sub(PRINTED_MAX + 1) {
             let _ = writeln!(report, "and {} more differences", more + 1);
         }
-        for known in unmet {
+        for known in unseen {
             let _ = writeln!(
                 report,
                 "the listed difference did not occur for\n    {}\n",
@@ -182,9 +165,6 @@ impl Run {
             self.steps,
             self.began.elapsed().as_secs_f64()
         );
-        match report.is_empty() {
-            true => Ok(()),
-            false => Err(report),
-        }
+        if report.is_empty() { Ok(()) } else { Err(report) }
     }
 }

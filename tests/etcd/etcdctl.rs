@@ -11,19 +11,19 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::answer::{Line, Response, json};
+use crate::response::{Line, Response, json};
 
 /// A timeout that only a hanging call reaches.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// etcdctl against one server.
 #[derive(Debug, Clone)]
-pub(crate) struct Ctl {
+pub(crate) struct Etcdctl {
     program: PathBuf,
     address: String,
 }
 
-impl Ctl {
+impl Etcdctl {
     pub(crate) fn new(programs: &Path, address: &str) -> Self {
         Self {
             program: programs.join("etcdctl"),
@@ -65,16 +65,16 @@ impl Ctl {
         let output = match timeout(TIMEOUT, running).await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => {
-                return Response::new(vec![Line::new("etcdctl", format!("does not run: {error}"))]);
+                return Response::single("etcdctl", format!("cannot start: {error}"));
             }
-            Err(_) => return Response::new(vec![Line::new("etcdctl", "does not end")]),
+            Err(_) => return Response::single("etcdctl", "timed out"),
         };
         let code = output
             .status
             .code()
             .map_or("a signal".to_owned(), |code| code.to_string());
         let mut lines = vec![Line::new("exit", code)];
-        printed(&String::from_utf8_lossy(&output.stdout), &mut lines);
+        flatten_output(&String::from_utf8_lossy(&output.stdout), &mut lines);
         let stderr = String::from_utf8_lossy(&output.stderr);
         let stderr = stderr.lines().filter(|line| !line.starts_with('{'));
         lines.extend(stderr.map(|line| Line::new("stderr", line)));
@@ -86,7 +86,7 @@ impl Ctl {
         let mut lines = Vec::new();
         let mut child = match self.command(arguments).spawn() {
             Ok(child) => child,
-            Err(error) => return Response::new(vec![Line::new("etcdctl", format!("does not run: {error}"))]),
+            Err(error) => return Response::single("etcdctl", format!("cannot start: {error}")),
         };
         if let Some(stdout) = child.stdout.take() {
             let mut printed = BufReader::new(stdout).lines();
@@ -114,7 +114,7 @@ impl Ctl {
 }
 
 /// Flattens etcdctl's output, which is either JSON or plain text.
-fn printed(text: &str, lines: &mut Vec<Line>) {
+fn flatten_output(text: &str, lines: &mut Vec<Line>) {
     let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
     match values {
         Ok(values) if text.starts_with(['{', '[']) => {
@@ -122,12 +122,12 @@ fn printed(text: &str, lines: &mut Vec<Line>) {
                 json("stdout", &value, lines);
             }
         }
-        _ => lines.extend(text.lines().map(line_of)),
+        _ => lines.extend(text.lines().map(parse_line)),
     }
 }
 
 /// Parses a line of plain text or of `-w fields` output.
-fn line_of(line: &str) -> Line {
+fn parse_line(line: &str) -> Line {
     let field = line.strip_prefix('"').and_then(|line| line.split_once("\" : "));
     match field {
         Some((name, value)) => Line::new(format!("stdout.{name}"), value),
