@@ -19,7 +19,7 @@ fn pair(key: &str, value: &str) -> BTreeMap<String, String> {
 fn reason<T: std::fmt::Debug>(result: Result<T, Error>) -> v1::Reason {
     match result {
         Err(Error::Refused { reason, .. }) => reason,
-        other => panic!("not refused: {other:?}"),
+        other => panic!("not rejected: {other:?}"),
     }
 }
 
@@ -132,7 +132,7 @@ async fn collections(client: &Client) -> u64 {
     let created = root.create_collection(request.clone()).await.unwrap();
     assert_eq!(created.shards.len(), 2);
     let again = root.create_collection(request.clone()).await.unwrap();
-    assert_eq!(again, created, "the same collection is there already");
+    assert_eq!(again, created, "creating the same collection again is idempotent");
     let other = v1::CreateCollectionRequest { shards: 1, ..request };
     assert_eq!(
         reason(root.create_collection(other).await),
@@ -157,14 +157,14 @@ async fn collections(client: &Client) -> u64 {
         v1::Reason::DatabaseNotEmpty
     );
 
-    let by = |database: &str, name: &str, collection_id| {
+    let describe = |database: &str, name: &str, collection_id| {
         root.describe_collection(v1::DescribeCollectionRequest {
             database: n(database),
             name: n(name),
             collection_id,
         })
     };
-    let described = by("db", "books", 0).await.unwrap().collection.unwrap();
+    let described = describe("db", "books", 0).await.unwrap().collection.unwrap();
     assert_eq!(described.id, created.collection_id);
     assert_eq!(described.consistency_level(), v1::ConsistencyLevel::Strong);
     assert_eq!(described.shards, created.shards);
@@ -194,7 +194,7 @@ async fn collections(client: &Client) -> u64 {
         ..Default::default()
     };
     root.rename_collection(rename).await.unwrap();
-    let renamed = by("", "", created.collection_id)
+    let renamed = describe("", "", created.collection_id)
         .await
         .unwrap()
         .collection
@@ -204,8 +204,14 @@ async fn collections(client: &Client) -> u64 {
         ("novels", "some of them")
     );
     assert_eq!(renamed.properties, pair("collection.ttl.seconds", "60"));
-    assert_eq!(reason(by("db", "books", 0).await), v1::Reason::CollectionNotFound);
-    assert_eq!(reason(by("", "", 999_999).await), v1::Reason::CollectionNotFound);
+    assert_eq!(
+        reason(describe("db", "books", 0).await),
+        v1::Reason::CollectionNotFound
+    );
+    assert_eq!(
+        reason(describe("", "", 999_999).await),
+        v1::Reason::CollectionNotFound
+    );
 
     let has = |name: &str| {
         root.has_collection(v1::HasCollectionRequest {
@@ -350,7 +356,7 @@ async fn aliases(client: &Client, novels: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_listing_of_many_is_paged_and_a_page_of_huge_rows_ends_early() {
+async fn a_long_listing_is_paged_and_a_page_of_huge_rows_ends_early() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
     let root = client.root();
@@ -379,45 +385,25 @@ async fn a_listing_of_many_is_paged_and_a_page_of_huge_rows_ends_early() {
     assert_eq!(names.len(), 24);
     assert!(names.is_sorted() && all[0].schema == all[23].schema);
 
-    let page = Some(v1::Page {
-        rows: 1_000,
-        token: String::new(),
-    });
-    let first = root
-        .list_collections(v1::ListCollectionsRequest {
-            database: n(""),
-            page,
-        })
-        .await
-        .unwrap();
+    let list = |rows, token: &str| {
+        let (database, page) = (
+            n(""),
+            Some(v1::Page {
+                rows,
+                token: n(token),
+            }),
+        );
+        root.list_collections(v1::ListCollectionsRequest { database, page })
+    };
+    let first = list(1_000, "").await.unwrap();
     assert_eq!(
         first.collections.len(),
         16,
         "sixteen of them are above sixteen megabytes"
     );
     assert!(!first.next_token.is_empty());
-    let page = Some(v1::Page {
-        rows: 1_001,
-        token: String::new(),
-    });
-    let rejected = root
-        .list_collections(v1::ListCollectionsRequest {
-            database: n(""),
-            page,
-        })
-        .await;
-    assert_eq!(reason(rejected), v1::Reason::InvalidParameter);
-    let page = Some(v1::Page {
-        rows: 1,
-        token: n("made up"),
-    });
-    let rejected = root
-        .list_collections(v1::ListCollectionsRequest {
-            database: n(""),
-            page,
-        })
-        .await;
-    assert_eq!(reason(rejected), v1::Reason::InvalidParameter);
+    assert_eq!(reason(list(1_001, "").await), v1::Reason::InvalidParameter);
+    assert_eq!(reason(list(1, "made up").await), v1::Reason::InvalidParameter);
     client.close().await;
     cluster.stop().await;
 }

@@ -15,7 +15,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, LONG, database, soon};
+use crate::cluster::{Cluster, LONG, database, rpc, soon};
+use crate::etcd;
 use crate::login::{PASSWORD, assert_denied, enable_auth_at, with_token};
 use crate::tls::TestCa;
 
@@ -73,10 +74,7 @@ impl Secured {
 
     /// The error code of a put with the certificate `name`.
     async fn put(&self, name: &str, request: impl FnOnce(PutRequest) -> Request<PutRequest>) -> Option<Code> {
-        let put = request(PutRequest {
-            key: "k".into(),
-            ..PutRequest::default()
-        });
+        let put = request(etcd::put("k", ""));
         let result = soon(KvClient::new(self.channel(name)).put(put)).await;
         result.err().map(|status| status.code())
     }
@@ -117,16 +115,12 @@ async fn the_common_name_is_the_user_on_every_api() {
     );
 
     let grant = LeaseGrantRequest { id: 7, ttl: 600 };
-    soon(LeaseClient::new(secured.channel("root")).lease_grant(grant))
-        .await
-        .unwrap();
+    rpc(LeaseClient::new(secured.channel("root")).lease_grant(grant)).await;
     let lock = LockRequest {
         name: "l".into(),
         lease: 7,
     };
-    soon(LockClient::new(secured.channel("root")).lock(lock))
-        .await
-        .unwrap();
+    rpc(LockClient::new(secured.channel("root")).lock(lock)).await;
 
     let [root, worker, unknown] =
         ["root", "worker", "unknown"].map(|name| secured.client(name).connect().unwrap());

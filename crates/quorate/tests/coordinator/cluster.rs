@@ -6,26 +6,29 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::stream;
 use quorate::{
     Builder, Coordinator, MemberConfig, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, Tcp,
     TlsFiles,
 };
 use quorate_api::v1;
+use quorate_api::v1::cluster_client::ClusterClient;
 use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Stream};
 use quorate_replica::machine::FEATURE_LEVEL_MAX;
-use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Response, Status, Streaming};
 
 /// No step takes this long, so a test that hangs fails instead.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
 
 /// TCP with ports that are reserved by binding them, so that a listed port is still free for its replica.
 #[derive(Default)]
-pub(crate) struct Reserved(Mutex<BTreeMap<String, Listener>>);
+pub(crate) struct ReservedPorts(Mutex<BTreeMap<String, Listener>>);
 
-impl Reserved {
+impl ReservedPorts {
     pub(crate) async fn address(&self) -> String {
         let listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap();
@@ -43,7 +46,7 @@ impl Reserved {
     }
 }
 
-impl Network for Reserved {
+impl Network for ReservedPorts {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Tcp.resolve(address)
     }
@@ -67,7 +70,7 @@ impl Network for Reserved {
 pub(crate) struct Cluster {
     pub(crate) listed: Vec<MemberConfig>,
     pub(crate) disks: Vec<MemoryDisk>,
-    network: Arc<Reserved>,
+    network: Arc<ReservedPorts>,
     tls: Option<TlsFiles>,
     configure: fn(usize, Builder) -> Builder,
     running: Vec<Option<Coordinator>>,
@@ -94,7 +97,7 @@ impl Cluster {
         tls: Option<TlsFiles>,
         configure: fn(usize, Builder) -> Builder,
     ) -> Self {
-        let network = Arc::new(Reserved::default());
+        let network = Arc::new(ReservedPorts::default());
         let mut listed = Vec::new();
         for number in 0..size {
             listed.push(network.listed(&format!("r{number}")).await);
@@ -112,7 +115,7 @@ impl Cluster {
             cluster.start_one(number).await;
         }
         for coordinator in cluster.running() {
-            timeout(LONG, coordinator.ready()).await.unwrap().unwrap();
+            soon(coordinator.ready()).await.unwrap();
         }
         cluster
     }
@@ -137,13 +140,13 @@ impl Cluster {
 
     /// Starts one more replica, which joins as a learner. Returns its number.
     pub(crate) async fn join(&mut self) -> usize {
-        let number = self.list_one_more().await;
+        let number = self.reserve_member().await;
         self.start_joining(number).await;
         number
     }
 
     /// Reserves the name and the addresses of one more replica, and returns its number.
-    pub(crate) async fn list_one_more(&mut self) -> usize {
+    pub(crate) async fn reserve_member(&mut self) -> usize {
         let number = self.listed.len();
         self.listed.push(self.network.listed(&format!("r{number}")).await);
         self.disks.push(MemoryDisk::default());
@@ -172,9 +175,7 @@ impl Cluster {
     }
 
     pub(crate) async fn stop_one(&mut self, number: usize) {
-        timeout(LONG, self.running[number].take().unwrap().shutdown())
-            .await
-            .unwrap();
+        soon(self.running[number].take().unwrap().shutdown()).await;
     }
 
     pub(crate) fn running(&self) -> impl Iterator<Item = &Coordinator> {
@@ -194,8 +195,7 @@ impl Cluster {
                 stale.image.feature_level() == FEATURE_LEVEL_MAX && stale.image.chores().next().is_none()
             })
         };
-        let all = || async { self.running().all(is_raised).then_some(()) };
-        until("the feature level is raised", all).await;
+        until_true("the feature level is raised", || self.running().all(is_raised)).await;
     }
 
     /// Waits until all running replicas know the serving leader, and returns its number.
@@ -237,17 +237,26 @@ impl Cluster {
         channel(&self.listed[number].client_address)
     }
 
+    pub(crate) async fn watch_topology(&self, number: usize) -> Streaming<v1::Topology> {
+        let mut client = ClusterClient::new(self.channel(number));
+        rpc(client.watch_topology(v1::WatchTopologyRequest::default())).await
+    }
+
+    pub(crate) async fn wait_until_leaderless(&self, number: usize) {
+        let leadership = self.at(number).replica().leadership();
+        until_true("there is no leader", || leadership.borrow().leader.is_none()).await;
+    }
+
     /// Transfers leadership to another replica, and returns its number.
     pub(crate) async fn transfer(&self) -> usize {
-        let to = self.follower().await;
-        let deadline = tokio::time::Instant::now() + LONG;
-        let from = self.leader().await;
-        let node = quorate_types::NodeId(self.node(to));
-        self.at(from)
-            .replica()
-            .transfer_leadership(Some(node), deadline)
-            .await
-            .unwrap();
+        self.transfer_to(self.follower().await).await
+    }
+
+    /// Tries to transfer leadership to this replica, and returns the new leader's number.
+    pub(crate) async fn transfer_to(&self, to: usize) -> usize {
+        let leader = self.at(self.leader().await).replica();
+        let (node, deadline) = (quorate_types::NodeId(self.node(to)), Instant::now() + LONG);
+        leader.transfer_leadership(Some(node), deadline).await.unwrap();
         self.leader().await
     }
 
@@ -260,7 +269,6 @@ impl Cluster {
     }
 }
 
-/// A raw channel.
 pub(crate) fn channel(address: &str) -> Channel {
     Endpoint::from_shared(format!("http://{address}"))
         .unwrap()
@@ -279,12 +287,36 @@ pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut chec
     };
     timeout(LONG, polling)
         .await
-        .unwrap_or_else(|_| panic!("waited too long until {what}"))
+        .unwrap_or_else(|_| panic!("timed out waiting until {what}"))
+}
+
+/// Polls `condition` until it is true.
+pub(crate) async fn until_true(what: &str, condition: impl Fn() -> bool) {
+    until(what, || async { condition().then_some(()) }).await;
 }
 
 /// Awaits a future, and panics after [`LONG`].
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
     timeout(LONG, future).await.expect("the future completes in time")
+}
+
+/// Awaits a gRPC call that must succeed within [`LONG`], and returns its response.
+pub(crate) async fn rpc<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> T {
+    soon(call).await.unwrap().into_inner()
+}
+
+/// The next message of a stream, which must arrive within [`LONG`].
+pub(crate) async fn receive<T>(stream: &mut Streaming<T>) -> T {
+    soon(stream.message()).await.unwrap().expect("the stream is open")
+}
+
+/// A request stream, and the sender of its messages.
+pub(crate) fn request_stream<T>(capacity: usize) -> (mpsc::Sender<T>, impl stream::Stream<Item = T>) {
+    let (sender, mut receiver) = mpsc::channel(capacity);
+    (
+        sender,
+        stream::poll_fn(move |context| receiver.poll_recv(context)),
+    )
 }
 
 pub(crate) fn trailer<'a>(status: &'a Status, name: &str) -> Option<&'a str> {
@@ -298,7 +330,7 @@ pub(crate) fn malformed_field(status: &Status) -> String {
     assert_eq!(trailer(status, "quorate-outcome"), Some("not-executed"));
     match quorate_api::decode_detail(status).unwrap() {
         Some(Kind::Malformed(malformed)) => malformed.field,
-        other => panic!("another detail: {other:?}"),
+        other => panic!("unexpected detail: {other:?}"),
     }
 }
 

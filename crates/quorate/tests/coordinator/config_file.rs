@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate::Builder;
 use quorate_client::Client;
 
-use crate::cluster::{Reserved, soon};
+use crate::cluster::{ReservedPorts, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_starts_from_a_file_and_serves() {
@@ -14,7 +14,7 @@ async fn a_replica_starts_from_a_file_and_serves() {
         directory.path().join("quorate.toml"),
         directory.path().join("data"),
     );
-    let network = Arc::new(Reserved::default());
+    let network = Arc::new(ReservedPorts::default());
     let listed = network.listed("a").await;
     let clients = &listed.client_address;
     let [peers, liveness] =

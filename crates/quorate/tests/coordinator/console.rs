@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use quorate::Coordinator;
+use quorate_api::etcdserverpb::LeaseGrantRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
-use quorate_api::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use quorate_api::v1;
 use quorate_client::Worker;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Cluster, LONG, collection, soon, until};
+use crate::cluster::{Cluster, LONG, collection, rpc, until};
+use crate::etcd;
 use crate::http::get;
 use crate::tls::TestCa;
 
@@ -41,7 +42,7 @@ fn member(document: &Value, number: usize) -> &Value {
         .unwrap()
 }
 
-fn all_report(document: &Value) -> bool {
+fn all_have_reported(document: &Value) -> bool {
     list(&document["members"])
         .iter()
         .all(|member| member["contact"] == "reported")
@@ -96,17 +97,12 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
     // Only the new leader knows the phases, and only `other` gets requests.
     let address = cluster.at(viewer).http_address().unwrap();
     let view = until("the reports of the peers arrive", || async {
-        let put = PutRequest {
-            key: "k".into(),
-            ..Default::default()
-        };
-        soon(KvClient::new(cluster.channel(other)).put(put))
-            .await
-            .unwrap();
+        let put = etcd::put("k", "");
+        rpc(KvClient::new(cluster.channel(other)).put(put)).await;
         let view = document(address).await;
         let is_busy = |sample: &Value| sample[1].as_f64() > Some(0.0) && sample[4].is_u64();
         let has_load = list(&member(&view, other)["samples"]).iter().any(is_busy);
-        (has_load && all_report(&view)).then_some(view)
+        (has_load && all_have_reported(&view)).then_some(view)
     })
     .await;
     assert_eq!(view["served_by"], cluster.node(viewer));
@@ -147,9 +143,9 @@ async fn one_replica_shows_the_whole_cluster_until_it_is_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_has_not_joined_says_what_it_waits_for() {
+async fn a_replica_that_has_not_joined_shows_what_it_waits_for() {
     let mut cluster = Cluster::start(1).await;
-    let number = cluster.list_one_more().await;
+    let number = cluster.reserve_member().await;
     cluster.stop_one(0).await;
     cluster.start_joining(number).await;
     let view = document(cluster.at(number).http_address().unwrap()).await;
@@ -164,16 +160,10 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
     let cluster = Cluster::configured(3, |number, builder| builder.require_login(number == 0)).await;
     cluster.settled().await;
     let client = cluster.client().with_deadline(LONG);
-    let put = PutRequest {
-        key: "private-key".into(),
-        value: "private-value".into(),
-        ..Default::default()
-    };
-    soon(KvClient::new(cluster.channel(1)).put(put)).await.unwrap();
+    let put = etcd::put("private-key", "private-value");
+    rpc(KvClient::new(cluster.channel(1)).put(put)).await;
     let grant = LeaseGrantRequest { ttl: 600, id: 0 };
-    soon(LeaseClient::new(cluster.channel(1)).lease_grant(grant))
-        .await
-        .unwrap();
+    rpc(LeaseClient::new(cluster.channel(1)).lease_grant(grant)).await;
     client
         .root()
         .create_collection(collection("secret_books"))
@@ -196,7 +186,7 @@ async fn keys_are_never_shown_and_names_only_without_a_login() {
             && worker["connected"] == true
             && view["roles"]["rows"][0]["holder"].is_object()
     };
-    let open = document_when(cluster.at(1), "the work and the role are held", is_complete).await;
+    let open = document_when(cluster.at(1), "the assignment and the role are held", is_complete).await;
     let (worker, role) = (&open["workers"]["rows"][0], &open["roles"]["rows"][0]);
     assert_eq!(
         (&worker["name"], &worker["address"]),
@@ -237,7 +227,7 @@ async fn reports_travel_over_tls_and_client_certificates_hide_names() {
     let (replicas, clients) = (TestCa::new("replicas"), TestCa::new("clients"));
     let files = replicas.replica(Some(&clients.paths("any")));
     let cluster = Cluster::start_with(3, Some(files)).await;
-    let view = document_when(cluster.at(0), "all replicas report", all_report).await;
+    let view = document_when(cluster.at(0), "all replicas report", all_have_reported).await;
     assert_eq!(
         (list(&view["members"]).len(), &view["names_hidden"]),
         (3, &json!(true))

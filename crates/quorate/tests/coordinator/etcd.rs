@@ -13,9 +13,9 @@ use quorate_api::etcdserverpb::{
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::cluster::{Cluster, soon};
+use crate::cluster::{Cluster, receive, rpc, soon};
 
-fn put(key: &str, value: impl Into<Vec<u8>>) -> PutRequest {
+pub(crate) fn put(key: &str, value: impl Into<Vec<u8>>) -> PutRequest {
     PutRequest {
         key: key.to_owned().into(),
         value: value.into().into(),
@@ -23,7 +23,7 @@ fn put(key: &str, value: impl Into<Vec<u8>>) -> PutRequest {
     }
 }
 
-fn get(key: &str) -> RangeRequest {
+pub(crate) fn get(key: &str) -> RangeRequest {
     RangeRequest {
         key: key.to_owned().into(),
         ..RangeRequest::default()
@@ -57,7 +57,7 @@ async fn a_put_at_one_replica_is_read_at_all_replicas() {
         );
         assert!(written.cluster_id != 0 && written.raft_term != 0);
         for reader in &mut clients {
-            let read = soon(reader.range(get("k"))).await.unwrap().into_inner();
+            let read = rpc(reader.range(get("k"))).await;
             assert_eq!(read.kvs[0].value, value);
             let head = header(read.header);
             assert_eq!((head.revision, head.cluster_id), (last, written.cluster_id));
@@ -65,12 +65,12 @@ async fn a_put_at_one_replica_is_read_at_all_replicas() {
     }
     // A client reads its own write at the same replica, even with a serializable read.
     let follower = cluster.follower().await;
-    soon(clients[follower].put(put("mine", "1"))).await.unwrap();
+    rpc(clients[follower].put(put("mine", "1"))).await;
     let stale = RangeRequest {
         serializable: true,
         ..get("mine")
     };
-    let read = soon(clients[follower].range(stale)).await.unwrap().into_inner();
+    let read = rpc(clients[follower].range(stale)).await;
     assert_eq!(read.count, 1);
     cluster.stop().await;
 }
@@ -94,7 +94,7 @@ async fn a_lock_is_taken_once_whichever_replicas_get_the_requests() {
             success: vec![own],
             failure: Vec::new(),
         };
-        async move { client.txn(txn).await.unwrap().into_inner().succeeded }
+        async move { rpc(client.txn(txn)).await.succeeded }
     };
     let takers = (0..30).map(take);
     let taken = soon(futures_util::future::join_all(takers)).await;
@@ -128,22 +128,19 @@ async fn errors_have_etcds_codes_and_messages() {
         ),
     ];
     for (request, code, text) in cases {
-        let status = client.put(request).await.expect_err("refused");
+        let status = client.put(request).await.unwrap_err();
         assert_eq!(code_and_message(status), (code, text.to_owned()));
     }
     let future = RangeRequest {
         revision: 1_000_000,
         ..get("k")
     };
-    let status = client.range(future).await.expect_err("refused");
+    let status = client.range(future).await.unwrap_err();
     let text = "etcdserver: mvcc: required revision is a future revision";
     assert_eq!(code_and_message(status), (Code::OutOfRange, text.to_owned()));
 
     // A message above the size limit, and one that is nested too deeply, are rejected without harm.
-    let status = client
-        .put(put("k", vec![0; 3_000_000]))
-        .await
-        .expect_err("refused");
+    let status = client.put(put("k", vec![0; 3_000_000])).await.unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     let mut deep = TxnRequest::default();
     for _ in 0..500 {
@@ -155,7 +152,7 @@ async fn errors_have_etcds_codes_and_messages() {
             ..TxnRequest::default()
         };
     }
-    let status = client.txn(deep).await.expect_err("refused");
+    let status = client.txn(deep).await.unwrap_err();
     assert_eq!(status.code(), Code::Internal, "{status:?}");
     let all = DeleteRangeRequest {
         key: "\0".into(),
@@ -163,7 +160,7 @@ async fn errors_have_etcds_codes_and_messages() {
         prev_kv: true,
     };
     client.put(put("k", "v")).await.unwrap();
-    let deleted = client.delete_range(all).await.unwrap().into_inner();
+    let deleted = rpc(client.delete_range(all)).await;
     assert_eq!((deleted.deleted, deleted.prev_kvs.len()), (1, 1));
     cluster.stop().await;
 }
@@ -178,15 +175,13 @@ async fn large_responses_arrive_whole_at_every_replica() {
     for client in clients(&cluster, 3) {
         let mut client = client.max_decoding_message_size(usize::MAX);
         for number in 0..6 {
-            soon(client.put(put(&format!("k{number}"), vec![number; 900_000])))
-                .await
-                .unwrap();
+            rpc(client.put(put(&format!("k{number}"), vec![number; 900_000]))).await;
         }
-        let listed = soon(client.range(all())).await.unwrap().into_inner();
+        let listed = rpc(client.range(all())).await;
         let values = listed.kvs.iter().map(|kv| &kv.value[..]);
         assert!(values.eq((0..6).map(|number| vec![number; 900_000])));
 
-        let mut stream = soon(client.range_stream(all())).await.unwrap().into_inner();
+        let mut stream = rpc(client.range_stream(all())).await;
         let mut parts = Vec::new();
         while let Some(message) = soon(stream.message()).await.unwrap() {
             parts.push(message.range_response.unwrap());
@@ -202,7 +197,7 @@ async fn large_responses_arrive_whole_at_every_replica() {
             range_end: "l".into(),
             prev_kv: true,
         };
-        let deleted = soon(client.delete_range(delete)).await.unwrap().into_inner();
+        let deleted = rpc(client.delete_range(delete)).await;
         assert!(deleted.prev_kvs == listed.kvs);
     }
     cluster.stop().await;
@@ -214,28 +209,21 @@ async fn a_keepalive_waits_for_no_list_and_no_snapshot() {
     let cluster = Cluster::start(1).await;
     let mut keys = KvClient::new(cluster.channel(0));
     for number in 0..12 {
-        soon(keys.put(put(&format!("k{number}"), vec![0; 1_000_000])))
-            .await
-            .unwrap();
+        rpc(keys.put(put(&format!("k{number}"), vec![0; 1_000_000]))).await;
     }
     let all = RangeRequest {
         range_end: "l".into(),
         ..get("k")
     };
-    let list = soon(keys.range_stream(all)).await.unwrap().into_inner();
+    let list = rpc(keys.range_stream(all)).await;
     let mut maintenance = MaintenanceClient::new(cluster.channel(0));
-    let snapshot = soon(maintenance.snapshot(SnapshotRequest {}))
-        .await
-        .unwrap()
-        .into_inner();
+    let snapshot = rpc(maintenance.snapshot(SnapshotRequest {})).await;
 
     let mut leases = LeaseClient::new(cluster.channel(0));
-    soon(leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 600 }))
-        .await
-        .unwrap();
+    rpc(leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 600 })).await;
     let renewals = leases.lease_keep_alive(stream::iter([LeaseKeepAliveRequest { id: 1 }]));
-    let mut renewals = soon(renewals).await.unwrap().into_inner();
-    assert_eq!(soon(renewals.message()).await.unwrap().unwrap().ttl, 600);
+    let mut renewals = rpc(renewals).await;
+    assert_eq!(receive(&mut renewals).await.ttl, 600);
 
     assert_eq!(soon(list.map(Result::unwrap).count()).await, 12);
     assert!(soon(snapshot.map(Result::unwrap).count()).await > 12);

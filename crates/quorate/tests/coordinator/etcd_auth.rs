@@ -9,22 +9,18 @@ use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthStatusRequest,
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest,
-    AuthenticateRequest, PutRequest, RangeRequest, SnapshotRequest, StatusRequest,
+    AuthenticateRequest, RangeRequest, SnapshotRequest, StatusRequest,
 };
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, soon, until};
+use crate::cluster::{Cluster, rpc, soon, until};
+use crate::etcd;
+use crate::login::with_token;
 
 struct Clients {
     auth: Vec<AuthClient<Channel>>,
     kv: Vec<KvClient<Channel>>,
-}
-
-fn with<T>(token: &str, message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert("token", token.parse().unwrap());
-    request
 }
 
 impl Clients {
@@ -42,12 +38,12 @@ impl Clients {
             password: format!("{name}'s"),
             ..AuthUserAddRequest::default()
         };
-        soon(self.auth[at].user_add(add)).await.unwrap();
+        rpc(self.auth[at].user_add(add)).await;
         let grant = AuthUserGrantRoleRequest {
             user: name.to_owned(),
             role: role.to_owned(),
         };
-        soon(self.auth[at].user_grant_role(grant)).await.unwrap();
+        rpc(self.auth[at].user_grant_role(grant)).await;
     }
 
     async fn log_in(&mut self, at: usize, name: &str, password: &str) -> Result<String, Status> {
@@ -60,11 +56,8 @@ impl Clients {
     }
 
     async fn put(&mut self, at: usize, token: &str) -> Result<(), Code> {
-        let request = PutRequest {
-            key: "k".into(),
-            ..PutRequest::default()
-        };
-        let response = soon(self.kv[at].put(with(token, request))).await;
+        let request = etcd::put("k", "");
+        let response = soon(self.kv[at].put(with_token(token, request))).await;
         response.map(drop).map_err(|status| status.code())
     }
 
@@ -74,13 +67,13 @@ impl Clients {
             serializable,
             ..RangeRequest::default()
         };
-        let response = soon(self.kv[at].range(with(token, request))).await;
+        let response = soon(self.kv[at].range(with_token(token, request))).await;
         response.map(drop).map_err(|status| status.code())
     }
 
     /// Checks the result of a write, a linearizable read and a serializable read with this token at every
     /// replica.
-    async fn everywhere(&mut self, token: &str, want: Result<(), Code>) {
+    async fn check_at_all_replicas(&mut self, token: &str, want: Result<(), Code>) {
         for at in 0..self.kv.len() {
             assert_eq!(self.put(at, token).await, want, "put at {at}");
             assert_eq!(self.get(at, token, false).await, want, "get at {at}");
@@ -90,11 +83,11 @@ impl Clients {
 }
 
 /// Enables authentication with the users `root` and `one`; `one` may read and write the key `k`.
-async fn enabled(cluster: &Cluster, size: usize) -> Clients {
+async fn enable_auth(cluster: &Cluster, size: usize) -> Clients {
     cluster.settled().await;
     let mut clients = Clients::of(cluster, size);
     let role = AuthRoleAddRequest { name: "r".to_owned() };
-    soon(clients.auth[0].role_add(role)).await.unwrap();
+    rpc(clients.auth[0].role_add(role)).await;
     let permission = AuthRoleGrantPermissionRequest {
         name: "r".to_owned(),
         perm: Some(Permission {
@@ -103,21 +96,17 @@ async fn enabled(cluster: &Cluster, size: usize) -> Clients {
             ..Permission::default()
         }),
     };
-    soon(clients.auth[1].role_grant_permission(permission))
-        .await
-        .unwrap();
+    rpc(clients.auth[1].role_grant_permission(permission)).await;
     clients.add(2, "root", "root").await;
     clients.add(0, "one", "r").await;
-    soon(clients.auth[1].auth_enable(AuthEnableRequest {}))
-        .await
-        .unwrap();
+    rpc(clients.auth[1].auth_enable(AuthEnableRequest {})).await;
     clients
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn auth_changes_at_one_replica_apply_at_all_replicas() {
     let cluster = Cluster::start(3).await;
-    let mut clients = enabled(&cluster, 3).await;
+    let mut clients = enable_auth(&cluster, 3).await;
     for at in 0..3 {
         let status = soon(clients.auth[at].auth_status(AuthStatusRequest {})).await;
         assert_eq!(status.unwrap_err().message(), "etcdserver: user name is empty");
@@ -126,7 +115,7 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
     let root = clients.log_in(0, "root", "root's").await.unwrap();
     for at in 0..3 {
         let one = clients.log_in(at, "one", "one's").await.unwrap();
-        clients.everywhere(&one, Ok(())).await;
+        clients.check_at_all_replicas(&one, Ok(())).await;
     }
     let one = clients.log_in(0, "one", "one's").await.unwrap();
     for at in 0..3 {
@@ -135,7 +124,7 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
             role: "r".to_owned(),
         };
         let auth = &mut clients.auth[at];
-        soon(auth.user_revoke_role(with(&root, revoke))).await.unwrap();
+        rpc(auth.user_revoke_role(with_token(&root, revoke))).await;
         for other in (0..3).rev() {
             assert_eq!(clients.put(other, &one).await, Err(Code::PermissionDenied));
             assert_eq!(clients.get(other, &one, false).await, Err(Code::PermissionDenied));
@@ -145,15 +134,15 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
             role: "r".to_owned(),
         };
         let auth = &mut clients.auth[at];
-        soon(auth.user_grant_role(with(&root, grant))).await.unwrap();
-        clients.everywhere(&one, Ok(())).await;
+        rpc(auth.user_grant_role(with_token(&root, grant))).await;
+        clients.check_at_all_replicas(&one, Ok(())).await;
     }
     let change = AuthUserChangePasswordRequest {
         name: "one".to_owned(),
         password: "new".to_owned(),
         ..AuthUserChangePasswordRequest::default()
     };
-    let changed = clients.auth[2].user_change_password(with(&root, change));
+    let changed = clients.auth[2].user_change_password(with_token(&root, change));
     soon(changed).await.unwrap();
     for at in 0..3 {
         assert_eq!(clients.put(at, &one).await, Err(Code::Unauthenticated));
@@ -166,7 +155,7 @@ async fn auth_changes_at_one_replica_apply_at_all_replicas() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_outlives_the_replica_that_issued_it() {
     let mut cluster = Cluster::start(3).await;
-    let mut clients = enabled(&cluster, 3).await;
+    let mut clients = enable_auth(&cluster, 3).await;
     let leader = cluster.leader().await;
     let one = clients.log_in(leader, "one", "one's").await.unwrap();
     cluster.stop_one(leader).await;
@@ -182,9 +171,9 @@ async fn a_token_outlives_the_replica_that_issued_it() {
 async fn a_joining_replica_serves_nothing_without_a_login() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
-    let number = cluster.list_one_more().await;
+    let number = cluster.reserve_member().await;
     crate::joining::add(&cluster, "", number, true).await;
-    enabled(&cluster, 3).await;
+    enable_auth(&cluster, 3).await;
     cluster.start_joining(number).await;
     let channel = cluster.channel(number);
     let read = RangeRequest {
@@ -215,14 +204,12 @@ async fn without_authentication_probes_and_serializable_reads_need_no_leader() {
     cluster.stop_one(3 - leader - follower).await;
     cluster.stop_one(follower).await;
     let channel = cluster.channel(leader);
-    soon(MaintenanceClient::new(channel.clone()).status(StatusRequest {}))
-        .await
-        .unwrap();
+    rpc(MaintenanceClient::new(channel.clone()).status(StatusRequest {})).await;
     let read = RangeRequest {
         key: "k".into(),
         serializable: true,
         ..RangeRequest::default()
     };
-    soon(KvClient::new(channel).range(read)).await.unwrap();
+    rpc(KvClient::new(channel).range(read)).await;
     cluster.stop().await;
 }

@@ -9,19 +9,20 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{
     AlarmRequest, HashKvRequest, Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest,
-    MemberRemoveRequest, MoveLeaderRequest, PutRequest, SnapshotRequest, StatusRequest,
+    MemberRemoveRequest, MoveLeaderRequest, SnapshotRequest, StatusRequest,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, soon, until};
+use crate::cluster::{Cluster, rpc, soon, until};
+use crate::etcd;
 
-struct Operators {
+struct AdminClients {
     members: Vec<ClusterClient<Channel>>,
     maintenance: Vec<MaintenanceClient<Channel>>,
 }
 
-impl Operators {
+impl AdminClients {
     fn of(cluster: &Cluster, size: usize) -> Self {
         let channels = || (0..size).map(|number| cluster.channel(number));
         Self {
@@ -32,23 +33,15 @@ impl Operators {
 
     async fn list(&mut self, at: usize) -> Vec<Member> {
         let request = MemberListRequest { linearizable: true };
-        soon(self.members[at].member_list(request))
-            .await
-            .unwrap()
-            .into_inner()
-            .members
+        rpc(self.members[at].member_list(request)).await.members
     }
 }
 
 async fn write(cluster: &Cluster, keys: usize) {
     let mut client = KvClient::new(cluster.channel(0));
     for number in 0..keys {
-        let request = PutRequest {
-            key: format!("k{number}").into(),
-            value: vec![7; 20_000].into(),
-            ..PutRequest::default()
-        };
-        soon(client.put(request)).await.unwrap();
+        let request = etcd::put(&format!("k{number}"), vec![7; 20_000]);
+        rpc(client.put(request)).await;
     }
 }
 
@@ -62,10 +55,10 @@ async fn members_status_and_hashes_agree_at_every_replica() {
     cluster.settled().await;
     write(&cluster, 5).await;
     let leader = cluster.leader().await;
-    let mut operators = Operators::of(&cluster, 3);
+    let mut clients = AdminClients::of(&cluster, 3);
     let mut hashes = BTreeSet::new();
     for at in 0..3 {
-        let mut members = operators.list(at).await;
+        let mut members = clients.list(at).await;
         members.sort_by(|one, other| one.name.cmp(&other.name));
         for (number, member) in members.iter().enumerate() {
             let listed = &cluster.listed[number];
@@ -80,14 +73,11 @@ async fn members_status_and_hashes_agree_at_every_replica() {
         }
         assert_eq!(members.len(), 3);
 
-        let maintenance = &mut operators.maintenance[at];
+        let maintenance = &mut clients.maintenance[at];
         let alarms = soon(maintenance.alarm(AlarmRequest::default())).await.unwrap();
         let header = alarms.into_inner().header.unwrap();
         assert_eq!((header.revision, header.member_id), (6, cluster.node(at)));
-        let status = soon(maintenance.status(StatusRequest {}))
-            .await
-            .unwrap()
-            .into_inner();
+        let status = rpc(maintenance.status(StatusRequest {})).await;
         assert_eq!(status.leader, cluster.node(leader));
         assert_eq!(status.header.unwrap().member_id, cluster.node(at));
         assert!(
@@ -109,17 +99,17 @@ async fn a_snapshot_of_a_follower_is_a_backup() {
     cluster.settled().await;
     write(&cluster, 40).await;
     let follower = cluster.follower().await;
-    let mut operators = Operators::of(&cluster, 3);
-    let stream = soon(operators.maintenance[follower].snapshot(SnapshotRequest {})).await;
+    let mut clients = AdminClients::of(&cluster, 3);
+    let stream = soon(clients.maintenance[follower].snapshot(SnapshotRequest {})).await;
     let mut stream = stream.unwrap().into_inner();
-    let (mut bytes, mut left) = (Vec::new(), None);
-    while let Some(piece) = soon(stream.message()).await.unwrap() {
-        let size = piece.blob.len() as u64;
-        assert!(left.is_none_or(|left| left == piece.remaining_bytes + size));
-        left = Some(piece.remaining_bytes);
-        bytes.extend(piece.blob);
+    let (mut bytes, mut remaining) = (Vec::new(), None);
+    while let Some(chunk) = soon(stream.message()).await.unwrap() {
+        let size = chunk.blob.len() as u64;
+        assert!(remaining.is_none_or(|remaining| remaining == chunk.remaining_bytes + size));
+        remaining = Some(chunk.remaining_bytes);
+        bytes.extend(chunk.blob);
     }
-    assert_eq!((left, bytes.len() % 512), (Some(0), 32));
+    assert_eq!((remaining, bytes.len() % 512), (Some(0), 32));
     assert!(bytes.len() > 800_000);
 
     let directory = tempfile::tempdir().unwrap();
@@ -140,20 +130,18 @@ async fn a_snapshot_of_a_follower_is_a_backup() {
 async fn only_the_leader_accepts_move_leader() {
     let cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let mut operators = Operators::of(&cluster, 3);
+    let mut clients = AdminClients::of(&cluster, 3);
     let request = MoveLeaderRequest {
         target_id: cluster.node(follower),
     };
-    let rejected = soon(operators.maintenance[follower].move_leader(request)).await;
+    let rejected = soon(clients.maintenance[follower].move_leader(request)).await;
     let not_leader = (Code::FailedPrecondition, "etcdserver: not leader");
     assert_eq!(code_and_message(&rejected.unwrap_err()), not_leader);
     let unknown_target = MoveLeaderRequest { target_id: 77 };
-    let rejected = soon(operators.maintenance[leader].move_leader(unknown_target)).await;
+    let rejected = soon(clients.maintenance[leader].move_leader(unknown_target)).await;
     let bad = (Code::FailedPrecondition, "etcdserver: bad leader transferee");
     assert_eq!(code_and_message(&rejected.unwrap_err()), bad);
-    soon(operators.maintenance[leader].move_leader(request))
-        .await
-        .unwrap();
+    rpc(clients.maintenance[leader].move_leader(request)).await;
     until("it leads", || async {
         (cluster.leader().await == follower).then_some(())
     })
@@ -197,30 +185,30 @@ async fn a_leader_is_removed_through_a_follower() {
     })
     .await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let mut operators = Operators::of(&cluster, 3);
+    let mut clients = AdminClients::of(&cluster, 3);
     let id = cluster.node(leader);
-    let voter = soon(operators.members[follower].member_promote(MemberPromoteRequest { id })).await;
+    let voter = soon(clients.members[follower].member_promote(MemberPromoteRequest { id })).await;
     let not_learner = (
         Code::FailedPrecondition,
         "etcdserver: can only promote a learner member",
     );
     assert_eq!(code_and_message(&voter.unwrap_err()), not_learner);
 
-    let removed = soon(operators.members[follower].member_remove(MemberRemoveRequest { id })).await;
-    let left = removed.unwrap().into_inner().members;
-    let ids: BTreeSet<u64> = left.iter().map(|member| member.id).collect();
+    let removed = soon(clients.members[follower].member_remove(MemberRemoveRequest { id })).await;
+    let remaining = removed.unwrap().into_inner().members;
+    let ids: BTreeSet<u64> = remaining.iter().map(|member| member.id).collect();
     let others: BTreeSet<u64> = (0..3)
         .map(|number| cluster.node(number))
         .filter(|node| *node != id)
         .collect();
     assert_eq!(ids, others);
-    let again = soon(operators.members[follower].member_remove(MemberRemoveRequest { id })).await;
+    let again = soon(clients.members[follower].member_remove(MemberRemoveRequest { id })).await;
     assert_eq!(
         code_and_message(&again.unwrap_err()),
         (Code::NotFound, "etcdserver: member not found")
     );
     soon(cluster.at(leader).fault()).await;
     cluster.stop_one(leader).await;
-    assert_eq!(operators.list(follower).await.len(), 2);
+    assert_eq!(clients.list(follower).await.len(), 2);
     cluster.stop().await;
 }

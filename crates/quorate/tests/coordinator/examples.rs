@@ -2,26 +2,18 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// No step takes this long, so a test that hangs fails instead.
-const LONG: Duration = Duration::from_secs(60);
+use crate::cluster::LONG;
 
 /// Cargo builds a package's examples before its tests, beside them.
 fn example(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let path = test
-        .parent()
-        .unwrap()
-        .parent()
-        .unwrap()
-        .join("examples")
-        .join(name);
+    let path = test.ancestors().nth(2).unwrap().join("examples").join(name);
     assert!(
         path.exists(),
         "{} is not built; `cargo test -p quorate` builds it",
@@ -70,7 +62,7 @@ impl Running {
         kill_process(pid, signal).unwrap();
     }
 
-    async fn ended(&mut self) -> Option<i32> {
+    async fn exit_code(&mut self) -> Option<i32> {
         timeout(LONG, self.child.wait()).await.unwrap().unwrap().code()
     }
 }
@@ -81,8 +73,16 @@ fn fencing_token(line: &str) -> u64 {
     number.split(',').next().unwrap().parse().unwrap()
 }
 
+/// Waits until one of the programs leads, and returns the line that it prints.
+async fn next_leader(programs: &mut [Running]) -> String {
+    let lines = programs
+        .iter_mut()
+        .map(|program| Box::pin(program.until("fencing token")));
+    futures_util::future::select_all(lines).await.0
+}
+
 #[tokio::test]
-async fn three_in_one_hands_its_leaders_work_over() {
+async fn three_in_one_moves_the_leaders_task_to_the_next_leader() {
     let directory = tempfile::tempdir().unwrap();
     let mut program = Running::start("three_in_one", &[], directory.path());
     program.until("the cluster is ready").await;
@@ -94,7 +94,7 @@ async fn three_in_one_hands_its_leaders_work_over() {
         "{first}, then {second}"
     );
     assert_ne!(first.split(' ').next(), second.split(' ').next());
-    assert_eq!(program.ended().await, Some(0));
+    assert_eq!(program.exit_code().await, Some(0));
     assert_eq!(
         std::fs::read_dir(directory.path()).unwrap().count(),
         0,
@@ -111,29 +111,15 @@ async fn one_per_process_survives_the_death_of_its_leader() {
     for program in &mut programs {
         program.until("is the leader of term").await;
     }
-    let (line, _, _) = {
-        let working = programs
-            .iter_mut()
-            .map(|program| Box::pin(program.until("fencing token")));
-        timeout(LONG, futures_util::future::select_all(working))
-            .await
-            .expect("one replica leads")
-    };
+    let line = next_leader(&mut programs).await;
     let leader = usize::from(line.as_bytes()["process-".len()] - b'0');
     let mut dead = programs.remove(leader);
     dead.signal(Signal::KILL);
-    assert_eq!(dead.ended().await, None);
-    let (next, _, _) = {
-        let working = programs
-            .iter_mut()
-            .map(|program| Box::pin(program.until("fencing token")));
-        timeout(LONG, futures_util::future::select_all(working))
-            .await
-            .expect("another takes over")
-    };
+    assert_eq!(dead.exit_code().await, None);
+    let next = next_leader(&mut programs).await;
     assert!(fencing_token(&next) > fencing_token(&line), "{line}, then {next}");
     for program in &mut programs {
         program.signal(Signal::INT);
-        assert_eq!(program.ended().await, Some(0));
+        assert_eq!(program.exit_code().await, Some(0));
     }
 }

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use quorate::LeasePolicy;
-use quorate_api::etcdserverpb::RangeRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, soon, until};
+use crate::etcd;
 use crate::http::{get, send_request};
 
 /// HTTP/1.0, so that a stream is not chunked.
@@ -222,12 +222,8 @@ async fn a_follower_counts_its_calls() {
         post(address, "kv/put", json!({ "key": key })).await;
     }
     let mut kv = KvClient::new(cluster.channel(follower));
-    let range = |key: &'static str| RangeRequest {
-        key: key.into(),
-        ..RangeRequest::default()
-    };
-    kv.range(range("a")).await.unwrap();
-    kv.range(range("")).await.unwrap_err();
+    kv.range(etcd::get("a")).await.unwrap();
+    kv.range(etcd::get("")).await.unwrap_err();
     drop(Stream::open(address, "watch", r#"{"create_request":{"key":"YQ=="}}"#).await);
 
     let kv = |method| format!(r#"grpc_method="{method}",grpc_service="etcdserverpb.KV",grpc_type="unary""#);

@@ -13,7 +13,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1::{ServerReflectionRequest, ServerReflectionResponse};
 
-use crate::cluster::{Cluster, soon};
+use crate::cluster::{Cluster, receive, rpc};
 
 fn named(service: &str) -> HealthCheckRequest {
     HealthCheckRequest {
@@ -26,28 +26,22 @@ async fn health_follows_readiness() {
     let mut cluster = Cluster::start(3).await;
     let mut health = HealthClient::new(cluster.channel(0));
     for service in ["", "quorate.v1.Root", "quorate.v1.Writes"] {
-        let response = health.check(named(service)).await.unwrap().into_inner();
+        let response = rpc(health.check(named(service))).await;
         assert_eq!(response.status(), ServingStatus::Serving, "{service:?}");
     }
-    let unknown = health.check(named("quorate.v2.Root")).await.expect_err("unknown");
+    let unknown = health.check(named("quorate.v2.Root")).await.unwrap_err();
     assert_eq!(unknown.code(), Code::NotFound);
-    let mut watched = health.watch(named("quorate.v2.Root")).await.unwrap().into_inner();
-    let first = soon(watched.message()).await.unwrap().unwrap();
+    let mut watched = rpc(health.watch(named("quorate.v2.Root"))).await;
+    let first = receive(&mut watched).await;
     assert_eq!(first.status(), ServingStatus::ServiceUnknown);
 
     // Without a majority there is no leader, so no replica is ready.
-    let mut watched = health.watch(named("")).await.unwrap().into_inner();
-    assert_eq!(
-        soon(watched.message()).await.unwrap().unwrap().status(),
-        ServingStatus::Serving
-    );
+    let mut watched = rpc(health.watch(named(""))).await;
+    assert_eq!(receive(&mut watched).await.status(), ServingStatus::Serving);
     cluster.stop_one(1).await;
     cluster.stop_one(2).await;
-    assert_eq!(
-        soon(watched.message()).await.unwrap().unwrap().status(),
-        ServingStatus::NotServing
-    );
-    let response = health.check(named("")).await.unwrap().into_inner();
+    assert_eq!(receive(&mut watched).await.status(), ServingStatus::NotServing);
+    let response = rpc(health.check(named(""))).await;
     assert_eq!(response.status(), ServingStatus::NotServing);
     cluster.stop().await;
 }
@@ -58,12 +52,8 @@ async fn reflect(cluster: &Cluster, query: MessageRequest) -> ServerReflectionRe
         host: String::new(),
         message_request: Some(query),
     };
-    let mut responses = client
-        .server_reflection_info(stream::iter([request]))
-        .await
-        .unwrap()
-        .into_inner();
-    soon(responses.message()).await.unwrap().unwrap()
+    let mut responses = rpc(client.server_reflection_info(stream::iter([request]))).await;
+    receive(&mut responses).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

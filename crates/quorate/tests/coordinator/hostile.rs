@@ -4,12 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api::v1;
+use quorate_api::v1::cluster_client::ClusterClient;
+use quorate_api::v1::root_client::RootClient;
+use quorate_api::v1::sessions_client::SessionsClient;
+use quorate_api::v1::watch_client::WatchClient;
+use quorate_api::v1::writes_client::WritesClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::codegen::http::{Method, Request, uri::PathAndQuery};
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, channel, collection, database, malformed_field, schema, soon, trailer};
+use crate::cluster::{
+    Cluster, channel, collection, database, malformed_field, receive, rpc, schema, soon, trailer, until_true,
+};
 use crate::http;
 
 pub(crate) async fn assert_still_serving(cluster: &Cluster, name: &str) {
@@ -93,7 +100,7 @@ async fn oversized_and_missing_request_headers_are_cut_off() {
         );
     }
     assert_eq!(http::get(&http, "/livez").await.code, 200);
-    assert_still_serving(&cluster, "beside_silence").await;
+    assert_still_serving(&cluster, "beside_silent_connections").await;
     for mut stream in silent {
         let mut rest = Vec::new();
         soon(stream.read_to_end(&mut rest)).await.unwrap();
@@ -115,7 +122,7 @@ async fn call_with(cluster: &Cluster, path: &str, frame: Vec<u8>) -> Status {
     use tonic::codegen::Service;
     std::future::poll_fn(|cx| channel.poll_ready(cx)).await.unwrap();
     let response = soon(channel.call(request)).await.unwrap();
-    Status::from_header_map(response.headers()).expect("an error at once")
+    Status::from_header_map(response.headers()).expect("the headers carry an error")
 }
 
 /// A body of one frame.
@@ -151,7 +158,7 @@ async fn undecodable_bodies_are_malformed_and_not_executed() {
             "a frame that promises four gigabytes",
             vec![0, 0xff, 0xff, 0xff, 0xff],
         ),
-        ("nested without end", framed(&[0x0a; 5_000])),
+        ("endless nesting", framed(&[0x0a; 5_000])),
     ];
     for (case, body) in cases {
         let status = call_with(&cluster, create, body).await;
@@ -162,14 +169,9 @@ async fn undecodable_bodies_are_malformed_and_not_executed() {
     let status = call_with(&cluster, "/quorate.v9.Root/CreateDatabase", framed(&[])).await;
     assert_eq!(status.code(), Code::Unimplemented);
 
-    // A field that this release does not know is skipped, as protobuf wants.
-    let mut root = v1::root_client::RootClient::new(cluster.channel(0));
+    let mut root = RootClient::new(cluster.channel(0));
     assert_still_serving(&cluster, "after_bodies").await;
-    let listed = root
-        .list_databases(v1::ListDatabasesRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
+    let listed = rpc(root.list_databases(v1::ListDatabasesRequest::default())).await;
     assert_eq!(listed.databases.len(), 2, "default and this test's own");
     cluster.stop().await;
 }
@@ -177,16 +179,16 @@ async fn undecodable_bodies_are_malformed_and_not_executed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_requests_are_rejected_before_they_are_proposed() {
     let cluster = Cluster::start(1).await;
-    let mut root = v1::root_client::RootClient::new(cluster.channel(0));
+    let mut root = RootClient::new(cluster.channel(0));
     let status = root
         .create_database(database(&"x".repeat(4 << 20)))
         .await
-        .expect_err("four megabytes");
+        .unwrap_err();
     assert_eq!(malformed_field(&status), "request");
     let status = root
         .create_database(database(&"x".repeat(100_000)))
         .await
-        .expect_err("a long name");
+        .unwrap_err();
     assert_eq!(malformed_field(&status), "name");
     assert!(
         status.message().contains("100000 bytes; at most 255"),
@@ -217,18 +219,14 @@ async fn oversized_requests_are_rejected_before_they_are_proposed() {
     assert_eq!(trailer(&status, "quorate-outcome"), Some("not-executed"));
 
     // In streams, too.
-    let mut writes = v1::writes_client::WritesClient::new(cluster.channel(0));
+    let mut writes = WritesClient::new(cluster.channel(0));
     let write = v1::write_request::Write::CreateDatabase(database(&"x".repeat(4 << 20)));
     let write = v1::WriteRequest {
         tag: 1,
         write: Some(write),
     };
-    let mut responses = writes
-        .write(futures_util::stream::iter([write]))
-        .await
-        .unwrap()
-        .into_inner();
-    let status = soon(responses.message()).await.expect_err("four megabytes");
+    let mut responses = rpc(writes.write(futures_util::stream::iter([write]))).await;
+    let status = soon(responses.message()).await.unwrap_err();
     assert_eq!(malformed_field(&status), "request");
     assert_still_serving(&cluster, "after_size").await;
     cluster.stop().await;
@@ -237,7 +235,7 @@ async fn oversized_requests_are_rejected_before_they_are_proposed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_or_invalid_values_are_reported_with_their_field() {
     let cluster = Cluster::start(1).await;
-    let mut root = v1::root_client::RootClient::new(cluster.channel(0));
+    let mut root = RootClient::new(cluster.channel(0));
     let with_field = |change: fn(&mut v1::Field)| {
         let mut schema = schema();
         change(&mut schema.fields[1]);
@@ -282,13 +280,13 @@ async fn unknown_or_invalid_values_are_reported_with_their_field() {
         let status = root.create_collection(request).await.expect_err(field);
         assert_eq!(malformed_field(&status), field);
     }
-    let mut sessions = v1::sessions_client::SessionsClient::new(cluster.channel(0));
+    let mut sessions = SessionsClient::new(cluster.channel(0));
     let request = v1::ListSessionsRequest { kind: -7, page: None };
-    let status = sessions.list_sessions(request).await.expect_err("no kind");
+    let status = sessions.list_sessions(request).await.unwrap_err();
     assert_eq!(malformed_field(&status), "kind");
     // Valid strings that are not valid names. The state machine rejects them, so all replicas agree.
     for name in ["", "1st", "a b", "a\0b", "../x", "é", "💥"] {
-        let status = root.create_database(database(name)).await.expect_err("no name");
+        let status = root.create_database(database(name)).await.unwrap_err();
         let want = (Code::InvalidArgument, Some("INVALID_NAME"));
         assert_eq!(
             (status.code(), trailer(&status, "quorate-reason")),
@@ -305,31 +303,17 @@ async fn a_client_that_opens_thousands_of_streams_and_leaves_affects_no_other() 
     let connection = channel(&cluster.listed[0].client_address);
     let mut streams = Vec::new();
     for _ in 0..1_000 {
-        let mut cluster_client = v1::cluster_client::ClusterClient::new(connection.clone());
-        let mut stream = cluster_client
-            .watch_topology(v1::WatchTopologyRequest::default())
-            .await
-            .unwrap()
-            .into_inner();
-        soon(stream.message()).await.unwrap().unwrap();
-        let mut watch = v1::watch_client::WatchClient::new(connection.clone());
-        streams.push((
-            stream,
-            watch
-                .watch(v1::WatchRequest::default())
-                .await
-                .unwrap()
-                .into_inner(),
-        ));
+        let mut cluster_client = ClusterClient::new(connection.clone());
+        let mut stream = rpc(cluster_client.watch_topology(v1::WatchTopologyRequest::default())).await;
+        receive(&mut stream).await;
+        let mut watch = WatchClient::new(connection.clone());
+        streams.push((stream, rpc(watch.watch(v1::WatchRequest::default())).await));
     }
     let watchers = || cluster.at(0).replica().status().watchers;
     assert!(watchers() >= 1_000);
-    assert_still_serving(&cluster, "in_a_crowd").await;
+    assert_still_serving(&cluster, "beside_many_streams").await;
     drop(streams);
     drop(connection);
-    crate::cluster::until("the watchers are removed", || async {
-        (watchers() < 10).then_some(())
-    })
-    .await;
+    until_true("the watchers are removed", || watchers() < 10).await;
     cluster.stop().await;
 }

@@ -1,9 +1,13 @@
 //! The HTTP endpoints, tested with raw requests.
 
+use quorate_api::v1;
+use quorate_api::v1::cluster_client::ClusterClient;
+use quorate_api::v1::root_client::RootClient;
+use quorate_api::v1::watch_client::WatchClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, soon, until};
+use crate::cluster::{Cluster, receive, rpc, soon, until};
 
 /// An HTTP response: its status code, headers and body.
 pub(crate) struct Page {
@@ -94,7 +98,7 @@ async fn every_path_responds_as_documented() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_alone_is_alive_and_not_ready_and_says_why() {
+async fn a_replica_without_a_quorum_is_live_but_not_ready_and_reports_why() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let address = cluster.at(leader).http_address().unwrap().to_owned();
@@ -105,7 +109,12 @@ async fn a_replica_alone_is_alive_and_not_ready_and_says_why() {
         Some(get(&address, "/readyz").await).filter(|page| page.code == 503)
     })
     .await;
-    assert_eq!(page.body.lines().count(), 1, "one line why: {}", page.body);
+    assert_eq!(
+        page.body.lines().count(),
+        1,
+        "the reason is one line: {}",
+        page.body
+    );
     assert_eq!(
         get(&address, "/livez").await.code,
         200,
@@ -118,24 +127,14 @@ async fn a_replica_alone_is_alive_and_not_ready_and_says_why() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fault_ends_liveness_and_every_stream() {
-    use quorate_api::v1;
-
     let cluster = Cluster::start(1).await;
     let address = cluster.at(0).http_address().unwrap().to_owned();
-    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(0));
-    let mut topology = cluster_client
-        .watch_topology(v1::WatchTopologyRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
-    let mut watch = v1::watch_client::WatchClient::new(cluster.channel(0));
-    let mut changes = watch
-        .watch(v1::WatchRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
+    let mut cluster_client = ClusterClient::new(cluster.channel(0));
+    let mut topology = cluster.watch_topology(0).await;
+    let mut watch = WatchClient::new(cluster.channel(0));
+    let mut changes = rpc(watch.watch(v1::WatchRequest::default())).await;
     cluster.disks[0].fail_writes(true);
-    let mut root = v1::root_client::RootClient::new(cluster.channel(0));
+    let mut root = RootClient::new(cluster.channel(0));
     let written = root.create_database(crate::cluster::database("lost")).await;
     written.expect_err("the disk has failed");
 
@@ -151,7 +150,7 @@ async fn a_fault_ends_liveness_and_every_stream() {
     assert_eq!(get(&address, "/readyz").await.code, 503);
     while soon(topology.message()).await.unwrap().is_some() {}
     let last = loop {
-        let message = soon(changes.message()).await.unwrap().expect("a last message");
+        let message = receive(&mut changes).await;
         if let Some(cancelled) = message.cancelled {
             break cancelled;
         }
@@ -162,11 +161,7 @@ async fn a_fault_ends_liveness_and_every_stream() {
         .await
         .expect_err("it has stopped");
     assert_eq!(status.code(), tonic::Code::Unavailable);
-    let status = cluster_client
-        .status(v1::StatusRequest {})
-        .await
-        .unwrap()
-        .into_inner();
+    let status = rpc(cluster_client.status(v1::StatusRequest {})).await;
     assert_eq!(
         (status.role(), status.fault.is_empty()),
         (v1::Role::Stopped, false)

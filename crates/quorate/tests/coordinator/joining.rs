@@ -1,11 +1,11 @@
-//! Who may join: members that are added before they start, and root's approval while authentication is on.
+//! Joining a cluster: members that are added before they start, and root's approval while authentication is on.
 
 use quorate::MemoryDisk;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest, MemberRemoveRequest};
 use quorate_api::v1;
 
-use crate::cluster::{Cluster, soon, until};
+use crate::cluster::{Cluster, rpc, soon, until, until_true};
 use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with_token};
 
 pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
@@ -44,10 +44,7 @@ async fn assert_rejected(cluster: &Cluster, number: usize) {
 
 async fn joined(cluster: &Cluster, number: usize) -> u64 {
     let replica = cluster.at(number).replica();
-    until("it has caught up", || async {
-        (!replica.is_behind()).then_some(())
-    })
-    .await;
+    until_true("it has caught up", || !replica.is_behind()).await;
     cluster.node(number)
 }
 
@@ -55,7 +52,7 @@ async fn joined(cluster: &Cluster, number: usize) -> u64 {
 async fn a_member_that_is_added_first_starts_under_its_id_and_in_its_role() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
-    let (learner, voter) = (cluster.list_one_more().await, cluster.list_one_more().await);
+    let (learner, voter) = (cluster.reserve_member().await, cluster.reserve_member().await);
     let added = [
         add(&cluster, "", learner, true).await,
         add(&cluster, "", voter, false).await,
@@ -84,12 +81,10 @@ async fn with_authentication_a_new_replica_waits_for_root() {
     enable_auth(&cluster).await;
     let token = log_in(&cluster, 0, "root").await;
 
-    let first = cluster.list_one_more().await;
+    let first = cluster.reserve_member().await;
     let id = add(&cluster, &token, first, true).await.id;
     let removal = with_token(&token, MemberRemoveRequest { id });
-    soon(ClusterClient::new(cluster.channel(0)).member_remove(removal))
-        .await
-        .unwrap();
+    rpc(ClusterClient::new(cluster.channel(0)).member_remove(removal)).await;
     cluster.start_joining(first).await;
     assert_rejected(&cluster, first).await;
     let again = add(&cluster, &token, first, true).await.id;
@@ -123,7 +118,7 @@ async fn with_authentication_a_wiped_replica_rejoins_only_at_its_old_address() {
     let old = cluster.listed[2].clone();
     cluster.stop_one(2).await;
 
-    let elsewhere = cluster.list_one_more().await;
+    let elsewhere = cluster.reserve_member().await;
     cluster.listed.swap(2, elsewhere);
     cluster.listed.truncate(3);
     cluster.listed[2].name = old.name.clone();

@@ -7,17 +7,19 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use quorate::{Coordinator, MemberName, MemoryDisk, MemoryLatency, MemoryStore, Network, StartError, Tcp};
 use quorate_api::v1;
+use quorate_api::v1::cluster_client::ClusterClient;
+use quorate_api::v1::root_client::RootClient;
 use quorate_client::Client;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tonic::Request;
 
-use crate::cluster::{Cluster, LONG, Reserved, database, soon, trailer, until};
+use crate::cluster::{Cluster, LONG, ReservedPorts, database, receive, rpc, soon, trailer, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_outlives_its_process() {
+async fn data_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let network = Arc::new(Reserved::default());
+    let network = Arc::new(ReservedPorts::default());
     let listed = network.listed("solo").await;
     let start = || {
         Coordinator::builder()
@@ -54,7 +56,7 @@ async fn a_directory_outlives_its_process() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn startup_errors_are_one_line_and_leave_no_port_open() {
-    let network = Arc::new(Reserved::default());
+    let network = Arc::new(ReservedPorts::default());
     let listed = network.listed("solo").await;
     let builder = || {
         let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap();
@@ -143,7 +145,7 @@ async fn a_rolling_restart_fails_no_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_a_stream_that_ends_with_a_successor() {
+async fn the_leadership_stream_reports_the_successor() {
     let cluster = Cluster::start(3).await;
     let old = cluster.leader().await;
     let mut seen = cluster.at(old).leadership();
@@ -170,28 +172,13 @@ async fn a_held_call_does_not_keep_a_replica_from_stopping() {
     for number in [0, 1] {
         cluster.stop_one(number).await;
     }
-    until("there is no leader", || async {
-        cluster
-            .at(2)
-            .replica()
-            .leadership()
-            .borrow()
-            .leader
-            .is_none()
-            .then_some(())
-    })
-    .await;
-    let mut root = v1::root_client::RootClient::new(cluster.channel(2));
+    cluster.wait_until_leaderless(2).await;
+    let mut root = RootClient::new(cluster.channel(2));
     let mut request = Request::new(database("held"));
     request.set_timeout(LONG);
     let held = tokio::spawn(async move { root.create_database(request).await });
-    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(2));
-    let mut topology = cluster_client
-        .watch_topology(v1::WatchTopologyRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
-    soon(topology.message()).await.unwrap().unwrap();
+    let mut topology = cluster.watch_topology(2).await;
+    receive(&mut topology).await;
     let began = Instant::now();
     cluster.stop_one(2).await;
     assert!(began.elapsed() < LONG / 2, "the drain is bounded");
@@ -228,7 +215,7 @@ async fn several_clusters_run_in_one_process() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_coordinator_reports_which_members_it_is_waiting_for() {
-    let network = Arc::new(Reserved::default());
+    let network = Arc::new(ReservedPorts::default());
     let listed = [
         network.listed("a").await,
         network.listed("b").await,
@@ -253,25 +240,16 @@ async fn a_coordinator_reports_which_members_it_is_waiting_for() {
     })
     .await;
     assert_eq!(page.code, 503);
-    let mut cluster_client =
-        v1::cluster_client::ClusterClient::new(crate::cluster::channel(&listed[0].client_address));
-    let mut topology = cluster_client
-        .watch_topology(v1::WatchTopologyRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
-    let first = soon(topology.message()).await.unwrap().unwrap();
+    let mut cluster_client = ClusterClient::new(crate::cluster::channel(&listed[0].client_address));
+    let mut topology = rpc(cluster_client.watch_topology(v1::WatchTopologyRequest::default())).await;
+    let first = receive(&mut topology).await;
     assert_eq!(
         (first.leader, first.members.len(), first.cluster_id.len()),
         (None, 0, 0)
     );
-    let status = cluster_client
-        .status(v1::StatusRequest {})
-        .await
-        .unwrap()
-        .into_inner();
+    let status = rpc(cluster_client.status(v1::StatusRequest {})).await;
     assert_eq!(status.role(), v1::Role::Forming);
-    let mut root = v1::root_client::RootClient::new(crate::cluster::channel(&listed[0].client_address));
+    let mut root = RootClient::new(crate::cluster::channel(&listed[0].client_address));
     let status = root
         .create_database(database("early"))
         .await

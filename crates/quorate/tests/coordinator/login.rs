@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Clock, NodeId, SystemClock};
+use quorate::{Clock, SystemClock};
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{
     AuthEnableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
     AuthUserGrantRoleRequest, AuthenticateRequest,
 };
 use quorate_api::v1;
+use quorate_api::v1::snapshots_client::SnapshotsClient;
 use quorate_client::{Client, Credentials, Error, OnCompaction, Worker};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, LONG, database, soon, until};
+use crate::cluster::{Cluster, LONG, database, rpc, soon, until};
 
 pub(crate) const PASSWORD: &str = "secret";
 
@@ -33,14 +34,14 @@ pub(crate) async fn enable_auth_at(channel: Channel) {
             password: PASSWORD.to_owned(),
             ..AuthUserAddRequest::default()
         };
-        soon(auth.user_add(add)).await.unwrap();
+        rpc(auth.user_add(add)).await;
     }
     let grant = AuthUserGrantRoleRequest {
         user: "root".to_owned(),
         role: "root".to_owned(),
     };
-    soon(auth.user_grant_role(grant)).await.unwrap();
-    soon(auth.auth_enable(AuthEnableRequest {})).await.unwrap();
+    rpc(auth.user_grant_role(grant)).await;
+    rpc(auth.auth_enable(AuthEnableRequest {})).await;
 }
 
 /// Logs in at one replica, and returns the token.
@@ -138,10 +139,8 @@ async fn the_client_logs_in_again_when_its_token_is_rejected() {
     };
     let token = log_in(&cluster, 0, "root").await;
     let mut auth = AuthClient::new(cluster.channel(0));
-    soon(auth.user_change_password(with_token(&token, change)))
-        .await
-        .unwrap();
-    let mut snapshots = v1::snapshots_client::SnapshotsClient::new(cluster.channel(0));
+    rpc(auth.user_change_password(with_token(&token, change))).await;
+    let mut snapshots = SnapshotsClient::new(cluster.channel(0));
     let rejected = soon(snapshots.save(with_token(&token, v1::SaveSnapshotRequest {}))).await;
     assert_eq!(rejected.map(drop).unwrap_err().code(), Code::Unauthenticated);
 
@@ -218,16 +217,8 @@ async fn a_fresh_token_works_everywhere_when_one_clock_is_ahead() {
     .await;
     enable_auth(&cluster).await;
     for leader in 0..3 {
-        let from = cluster.leader().await;
-        if from != leader {
-            let to = Some(NodeId(cluster.node(leader)));
-            cluster
-                .at(from)
-                .replica()
-                .transfer_leadership(to, Instant::now() + LONG)
-                .await
-                .unwrap();
-            cluster.leader().await;
+        if cluster.leader().await != leader {
+            cluster.transfer_to(leader).await;
         }
         for issuer in 0..3 {
             let token = log_in(&cluster, issuer, "root").await;

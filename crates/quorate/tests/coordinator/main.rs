@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod access;
+mod assignments;
 mod bad_input;
 mod catalog;
+mod catalog_cache;
 mod client_cert;
 mod cluster;
 mod config_file;
@@ -20,18 +22,16 @@ mod http;
 mod joining;
 mod lifecycle;
 mod login;
-mod once;
-mod proxy;
 mod redirect;
+mod request_ids;
 mod roles;
 mod sessions;
+mod shard_views;
 mod slow_links;
 mod snapshots;
-mod stale;
-mod stale_names;
+mod stale_dns;
+mod stale_reads;
 mod timestamps;
 mod tls;
-mod views;
 mod watch;
-mod work;
 mod writes;

@@ -4,22 +4,28 @@ use std::time::Duration;
 
 use futures_util::stream;
 use quorate_api::v1;
+use quorate_api::v1::clients_client::ClientsClient;
+use quorate_api::v1::cluster_client::ClusterClient;
+use quorate_api::v1::ids_client::IdsClient;
+use quorate_api::v1::root_client::RootClient;
+use quorate_api::v1::sessions_client::SessionsClient;
+use quorate_api::v1::writes_client::WritesClient;
 use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 
-use crate::cluster::{Cluster, LONG, collection, database, soon, trailer, until};
+use crate::cluster::{Cluster, LONG, collection, database, receive, rpc, soon, trailer};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_names_the_leader_for_every_kind_of_call() {
     let cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let channel = || cluster.channel(follower);
-    let mut root = v1::root_client::RootClient::new(channel());
-    let mut ids = v1::ids_client::IdsClient::new(channel());
-    let mut clients = v1::clients_client::ClientsClient::new(channel());
-    let mut sessions = v1::sessions_client::SessionsClient::new(channel());
-    let mut cluster_client = v1::cluster_client::ClusterClient::new(channel());
-    let mut writes = v1::writes_client::WritesClient::new(channel());
+    let mut root = RootClient::new(channel());
+    let mut ids = IdsClient::new(channel());
+    let mut clients = ClientsClient::new(channel());
+    let mut sessions = SessionsClient::new(channel());
+    let mut cluster_client = ClusterClient::new(channel());
+    let mut writes = WritesClient::new(channel());
 
     let write = v1::WriteRequest {
         tag: 1,
@@ -39,7 +45,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
     let open = v1::AttachRequest {
         kind: Some(v1::attach_request::Kind::Open(open)),
     };
-    let mut attached = sessions.attach(stream::iter([open])).await.unwrap().into_inner();
+    let mut stream = rpc(sessions.attach(stream::iter([open]))).await;
 
     let registered = clients
         .register(v1::RegisterRequest {
@@ -82,7 +88,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
             "a write stream",
             writes.write(stream::iter([write])).await.map(drop),
         ),
-        ("a session's stream", soon(attached.message()).await.map(drop)),
+        ("a session's stream", soon(stream.message()).await.map(drop)),
     ];
     let address = cluster.listed[leader].client_address.as_str();
     let node = cluster.node(leader).to_string();
@@ -108,7 +114,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
         assert!(term >= 1, "{call}");
     }
     // None of the writes reached the leader.
-    let mut root = v1::root_client::RootClient::new(cluster.channel(leader));
+    let mut root = RootClient::new(cluster.channel(leader));
     let unknown = root
         .describe_database(v1::DescribeDatabaseRequest { name: "w".to_owned() })
         .await;
@@ -131,17 +137,12 @@ async fn a_change_of_leader_is_pushed_to_many_clients() {
 }
 
 /// Checks that a transfer reaches this many topology streams at each replica.
-async fn a_change_of_leader_is_pushed(listeners: usize) {
+async fn a_change_of_leader_is_pushed(streams_per_replica: usize) {
     let cluster = Cluster::start(3).await;
     let mut streams = Vec::new();
-    for number in (0..3).flat_map(|number| std::iter::repeat_n(number, listeners)) {
-        let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(number));
-        let mut stream = cluster_client
-            .watch_topology(v1::WatchTopologyRequest::default())
-            .await
-            .unwrap()
-            .into_inner();
-        let first = soon(stream.message()).await.unwrap().unwrap();
+    for number in (0..3).flat_map(|number| std::iter::repeat_n(number, streams_per_replica)) {
+        let mut stream = cluster.watch_topology(number).await;
+        let first = receive(&mut stream).await;
         assert_eq!(first.node_id, cluster.node(number));
         assert_eq!((first.cluster_id.len(), first.members.len()), (16, 3));
         assert!(first.members.iter().all(|member| member.voter));
@@ -149,25 +150,19 @@ async fn a_change_of_leader_is_pushed(listeners: usize) {
     }
     let old = cluster.leader().await;
     let to = cluster.follower().await;
-    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(old));
+    let mut cluster_client = ClusterClient::new(cluster.channel(old));
     let request = v1::TransferLeadershipRequest { to: cluster.node(to) };
-    let response = soon(cluster_client.transfer_leadership(request))
-        .await
-        .unwrap()
-        .into_inner();
+    let response = rpc(cluster_client.transfer_leadership(request)).await;
     let leader = response.leader.unwrap();
     assert_eq!(leader.node_id, cluster.node(to));
     // A client that lost the response retries at the new leader, where the request succeeds and changes
     // nothing.
-    let mut new_leader = v1::cluster_client::ClusterClient::new(cluster.channel(to));
-    let again = soon(new_leader.transfer_leadership(request))
-        .await
-        .unwrap()
-        .into_inner();
+    let mut new_leader = ClusterClient::new(cluster.channel(to));
+    let again = rpc(new_leader.transfer_leadership(request)).await;
     assert_eq!(again.leader.as_ref(), Some(&leader));
     for (term, mut stream) in streams {
         let reported = loop {
-            let topology = soon(stream.message()).await.unwrap().unwrap();
+            let topology = receive(&mut stream).await;
             assert!(topology.term >= term, "terms do not go back");
             if let Some(reported) = topology.leader.filter(|reported| reported.term > term) {
                 break reported;
@@ -176,7 +171,7 @@ async fn a_change_of_leader_is_pushed(listeners: usize) {
         assert_eq!(reported, leader);
     }
     let unknown_target = v1::TransferLeadershipRequest { to: 99 };
-    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(cluster.leader().await));
+    let mut cluster_client = ClusterClient::new(cluster.channel(cluster.leader().await));
     let status = cluster_client
         .transfer_leadership(unknown_target)
         .await
@@ -188,14 +183,9 @@ async fn a_change_of_leader_is_pushed(listeners: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topology_stream_repeats_its_report_as_a_heartbeat() {
     let cluster = Cluster::start(1).await;
-    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(0));
-    let mut stream = cluster_client
-        .watch_topology(v1::WatchTopologyRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
-    let first = soon(stream.message()).await.unwrap().unwrap();
-    let again = soon(stream.message()).await.unwrap().unwrap();
+    let mut stream = cluster.watch_topology(0).await;
+    let first = receive(&mut stream).await;
+    let again = receive(&mut stream).await;
     assert_eq!(first, again, "nothing has changed");
     cluster.stop().await;
 }
@@ -203,7 +193,7 @@ async fn a_topology_stream_repeats_its_report_as_a_heartbeat() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_replica_cannot_transfer_leadership() {
     let cluster = Cluster::start(1).await;
-    let mut cluster_client = v1::cluster_client::ClusterClient::new(cluster.channel(0));
+    let mut cluster_client = ClusterClient::new(cluster.channel(0));
     let response = cluster_client
         .transfer_leadership(v1::TransferLeadershipRequest { to: 0 })
         .await;
@@ -225,7 +215,7 @@ async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
     // Fail the leader's disk: a graceful stop would transfer leadership, and an isolated leader responds at
     // once.
     cluster.disks[leader].fail_writes(true);
-    let mut root = v1::root_client::RootClient::new(cluster.channel(leader));
+    let mut root = RootClient::new(cluster.channel(leader));
     let status = root
         .create_database(database("lost"))
         .await
@@ -235,18 +225,8 @@ async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
         (Code::Unavailable, Some("unknown"))
     );
     cluster.stop_one(leader).await;
-    until("there is no leader", || async {
-        cluster
-            .at(alone)
-            .replica()
-            .leadership()
-            .borrow()
-            .leader
-            .is_none()
-            .then_some(())
-    })
-    .await;
-    let mut root = v1::root_client::RootClient::new(cluster.channel(alone));
+    cluster.wait_until_leaderless(alone).await;
+    let mut root = RootClient::new(cluster.channel(alone));
 
     // The replica reports the outcome before the caller's timeout expires.
     let call_timeout = Duration::from_millis(400);

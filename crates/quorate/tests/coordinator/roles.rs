@@ -203,7 +203,7 @@ async fn a_restored_cluster_waits_out_a_grant_that_its_backup_lacks() {
     active(&a).await;
     cluster.stop().await;
 
-    let network = std::sync::Arc::new(crate::cluster::Reserved::default());
+    let network = std::sync::Arc::new(crate::cluster::ReservedPorts::default());
     let listed = vec![network.listed("r0").await];
     let name = MemberName::new("r0").unwrap();
     quorate::backup::restore(&path, &data, &name, &listed, "")

@@ -6,11 +6,12 @@ use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::attach_response::Kind as ResponseKind;
 use quorate_api::v1::session_closed::Why;
+use quorate_api::v1::sessions_client::SessionsClient;
 use quorate_client::{Client, SessionState};
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
-use crate::cluster::{Cluster, malformed_field, soon, trailer, until};
+use crate::cluster::{Cluster, malformed_field, request_stream, rpc, soon, trailer, until};
 
 fn worker(name: &str) -> v1::Worker {
     v1::Worker {
@@ -24,26 +25,23 @@ fn worker(name: &str) -> v1::Worker {
 }
 
 /// A worker's raw session stream. Dropping it breaks the stream.
-pub(crate) struct Attached {
+pub(crate) struct SessionStream {
     pub(crate) requests: mpsc::Sender<v1::AttachRequest>,
     responses: Streaming<v1::AttachResponse>,
 }
 
-impl Attached {
+impl SessionStream {
     pub(crate) async fn open(cluster: &Cluster, number: usize, open: v1::OpenSession) -> Self {
-        let mut attached = Self::connect(cluster, number).await;
-        attached.send(RequestKind::Open(open)).await;
-        attached
+        let mut stream = Self::connect(cluster, number).await;
+        stream.send(RequestKind::Open(open)).await;
+        stream
     }
 
     /// Opens the stream without sending a request; the response headers arrive before the first one.
     async fn connect(cluster: &Cluster, number: usize) -> Self {
-        let mut client = v1::sessions_client::SessionsClient::new(cluster.channel(number));
-        let (requests, outgoing) = mpsc::channel(8);
-        let outgoing = futures_util::stream::unfold(outgoing, |mut outgoing| async move {
-            Some((outgoing.recv().await?, outgoing))
-        });
-        let responses = soon(client.attach(outgoing)).await.unwrap().into_inner();
+        let mut client = SessionsClient::new(cluster.channel(number));
+        let (requests, outgoing) = request_stream(8);
+        let responses = rpc(client.attach(outgoing)).await;
         Self { requests, responses }
     }
 
@@ -89,7 +87,7 @@ impl Attached {
 /// Long enough that no session of these tests expires.
 const LONG_TTL_MS: u64 = 600_000;
 
-pub(crate) fn new(name: &str) -> v1::OpenSession {
+pub(crate) fn new_session(name: &str) -> v1::OpenSession {
     v1::OpenSession {
         worker: Some(worker(name)),
         ttl_ms: LONG_TTL_MS,
@@ -105,7 +103,7 @@ pub(crate) fn resume(opened: &v1::SessionOpened) -> v1::OpenSession {
     }
 }
 
-async fn live(client: &Client) -> Vec<v1::Session> {
+async fn live_sessions(client: &Client) -> Vec<v1::Session> {
     client
         .sessions()
         .list(v1::ListSessionsRequest::default())
@@ -114,9 +112,9 @@ async fn live(client: &Client) -> Vec<v1::Session> {
         .sessions
 }
 
-async fn gone(client: &Client, session: u64) {
+async fn wait_until_ended(client: &Client, session: u64) {
     until("the session has ended", || async {
-        live(client)
+        live_sessions(client)
             .await
             .iter()
             .all(|one| one.session_id != session)
@@ -136,7 +134,7 @@ async fn a_session_survives_a_leader_change_and_can_be_closed() {
         .unwrap();
     let mut state = session.state();
     assert_eq!(*state.borrow_and_update(), SessionState::Ready);
-    let listed = live(&client).await;
+    let listed = live_sessions(&client).await;
     assert_eq!(listed.len(), 1);
     assert_eq!(
         (listed[0].session_id, listed[0].epoch),
@@ -154,11 +152,15 @@ async fn a_session_survives_a_leader_change_and_can_be_closed() {
         (ready && session.confirmed_until() > before + Duration::from_secs(1)).then_some(())
     })
     .await;
-    assert_eq!(live(&client).await, listed, "the same session, the same epoch");
+    assert_eq!(
+        live_sessions(&client).await,
+        listed,
+        "the same session, the same epoch"
+    );
 
     session.close().await.unwrap();
     assert_eq!(*state.borrow_and_update(), SessionState::Closed);
-    assert!(live(&client).await.is_empty());
+    assert!(live_sessions(&client).await.is_empty());
     client.close().await;
     cluster.stop().await;
 }
@@ -167,25 +169,25 @@ async fn a_session_survives_a_leader_change_and_can_be_closed() {
 async fn a_second_session_of_a_worker_fences_the_first_at_once() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    let mut first = Attached::connect(&cluster, 0).await;
-    first.send(RequestKind::Open(new("q1"))).await;
+    let mut first = SessionStream::connect(&cluster, 0).await;
+    first.send(RequestKind::Open(new_session("q1"))).await;
     let one = first.opened().await;
     assert!(!one.resumed && one.session_id > 0 && one.ttl_ms == LONG_TTL_MS);
     first.kept_alive().await;
     first.kept_alive().await;
 
-    let mut second = Attached::open(&cluster, 0, new("q1")).await;
+    let mut second = SessionStream::open(&cluster, 0, new_session("q1")).await;
     let two = second.opened().await;
     assert!(two.epoch > one.epoch && two.session_id != one.session_id);
     // The first stream learns of it without sending a keepalive.
     assert_eq!(first.closed().await.why(), Why::Fenced);
-    let mut again = Attached::open(&cluster, 0, resume(&one)).await;
-    assert_eq!(again.closed().await.why(), Why::Fenced, "it stays so");
-    assert_eq!(live(&client).await.len(), 1);
+    let mut again = SessionStream::open(&cluster, 0, resume(&one)).await;
+    assert_eq!(again.closed().await.why(), Why::Fenced, "it stays fenced");
+    assert_eq!(live_sessions(&client).await.len(), 1);
 
     second.send(RequestKind::Close(v1::CloseSession {})).await;
     assert_eq!(second.closed().await.why(), Why::Closed);
-    assert!(live(&client).await.is_empty());
+    assert!(live_sessions(&client).await.is_empty());
     client.close().await;
     cluster.stop().await;
 }
@@ -194,16 +196,16 @@ async fn a_second_session_of_a_worker_fences_the_first_at_once() {
 async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client();
-    let mut first = Attached::open(&cluster, 0, new("resumed")).await;
+    let mut first = SessionStream::open(&cluster, 0, new_session("resumed")).await;
     let resumed = first.opened().await;
-    let mut old = Attached::open(&cluster, 0, new("moved")).await;
+    let mut old = SessionStream::open(&cluster, 0, new_session("moved")).await;
     let moved = old.opened().await;
     // The worker reconnects before its old connection is known to be dead.
-    let mut moved_to = Attached::open(&cluster, 0, resume(&moved)).await;
+    let mut moved_to = SessionStream::open(&cluster, 0, resume(&moved)).await;
     assert!(moved_to.opened().await.resumed);
 
     drop(first);
-    let mut again = Attached::open(&cluster, 0, resume(&resumed)).await;
+    let mut again = SessionStream::open(&cluster, 0, resume(&resumed)).await;
     let response = again.opened().await;
     assert!(response.resumed);
     assert_eq!(
@@ -213,11 +215,11 @@ async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed()
     drop(old);
 
     // Both earlier streams broke before this one, so their grace periods are over when this one's is.
-    let mut lost = Attached::open(&cluster, 0, new("lost")).await;
+    let mut lost = SessionStream::open(&cluster, 0, new_session("lost")).await;
     let lost_session = lost.opened().await.session_id;
     drop(lost);
-    gone(&client, lost_session).await;
-    let mut names: Vec<String> = live(&client)
+    wait_until_ended(&client, lost_session).await;
+    let mut names: Vec<String> = live_sessions(&client)
         .await
         .into_iter()
         .map(|one| one.worker.unwrap().name)
@@ -228,13 +230,13 @@ async fn a_broken_stream_ends_its_session_after_the_grace_unless_it_is_resumed()
     moved_to.kept_alive().await;
 
     // A worker that half-closes its stream without closing the session is treated as crashed.
-    let Attached {
+    let SessionStream {
         requests,
         mut responses,
     } = again;
     drop(requests);
     assert!(soon(responses.message()).await.unwrap().is_none());
-    gone(&client, resumed.session_id).await;
+    wait_until_ended(&client, resumed.session_id).await;
     client.close().await;
     cluster.stop().await;
 }
@@ -244,9 +246,9 @@ async fn a_session_without_keepalives_expires_and_its_stream_is_notified() {
     let cluster = Cluster::start(1).await;
     let open = v1::OpenSession {
         ttl_ms: 1_000,
-        ..new("q1")
+        ..new_session("q1")
     };
-    let mut silent = Attached::open(&cluster, 0, open).await;
+    let mut silent = SessionStream::open(&cluster, 0, open).await;
     silent.opened().await;
     assert_eq!(silent.closed().await.why(), Why::Fenced);
     cluster.stop().await;
@@ -258,34 +260,39 @@ async fn a_change_of_leader_sends_every_stream_to_the_new_one() {
     let client = cluster.client();
     let mut streams = Vec::new();
     for number in 0..5 {
-        let mut attached = Attached::open(&cluster, cluster.leader().await, new(&format!("q{number}"))).await;
-        streams.push((attached.opened().await, attached));
+        let mut stream = SessionStream::open(
+            &cluster,
+            cluster.leader().await,
+            new_session(&format!("q{number}")),
+        )
+        .await;
+        streams.push((stream.opened().await, stream));
     }
-    let before = live(&client).await;
+    let before = live_sessions(&client).await;
     let leader = cluster.transfer().await;
-    for (opened, mut attached) in streams {
-        let closed = attached.closed().await;
+    for (opened, mut stream) in streams {
+        let closed = stream.closed().await;
         assert_eq!(closed.why(), Why::LeaderChanged);
         let hint = closed.leader.expect("a hint");
         assert_eq!(
             (hint.node_id, &hint.address),
             (cluster.node(leader), &cluster.listed[leader].client_address)
         );
-        let mut attached = Attached::open(&cluster, leader, resume(&opened)).await;
-        let resumed = attached.opened().await;
+        let mut stream = SessionStream::open(&cluster, leader, resume(&opened)).await;
+        let resumed = stream.opened().await;
         assert!(resumed.resumed);
         assert_eq!(
             (resumed.session_id, resumed.epoch),
             (opened.session_id, opened.epoch)
         );
-        attached.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
+        stream.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
         assert!(matches!(
-            attached.next().await.unwrap(),
+            stream.next().await.unwrap(),
             Some(ResponseKind::KeptAlive(_))
         ));
         // The stream is dropped here, but the grace period outlasts the check below.
     }
-    let after = live(&client).await;
+    let after = live_sessions(&client).await;
     assert!(
         after.iter().all(|session| before.contains(session)),
         "no new session was opened"
@@ -297,18 +304,18 @@ async fn a_change_of_leader_sends_every_stream_to_the_new_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_survive_a_graceful_restart_of_the_replica() {
     let mut cluster = Cluster::start(1).await;
-    let mut attached = Attached::open(&cluster, 0, new("q1")).await;
-    let opened = attached.opened().await;
+    let mut stream = SessionStream::open(&cluster, 0, new_session("q1")).await;
+    let opened = stream.opened().await;
     let stopping = async {
         cluster.stop_one(0).await;
     };
-    let (closed, ()) = tokio::join!(attached.closed(), stopping);
+    let (closed, ()) = tokio::join!(stream.closed(), stopping);
     assert_eq!((closed.why(), closed.leader), (Why::LeaderChanged, None));
     cluster.start_one(0).await;
     soon(cluster.at(0).ready()).await.unwrap();
-    let mut attached = Attached::open(&cluster, 0, resume(&opened)).await;
-    assert!(attached.opened().await.resumed);
-    attached.kept_alive().await;
+    let mut stream = SessionStream::open(&cluster, 0, resume(&opened)).await;
+    assert!(stream.opened().await.resumed);
+    stream.kept_alive().await;
     cluster.stop().await;
 }
 
@@ -316,7 +323,7 @@ async fn sessions_survive_a_graceful_restart_of_the_replica() {
 async fn invalid_streams_end_with_an_error_that_names_the_problem() {
     let cluster = Cluster::start(1).await;
     let of = |change: fn(&mut v1::OpenSession)| {
-        let mut open = new("q1");
+        let mut open = new_session("q1");
         change(&mut open);
         Some(RequestKind::Open(open))
     };
@@ -341,14 +348,22 @@ async fn invalid_streams_end_with_an_error_that_names_the_problem() {
         ),
     ];
     for (kind, field) in cases {
-        let mut attached = Attached::connect(&cluster, 0).await;
-        attached.requests.send(v1::AttachRequest { kind }).await.unwrap();
-        let status = attached.next().await.expect_err(field);
+        let mut stream = SessionStream::connect(&cluster, 0).await;
+        stream.requests.send(v1::AttachRequest { kind }).await.unwrap();
+        let status = stream.next().await.expect_err(field);
         assert_eq!(malformed_field(&status), field);
     }
     for ttl_ms in [0, 999, 86_400_001, u64::MAX] {
-        let mut attached = Attached::open(&cluster, 0, v1::OpenSession { ttl_ms, ..new("q1") }).await;
-        let status = attached.next().await.expect_err("out of range");
+        let mut stream = SessionStream::open(
+            &cluster,
+            0,
+            v1::OpenSession {
+                ttl_ms,
+                ..new_session("q1")
+            },
+        )
+        .await;
+        let status = stream.next().await.expect_err("out of range");
         assert_eq!(
             (status.code(), trailer(&status, "quorate-reason")),
             (Code::InvalidArgument, Some("INVALID_PARAMETER"))
@@ -359,14 +374,14 @@ async fn invalid_streams_end_with_an_error_that_names_the_problem() {
         epoch: 1,
         ..Default::default()
     };
-    let mut attached = Attached::open(&cluster, 0, resume(&unknown)).await;
-    assert_eq!(attached.closed().await.why(), Why::Fenced);
+    let mut stream = SessionStream::open(&cluster, 0, resume(&unknown)).await;
+    assert_eq!(stream.closed().await.why(), Why::Fenced);
 
-    let mut attached = Attached::open(&cluster, 0, new("q1")).await;
-    attached.opened().await;
-    attached.send(RequestKind::Open(new("q2"))).await;
+    let mut stream = SessionStream::open(&cluster, 0, new_session("q1")).await;
+    stream.opened().await;
+    stream.send(RequestKind::Open(new_session("q2"))).await;
     assert_eq!(
-        malformed_field(&attached.next().await.expect_err("opened twice")),
+        malformed_field(&stream.next().await.expect_err("opened twice")),
         "open"
     );
     cluster.stop().await;

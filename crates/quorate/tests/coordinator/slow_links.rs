@@ -12,8 +12,8 @@ use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
-    WatchCreateRequest, WatchRequest, WatchResponse,
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Network, Stream, Tcp, connect_lazy};
@@ -24,11 +24,12 @@ use tokio::time::sleep;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::cluster::{Cluster, soon};
+use crate::cluster::{Cluster, receive, rpc, soon};
+use crate::etcd;
 
-/// The link carries one piece from the replica to the client and then pauses, for at most 64 KiB/s.
-const PIECE_BYTES: usize = 4_096;
-const PIECE_TIME: Duration = Duration::from_micros(62_500);
+/// The link carries one chunk from the replica to the client and then pauses, for at most 64 KiB/s.
+const CHUNK_BYTES: usize = 4_096;
+const CHUNK_TIME: Duration = Duration::from_micros(62_500);
 /// Takes at least eight seconds to transfer, twice as long as a lease holder may be silent.
 const VALUE_BYTES: usize = 512 * 1_024;
 
@@ -58,16 +59,16 @@ impl Network for SlowLink {
             socket.set_recv_buffer_size(8_192)?;
             let (mut from_replica, mut to_replica) =
                 socket.connect(address.parse().unwrap()).await?.into_split();
-            let (near, far) = duplex(PIECE_BYTES);
+            let (near, far) = duplex(CHUNK_BYTES);
             let (mut from_client, mut to_client) = split(far);
             let mut is_paused = self.is_paused.subscribe();
             tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_replica).await });
             tokio::spawn(async move {
-                let mut piece = [0; PIECE_BYTES];
-                while let Ok(bytes @ 1..) = from_replica.read(&mut piece).await {
+                let mut chunk = [0; CHUNK_BYTES];
+                while let Ok(bytes @ 1..) = from_replica.read(&mut chunk).await {
                     let _ = is_paused.wait_for(|is_paused| !is_paused).await;
-                    to_client.write_all(&piece[..bytes]).await?;
-                    sleep(PIECE_TIME).await;
+                    to_client.write_all(&chunk[..bytes]).await?;
+                    sleep(CHUNK_TIME).await;
                 }
                 to_client.shutdown().await
             });
@@ -91,14 +92,8 @@ async fn with_lease_policy() -> Cluster {
 }
 
 async fn put(cluster: &Cluster, bytes: usize) {
-    let request = PutRequest {
-        key: "key".into(),
-        value: vec![b'v'; bytes].into(),
-        ..PutRequest::default()
-    };
-    soon(KvClient::new(cluster.channel(0)).put(request))
-        .await
-        .unwrap();
+    let request = etcd::put("key", vec![b'v'; bytes]);
+    rpc(KvClient::new(cluster.channel(0)).put(request)).await;
 }
 
 async fn watch_key(channel: Channel) -> Streaming<WatchResponse> {
@@ -110,43 +105,37 @@ async fn watch_key(channel: Channel) -> Streaming<WatchResponse> {
     };
     let opened = soon(WatchClient::new(channel).watch(stream::iter([create]))).await;
     let mut responses = opened.unwrap().into_inner();
-    assert!(soon(responses.message()).await.unwrap().unwrap().created);
+    assert!(receive(&mut responses).await.created);
     responses
 }
 
 async fn next_value_bytes(responses: &mut Streaming<WatchResponse>) -> usize {
-    let response = soon(responses.message()).await.unwrap().unwrap();
+    let response = receive(responses).await;
     response.events[0].kv.as_ref().unwrap().value.len()
 }
 
-async fn keep_lease(channel: Channel) -> Streaming<LeaseKeepAliveResponse> {
+async fn keep_alive(channel: Channel) -> Streaming<LeaseKeepAliveResponse> {
     let mut client = LeaseClient::new(channel);
     let granted = soon(client.lease_grant(LeaseGrantRequest { id: 0, ttl: 600 })).await;
     let id = granted.unwrap().into_inner().id;
     let requests = stream::iter([LeaseKeepAliveRequest { id }]).chain(stream::pending());
-    let mut responses = soon(client.lease_keep_alive(requests))
-        .await
-        .unwrap()
-        .into_inner();
-    assert_eq!(soon(responses.message()).await.unwrap().unwrap().ttl, 600);
+    let mut responses = rpc(client.lease_keep_alive(requests)).await;
+    assert_eq!(receive(&mut responses).await.ttl, 600);
     responses
 }
 
 #[tokio::test]
-async fn a_large_value_and_a_large_event_reach_a_client_that_the_lease_policy_follows() {
+async fn a_large_value_and_a_large_event_reach_a_client_that_the_lease_policy_tracks() {
     let cluster = with_lease_policy().await;
     let link = SlowLink::default();
     let (reader, watcher) = (link.channel(&cluster), link.channel(&cluster));
     let _leases = [
-        keep_lease(reader.clone()).await,
-        keep_lease(watcher.clone()).await,
+        keep_alive(reader.clone()).await,
+        keep_alive(watcher.clone()).await,
     ];
     let mut events = watch_key(watcher).await;
     put(&cluster, VALUE_BYTES).await;
-    let range = RangeRequest {
-        key: "key".into(),
-        ..RangeRequest::default()
-    };
+    let range = etcd::get("key");
     let mut reader = KvClient::new(reader);
     let (read, event_bytes) = tokio::join!(soon(reader.range(range)), next_value_bytes(&mut events));
     assert_eq!(read.unwrap().into_inner().kvs[0].value.len(), VALUE_BYTES);
@@ -160,7 +149,7 @@ async fn a_large_value_and_a_large_event_reach_a_client_that_the_lease_policy_fo
 }
 
 #[tokio::test]
-async fn our_client_downloads_a_backup_whose_chunks_take_longer_than_its_deadline() {
+async fn the_rust_client_downloads_a_backup_whose_chunks_take_longer_than_its_deadline() {
     let cluster = Cluster::start(1).await;
     put(&cluster, VALUE_BYTES / 2).await;
     let client = Client::builder([cluster.listed[0].client_address.clone()])
@@ -181,12 +170,12 @@ async fn our_client_downloads_a_backup_whose_chunks_take_longer_than_its_deadlin
 }
 
 #[tokio::test]
-async fn a_pause_ends_only_the_connection_that_the_lease_policy_follows() {
+async fn a_pause_ends_only_the_connection_that_the_lease_policy_tracks() {
     let (plain, strict) = tokio::join!(Cluster::start(1), with_lease_policy());
     let link = SlowLink::default();
     let (plain_holder, strict_holder) = (link.channel(&plain), link.channel(&strict));
-    let _plain_lease = keep_lease(plain_holder.clone()).await;
-    let mut strict_lease = keep_lease(strict_holder).await;
+    let _plain_lease = keep_alive(plain_holder.clone()).await;
+    let mut strict_lease = keep_alive(strict_holder).await;
     let mut watches = [
         watch_key(plain_holder).await,
         watch_key(link.channel(&strict)).await,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate::backup::inspect;
 use quorate_api::v1;
 use quorate_api::v1::save_snapshot_response::Part;
+use quorate_api::v1::snapshots_client::SnapshotsClient;
 use tokio::time::Instant;
 use tonic::{Code, Streaming};
 
@@ -14,7 +15,7 @@ async fn save(
     cluster: &Cluster,
     number: usize,
 ) -> Result<Streaming<v1::SaveSnapshotResponse>, tonic::Status> {
-    let mut client = v1::snapshots_client::SnapshotsClient::new(cluster.channel(number));
+    let mut client = SnapshotsClient::new(cluster.channel(number));
     let request = v1::SaveSnapshotRequest {};
     Ok(soon(client.save(request)).await?.into_inner())
 }

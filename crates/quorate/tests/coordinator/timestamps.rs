@@ -9,7 +9,7 @@ use quorate_types::limits::TIMESTAMPS_PER_REQUEST_MAX;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 
-use crate::cluster::{Cluster, LONG, malformed_field, soon, trailer};
+use crate::cluster::{Cluster, LONG, malformed_field, receive, request_stream, rpc, soon, trailer};
 
 type TimestampsClient = v1::timestamps_client::TimestampsClient<tonic::transport::Channel>;
 
@@ -21,17 +21,8 @@ async fn open(
     Streaming<v1::AllocTimestampResponse>,
 ) {
     let mut client = TimestampsClient::new(cluster.channel(number));
-    let (requests, outgoing) = mpsc::channel(8_192);
-    let outgoing = futures_util::stream::unfold(outgoing, |mut outgoing| async move {
-        Some((outgoing.recv().await?, outgoing))
-    });
-    (
-        requests,
-        soon(client.alloc_timestamp_stream(outgoing))
-            .await
-            .unwrap()
-            .into_inner(),
-    )
+    let (requests, outgoing) = request_stream(8_192);
+    (requests, rpc(client.alloc_timestamp_stream(outgoing)).await)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,7 +35,7 @@ async fn a_stream_responds_in_order_and_an_invalid_count_ends_it() {
     }
     let mut floor = 0;
     for count in 1..=5_000 {
-        let response = soon(responses.message()).await.unwrap().unwrap();
+        let response = receive(&mut responses).await;
         assert!(response.first >= floor);
         assert_eq!(response.count, count);
         floor = response.first + u64::from(count);
@@ -101,7 +92,7 @@ async fn a_follower_redirects_and_a_stream_ends_with_its_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timestamps_rise_over_planned_changes_of_the_leader_for_all_clients() {
+async fn timestamps_increase_for_all_clients_across_planned_leader_changes() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let clients: Vec<Client> = (0..3).map(|_| cluster.client()).collect();

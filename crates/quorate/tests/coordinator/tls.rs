@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use quorate::{Coordinator, Network, StartError, Tcp, TlsFiles};
 use quorate_api::etcdserverpb::kv_client::KvClient;
-use quorate_api::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_client::{Client, Error};
 use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use tempfile::TempDir;
@@ -16,7 +15,8 @@ use tokio::runtime::{Builder, Runtime};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, Reserved, database, soon, until};
+use crate::cluster::{Cluster, ReservedPorts, database, rpc, soon, until};
+use crate::etcd;
 
 /// A CA and the directory of its files.
 pub(crate) struct TestCa {
@@ -82,10 +82,7 @@ fn etcd_client(cluster: &Cluster, files: &quorate_client::TlsFiles) -> KvClient<
 
 /// The value of a key, by etcd's API.
 async fn value(client: &mut KvClient<Channel>, key: &str) -> Result<Vec<u8>, Status> {
-    let request = RangeRequest {
-        key: key.to_owned().into(),
-        ..RangeRequest::default()
-    };
+    let request = etcd::get(key);
     let found = soon(client.range(request)).await?.into_inner();
     Ok(found.kvs[0].value.to_vec())
 }
@@ -107,13 +104,13 @@ async fn connection_error(cluster: &Cluster, files: Option<quorate_client::TlsFi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_with_tls_serves_only_trusted_clients() {
-    let (authority, workers) = (TestCa::new("house"), TestCa::new("workers"));
+    let (authority, workers) = (TestCa::new("cluster"), TestCa::new("workers"));
     let worker = workers.paths("worker");
     let cluster = Cluster::start_with(3, Some(authority.replica(Some(&worker)))).await;
-    let known = client(&cluster, Some(authority.client(Some(&worker))));
-    known.root().create_database(database("first")).await.unwrap();
+    let trusted = client(&cluster, Some(authority.client(Some(&worker))));
+    trusted.root().create_database(database("first")).await.unwrap();
     let leader = cluster.transfer().await;
-    known.root().create_database(database("second")).await.unwrap();
+    trusted.root().create_database(database("second")).await.unwrap();
 
     let cases = [
         (
@@ -144,15 +141,15 @@ async fn a_cluster_with_tls_serves_only_trusted_clients() {
     // The HTTP endpoints need no certificate.
     let page = crate::http::get(cluster.at(leader).http_address().unwrap(), "/readyz").await;
     assert_eq!(page.code, 200);
-    known.root().create_database(database("third")).await.unwrap();
-    known.close().await;
+    trusted.root().create_database(database("third")).await.unwrap();
+    trusted.close().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_tls_reports_that_the_cluster_has_none() {
     let cluster = Cluster::start(1).await;
-    let line = connection_error(&cluster, Some(TestCa::new("house").client(None))).await;
+    let line = connection_error(&cluster, Some(TestCa::new("cluster").client(None))).await;
     assert!(line.contains("check that it has TLS enabled"), "{line}");
     cluster.stop().await;
 }
@@ -172,7 +169,7 @@ async fn is_disconnected(network: &dyn Network, address: &str, greeting: &[u8]) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
-    let (authority, other) = (TestCa::new("house"), TestCa::new("another house"));
+    let (authority, other) = (TestCa::new("cluster"), TestCa::new("another cluster"));
     let cluster = Cluster::start_with(3, Some(authority.replica(None))).await;
     let leader = cluster.leader().await;
     let term = cluster.at(leader).replica().status().leadership.term;
@@ -223,7 +220,7 @@ async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
 }
 
 /// A runtime whose shutdown looks to the network like the death of a process.
-fn process() -> Runtime {
+fn killable_runtime() -> Runtime {
     Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -232,17 +229,17 @@ fn process() -> Runtime {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crashed_leader_is_replaced_on_evidence_and_comes_back() {
-    let authority = TestCa::new("house");
+async fn a_crashed_leader_is_replaced_without_an_election_timeout_and_rejoins() {
+    let authority = TestCa::new("cluster");
     let mut cluster = Cluster::start_with(3, Some(authority.replica(None))).await;
     let client = client(&cluster, Some(authority.client(None)));
     client.root().create_database(database("before")).await.unwrap();
 
     // Move the leader to its own runtime, and then kill that.
     let leader = cluster.leader().await;
-    let doomed = process();
+    let runtime = killable_runtime();
     cluster.stop_one(leader).await;
-    let moved = doomed
+    let moved = runtime
         .spawn(cluster.builder(leader).start())
         .await
         .unwrap()
@@ -250,15 +247,7 @@ async fn a_crashed_leader_is_replaced_on_evidence_and_comes_back() {
     soon(moved.ready()).await.unwrap();
     cluster.put(leader, moved);
     while cluster.leader().await != leader {
-        let from = cluster.leader().await;
-        let node = quorate_types::NodeId(cluster.node(leader));
-        let deadline = tokio::time::Instant::now() + crate::cluster::LONG;
-        cluster
-            .at(from)
-            .replica()
-            .transfer_leadership(Some(node), deadline)
-            .await
-            .unwrap();
+        cluster.transfer_to(leader).await;
     }
     client
         .root()
@@ -266,7 +255,7 @@ async fn a_crashed_leader_is_replaced_on_evidence_and_comes_back() {
         .await
         .unwrap();
     let dead = cluster.take(leader);
-    doomed.shutdown_background();
+    runtime.shutdown_background();
     drop(dead);
     client.root().create_database(database("after")).await.unwrap();
     let successor = cluster.leader().await;
@@ -284,20 +273,16 @@ async fn a_crashed_leader_is_replaced_on_evidence_and_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_replaced_while_the_cluster_runs() {
-    let (authority, next) = (TestCa::new("house"), TestCa::new("next house"));
+    let (authority, next) = (TestCa::new("cluster"), TestCa::new("next"));
     let files = authority.replica(None);
     let cluster = Cluster::start_with(1, Some(files.clone())).await;
     let before = client(&cluster, Some(authority.client(None)));
     before.root().create_database(database("before")).await.unwrap();
     cluster.settled().await;
     let mut etcd_before = etcd_client(&cluster, &authority.client(None));
-    let put = PutRequest {
-        key: "k".into(),
-        value: "v".into(),
-        ..PutRequest::default()
-    };
-    soon(etcd_before.put(put)).await.unwrap();
-    let wanted = CertificateOptions {
+    let put = etcd::put("k", "v");
+    rpc(etcd_before.put(put)).await;
+    let wanted = Wanted {
         name: "replica",
         ..CertificateOptions::LOOPBACK
     };
@@ -328,8 +313,8 @@ async fn certificates_are_replaced_while_the_cluster_runs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unusable_tls_files_fail_the_start_before_anything_is_opened() {
-    let authority = TestCa::new("house");
-    let network = Reserved::default();
+    let authority = TestCa::new("cluster");
+    let network = ReservedPorts::default();
     let listed = network.listed("solo").await;
     let data = authority.directory.path().join("data");
     let builder = || {

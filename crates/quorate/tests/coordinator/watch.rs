@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_api::v1;
+use quorate_api::v1::watch_client::WatchClient;
 use quorate_client::{OnCompaction, Watch, WatchItem};
 use tonic::Streaming;
 
-use crate::cluster::{Cluster, collection, database, malformed_field, schema, soon};
+use crate::cluster::{Cluster, collection, database, malformed_field, receive, rpc, schema, soon};
 
 fn with_state(kinds: &[v1::ResourceKind]) -> v1::WatchRequest {
     let kinds = kinds.iter().map(|kind| i32::from(*kind)).collect();
@@ -17,7 +18,7 @@ fn with_state(kinds: &[v1::ResourceKind]) -> v1::WatchRequest {
     }
 }
 
-fn from(from_revision: u64) -> v1::WatchRequest {
+fn from_revision(from_revision: u64) -> v1::WatchRequest {
     v1::WatchRequest {
         from_revision,
         ..Default::default()
@@ -106,12 +107,8 @@ async fn watch_at(
     number: usize,
     request: v1::WatchRequest,
 ) -> Streaming<v1::WatchResponse> {
-    let mut client = v1::watch_client::WatchClient::new(cluster.channel(number));
-    client.watch(request).await.unwrap().into_inner()
-}
-
-async fn message(stream: &mut Streaming<v1::WatchResponse>) -> v1::WatchResponse {
-    soon(stream.message()).await.unwrap().expect("the stream goes on")
+    let mut client = WatchClient::new(cluster.channel(number));
+    rpc(client.watch(request)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,8 +117,8 @@ async fn a_watch_resumes_at_any_replica_from_any_revision() {
     cluster.settled().await;
     let client = cluster.client();
     let root = client.root();
-    let mut stream = watch_at(&cluster, cluster.leader().await, from(0)).await;
-    let now = message(&mut stream).await;
+    let mut stream = watch_at(&cluster, cluster.leader().await, from_revision(0)).await;
+    let now = receive(&mut stream).await;
     assert!(
         now.synced && now.events.is_empty(),
         "a watch from now on first reports the current revision"
@@ -134,7 +131,7 @@ async fn a_watch_resumes_at_any_replica_from_any_revision() {
     let mut revisions = Vec::new();
     while revisions.len() < 4 {
         revisions.extend(
-            message(&mut stream)
+            receive(&mut stream)
                 .await
                 .events
                 .iter()
@@ -149,11 +146,11 @@ async fn a_watch_resumes_at_any_replica_from_any_revision() {
 
     // From the middle, every replica delivers all later changes.
     for number in 0..3 {
-        let mut stream = watch_at(&cluster, number, from(revisions[1])).await;
+        let mut stream = watch_at(&cluster, number, from_revision(revisions[1])).await;
         let mut again = Vec::new();
         let mut was_synced = false;
         while again.len() < 3 || !was_synced {
-            let message = message(&mut stream).await;
+            let message = receive(&mut stream).await;
             assert!(
                 message
                     .events
@@ -172,12 +169,12 @@ async fn a_watch_resumes_at_any_replica_from_any_revision() {
     }
 
     // From a revision that is still to come.
-    let mut stream = watch_at(&cluster, cluster.leader().await, from(revisions[3] + 2)).await;
-    let first = message(&mut stream).await;
+    let mut stream = watch_at(&cluster, cluster.leader().await, from_revision(revisions[3] + 2)).await;
+    let first = receive(&mut stream).await;
     assert_eq!((first.synced, first.revision), (true, revisions[3] + 1));
     root.create_database(database("skipped")).await.unwrap();
     root.create_database(database("wanted")).await.unwrap();
-    let next = message(&mut stream).await;
+    let next = receive(&mut stream).await;
     assert_eq!(next.events.len(), 1);
     assert_eq!(name_of(next.events[0].after.as_ref().unwrap()), "wanted");
     client.close().await;
@@ -190,14 +187,14 @@ async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress()
     cluster.settled().await;
     let client = cluster.client();
     let root = client.root();
-    let mut all = watch_at(&cluster, 0, from(0)).await;
+    let mut all = watch_at(&cluster, 0, from_revision(0)).await;
     let others = v1::WatchRequest {
         kinds: vec![v1::ResourceKind::Session.into()],
-        ..from(0)
+        ..from_revision(0)
     };
     let mut others = watch_at(&cluster, 0, others).await;
-    let first = message(&mut others).await;
-    message(&mut all).await;
+    let first = receive(&mut others).await;
+    receive(&mut all).await;
 
     root.create_collection(collection("books")).await.unwrap();
     let (name, request) = ("books".to_owned(), None);
@@ -217,7 +214,7 @@ async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress()
 
     let mut seen: BTreeMap<(u64, v1::ResourceKind), (bool, bool)> = BTreeMap::new();
     while seen.len() < 5 {
-        for event in message(&mut all).await.events {
+        for event in receive(&mut all).await.events {
             seen.insert(
                 (event.revision, event.kind()),
                 (event.before.is_some(), event.after.is_some()),
@@ -236,7 +233,7 @@ async fn events_carry_old_and_new_values_and_a_filtered_watch_reports_progress()
     .into();
     assert_eq!(seen, want);
     // No event matched the filter, but the watch still reports its progress.
-    let progress = message(&mut others).await;
+    let progress = receive(&mut others).await;
     assert_eq!(
         (progress.revision, progress.events.len(), progress.synced),
         (r + 3, 0, false)
@@ -267,8 +264,8 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
     let client = cluster.client();
     let root = client.root();
     // This watch is not read meanwhile, and must not block the writes.
-    let mut slow = watch_at(&cluster, 0, from(0)).await;
-    let began = message(&mut slow).await.revision;
+    let mut slow = watch_at(&cluster, 0, from_revision(0)).await;
+    let began = receive(&mut slow).await.revision;
     // Each makes more than eight thousand changes; history keeps 65,536.
     for round in 0..10 {
         root.create_collection(many_partitions(&format!("c{round}")))
@@ -288,9 +285,9 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
         .unwrap()
         .position
         .unwrap();
-    let mut stream = watch_at(&cluster, 0, from(1)).await;
+    let mut stream = watch_at(&cluster, 0, from_revision(1)).await;
     let floor = loop {
-        let message = message(&mut stream).await;
+        let message = receive(&mut stream).await;
         if let Some(cancelled) = message.cancelled {
             assert!(!cancelled.why.is_empty());
             break cancelled.compacted_below;
@@ -303,10 +300,10 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
     );
 
     // From the floor on, all changes are available, and no revision is split across messages.
-    let mut stream = watch_at(&cluster, 0, from(floor)).await;
+    let mut stream = watch_at(&cluster, 0, from_revision(floor)).await;
     let mut next = floor;
     while next <= latest.revision {
-        let message = message(&mut stream).await;
+        let message = receive(&mut stream).await;
         let mut events: BTreeMap<u64, usize> = BTreeMap::new();
         message
             .events
@@ -325,7 +322,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
     // The slow watch gets the events that were already sent, and then its cancellation.
     let mut last = began;
     let cancelled = loop {
-        let message = message(&mut slow).await;
+        let message = receive(&mut slow).await;
         if let Some(cancelled) = message.cancelled {
             break cancelled;
         }
@@ -347,7 +344,7 @@ async fn a_watch_that_is_too_far_behind_is_cancelled_with_the_compaction_revisio
     assert!(cancelled.compacted_below > began);
 
     // With `OnCompaction::Restart`, the client starts again from the current state.
-    let mut watch = client.watch(from(1), OnCompaction::Restart);
+    let mut watch = client.watch(from_revision(1), OnCompaction::Restart);
     assert!(matches!(
         soon(watch.next()).await.unwrap().unwrap(),
         WatchItem::Reset
@@ -370,7 +367,7 @@ async fn a_large_state_comes_in_bounded_messages_and_is_whole() {
     let mut stream = watch_at(&cluster, 0, with_state(&[v1::ResourceKind::Partition])).await;
     let (mut ids, mut revisions) = (Vec::new(), Vec::new());
     loop {
-        let message = message(&mut stream).await;
+        let message = receive(&mut stream).await;
         assert!(message.events.len() <= 1_024);
         revisions.push(message.revision);
         for event in message.events {
@@ -396,30 +393,19 @@ async fn a_large_state_comes_in_bounded_messages_and_is_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_watch_requests_are_malformed() {
     let cluster = Cluster::start(1).await;
-    let mut client = v1::watch_client::WatchClient::new(cluster.channel(0));
+    let mut client = WatchClient::new(cluster.channel(0));
+    let of_kinds = |kinds| v1::WatchRequest {
+        kinds,
+        ..Default::default()
+    };
+    let both = v1::WatchRequest {
+        with_state: true,
+        ..from_revision(3)
+    };
     let cases = [
-        (
-            v1::WatchRequest {
-                with_state: true,
-                from_revision: 3,
-                ..Default::default()
-            },
-            "with_state",
-        ),
-        (
-            v1::WatchRequest {
-                kinds: vec![1, 77],
-                ..Default::default()
-            },
-            "kinds[1]",
-        ),
-        (
-            v1::WatchRequest {
-                kinds: vec![1; 1_000],
-                ..Default::default()
-            },
-            "kinds",
-        ),
+        (both, "with_state"),
+        (of_kinds(vec![1, 77]), "kinds[1]"),
+        (of_kinds(vec![1; 1_000]), "kinds"),
     ];
     for (request, field) in cases {
         let status = client.watch(request).await.expect_err(field);

@@ -2,11 +2,12 @@
 
 use quorate_api::v1::write_request::Write;
 use quorate_api::v1::write_response::Answer;
+use quorate_api::v1::writes_client::WritesClient;
 use quorate_api::{decode_status, v1};
 use tokio::sync::mpsc;
 use tonic::{Code, Streaming};
 
-use crate::cluster::{Cluster, collection, malformed_field, soon, trailer};
+use crate::cluster::{Cluster, collection, malformed_field, receive, request_stream, rpc, soon, trailer};
 
 /// Large enough for all writes of a test.
 const QUEUE_CAPACITY: usize = 4_096;
@@ -15,12 +16,9 @@ async fn open(
     cluster: &Cluster,
     number: usize,
 ) -> (mpsc::Sender<v1::WriteRequest>, Streaming<v1::WriteResponse>) {
-    let mut client = v1::writes_client::WritesClient::new(cluster.channel(number));
-    let (requests, outgoing) = mpsc::channel(QUEUE_CAPACITY);
-    let outgoing = futures_util::stream::unfold(outgoing, |mut outgoing| async move {
-        Some((outgoing.recv().await?, outgoing))
-    });
-    (requests, soon(client.write(outgoing)).await.unwrap().into_inner())
+    let mut client = WritesClient::new(cluster.channel(number));
+    let (requests, outgoing) = request_stream(QUEUE_CAPACITY);
+    (requests, rpc(client.write(outgoing)).await)
 }
 
 fn allocate(count: u64) -> Option<Write> {
@@ -121,10 +119,7 @@ async fn a_failed_write_does_not_affect_the_others_in_its_stream() {
     }
     let mut got = Vec::new();
     while got.len() < 7 {
-        let response = soon(responses.message())
-            .await
-            .unwrap()
-            .expect("the stream goes on");
+        let response = receive(&mut responses).await;
         got.push((response.tag, response.answer.unwrap()));
     }
     got.sort_by_key(|(tag, _)| *tag);
@@ -167,7 +162,7 @@ async fn a_stream_ends_with_a_redirect_when_its_replica_loses_leadership() {
         })
         .await
         .unwrap();
-    assert_eq!(soon(responses.message()).await.unwrap().unwrap().tag, 1);
+    assert_eq!(receive(&mut responses).await.tag, 1);
     let leader = cluster.transfer().await;
     let status = loop {
         match soon(responses.message()).await {

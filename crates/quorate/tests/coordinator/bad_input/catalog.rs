@@ -1,4 +1,4 @@
-//! `Root` and `StaleRoot`.
+//! Bad input for `Root` and `StaleRoot`.
 
 use quorate_api::v1;
 

@@ -1,4 +1,4 @@
-//! `Data`.
+//! Bad input for `Data`.
 
 use quorate_api::v1;
 use quorate_api::v1::SegmentState;

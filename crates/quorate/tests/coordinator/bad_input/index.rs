@@ -1,4 +1,4 @@
-//! `Index`.
+//! Bad input for `Index`.
 
 use super::{NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
 

@@ -7,31 +7,31 @@
 //! valid message are tested in `hostile`.
 #![allow(
     clippy::needless_update,
-    reason = "a row names what is wrong, and leaves the rest to the default, also where there is none"
+    reason = "`rows!` adds the defaults even if a row sets every field"
 )]
 
-/// Builds rows of one message each from the case's name, the message and a [`Want`]. It is defined before the
+/// Builds rows of one message each from the case's name, the message and an [`Expected`]. It is defined before the
 /// modules that use it.
 macro_rules! rows {
     ($(
         $case:literal $request:ident { $($field:ident: $value:expr),* $(,)? }
-            => $code:ident, $at:literal, $message_part:expr;
+            => $code:ident, $field_or_reason:literal, $message_part:expr;
     )*) => {
         vec![$($crate::bad_input::Row::new::<_, ()>(
             stringify!($request),
             $case,
             vec![quorate_api::v1::$request { $($field: $value,)* ..Default::default() }],
-            (tonic::Code::$code, $at, $message_part),
+            (tonic::Code::$code, $field_or_reason, $message_part),
         )),*]
     };
 }
 
 mod catalog;
-mod common;
 mod data;
+mod fixture;
 mod index;
+mod other_services;
 mod query;
-mod there;
 mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +50,7 @@ use tonic::{Code, Request, Status};
 
 use crate::cluster::{Cluster, soon, trailer};
 use crate::hostile::assert_still_serving;
-use there::Fixture;
+use fixture::Fixture;
 
 /// Their requests are empty, or hold only a boolean.
 const METHODS_WITHOUT_BAD_INPUT: [&str; 6] = [
@@ -70,7 +70,7 @@ const TOO_LONG: &str = "has 10000 bytes; at most 255 are allowed";
 const NO_TOKEN: &str = "page.token is not a page token of this listing";
 
 /// The expected error: its code, the invalid field or the rejection's reason, and a part of its message.
-type Want = (Code, &'static str, &'static str);
+type Expected = (Code, &'static str, &'static str);
 /// Sends a request to the method of a path.
 type Call = Box<dyn Fn(Channel, PathAndQuery) -> LocalBoxFuture<'static, Result<(), Status>>>;
 
@@ -80,16 +80,16 @@ struct Row {
     request: &'static str,
     case: &'static str,
     call: Call,
-    want: Want,
+    want: Expected,
 }
 
 impl Row {
     /// Streaming methods may get several messages. `R` is the response type, for methods that report failures
     /// inside their responses.
-    fn new<M, R>(request: &'static str, case: &'static str, messages: Vec<M>, want: Want) -> Self
+    fn new<M, R>(request: &'static str, case: &'static str, messages: Vec<M>, want: Expected) -> Self
     where
         M: Message + Clone + 'static,
-        R: Reply,
+        R: Response,
     {
         let call: Call =
             Box::new(move |channel, path| call::<M, R>(channel, path, messages.clone()).boxed_local());
@@ -106,13 +106,13 @@ impl Row {
         let Err(status) = response else {
             return Some("it was accepted".to_owned());
         };
-        let (code, at, message_part) = self.want;
-        let actual_at = field_or_reason(&status);
+        let (code, field, message_part) = self.want;
+        let actual_field = field_or_reason(&status);
         let is_wanted = status.code() == code
-            && actual_at.as_deref() == Some(at)
+            && actual_field.as_deref() == Some(field)
             && status.message().contains(message_part)
             && trailer(&status, "quorate-outcome") == Some("not-executed");
-        let actual = (status.code(), actual_at, status.message());
+        let actual = (status.code(), actual_field, status.message());
         (!is_wanted).then(|| format!("{actual:?}, not {:?}", self.want))
     }
 }
@@ -126,19 +126,19 @@ fn field_or_reason(status: &Status) -> Option<String> {
 }
 
 /// A response message.
-trait Reply: Message + Default + 'static {
+trait Response: Message + Default + 'static {
     /// Returns the failure that the response reports, if any.
     fn into_result(self) -> Result<(), Status>;
 }
 
 /// Decodes any message, and ignores its fields.
-impl Reply for () {
+impl Response for () {
     fn into_result(self) -> Result<(), Status> {
         Ok(())
     }
 }
 
-impl Reply for v1::WriteResponse {
+impl Response for v1::WriteResponse {
     fn into_result(self) -> Result<(), Status> {
         match self.answer {
             Some(v1::write_response::Answer::Error(bytes)) => {
@@ -153,15 +153,15 @@ impl Reply for v1::WriteResponse {
 async fn call<M, R>(channel: Channel, path: PathAndQuery, messages: Vec<M>) -> Result<(), Status>
 where
     M: Message + 'static,
-    R: Reply,
+    R: Response,
 {
     let mut client = Grpc::new(channel);
     client.ready().await.unwrap();
     let messages = Request::new(stream::iter(messages));
     let responses = client.streaming(messages, path, LeanCodec::<M, R>::default());
     let mut responses = responses.await?.into_inner();
-    while let Some(reply) = responses.message().await? {
-        reply.into_result()?;
+    while let Some(response) = responses.message().await? {
+        response.into_result()?;
     }
     Ok(())
 }
@@ -169,9 +169,9 @@ where
 /// The paths of all methods, each with the name of the request that it takes.
 fn methods() -> BTreeMap<String, String> {
     let files = FileDescriptorSet::decode(quorate_api::DESCRIPTORS).unwrap().file;
-    let is_ours = |package: Option<&str>| package == Some("quorate.v1");
+    let is_v1 = |package: Option<&str>| package == Some("quorate.v1");
     let mut methods = BTreeMap::new();
-    for file in files.into_iter().filter(|file| is_ours(file.package.as_deref())) {
+    for file in files.into_iter().filter(|file| is_v1(file.package.as_deref())) {
         for service in file.service {
             let service_name = service.name.unwrap();
             for method in service.method {
@@ -184,6 +184,7 @@ fn methods() -> BTreeMap<String, String> {
     methods
 }
 
+/// Short for `to_owned`, so that a row fits on a line.
 fn n(text: &str) -> String {
     text.to_owned()
 }
@@ -215,12 +216,12 @@ fn unregistered_id() -> Option<v1::RequestId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_method_says_what_is_wrong_with_a_request() {
+async fn every_method_rejects_bad_input_with_a_precise_error() {
     let cluster = Cluster::start(1).await;
     let fixture = Fixture::new(&cluster).await;
     let groups = [
         catalog::rows(),
-        common::rows(&fixture),
+        other_services::rows(&fixture),
         data::rows(&fixture),
         index::rows(),
         query::rows(&fixture),

@@ -1,4 +1,4 @@
-//! `Query`.
+//! Bad input for `Query`.
 
 use quorate_api::v1;
 

@@ -1,13 +1,13 @@
-//! `Workers` and `Sessions`.
+//! Bad input for `Workers` and `Sessions`.
 
 use quorate_api::v1;
 use quorate_api::v1::attach_request::Kind as RequestKind;
 use quorate_api::v1::session_closed::Why;
 use tonic::Code::InvalidArgument;
 
-use super::{Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, Want, invalid_token, long, many, n};
+use super::{Expected, Fixture, NO_TOKEN, Row, TOO_LONG, UNKNOWN, invalid_token, long, many, n};
 use crate::cluster::Cluster;
-use crate::sessions::{Attached, new, resume};
+use crate::sessions::{SessionStream, new_session, resume};
 
 const NO_COLLECTION: &str = "there is no collection \"none\" in database \"default\"";
 const NO_SUCH_NAME: &str = "no live worker that accepts assignments is named nobody";
@@ -122,7 +122,7 @@ fn sessions() -> Vec<Row> {
 fn streams() -> Vec<Row> {
     let attach = |case, requests: Vec<RequestKind>, at, message_part| {
         let message = |kind| v1::AttachRequest { kind: Some(kind) };
-        let want: Want = (InvalidArgument, at, message_part);
+        let want: Expected = (InvalidArgument, at, message_part);
         Row::new::<_, ()>(
             "AttachRequest",
             case,
@@ -132,7 +132,7 @@ fn streams() -> Vec<Row> {
     };
     // A proxy, so that it takes no assignments from the other workers.
     let open = |change: fn(&mut v1::OpenSession, &mut v1::Worker)| {
-        let mut open = new("p1");
+        let mut open = new_session("p1");
         let mut worker = open.worker.take().unwrap();
         worker.kind = v1::WorkerKind::Proxy.into();
         change(&mut open, &mut worker);
@@ -207,7 +207,7 @@ fn streams() -> Vec<Row> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_session_is_resumed_only_with_its_own_epoch() {
     let cluster = Cluster::start(1).await;
-    let mut stream = Attached::open(&cluster, 0, new("q1")).await;
+    let mut stream = SessionStream::open(&cluster, 0, new_session("q1")).await;
     let opened = stream.opened().await;
     let cases = [
         ("a later epoch", opened.session_id, opened.epoch + 1),
@@ -219,7 +219,7 @@ async fn a_session_is_resumed_only_with_its_own_epoch() {
             epoch,
             ..opened
         };
-        let mut other = Attached::open(&cluster, 0, resume(&claimed)).await;
+        let mut other = SessionStream::open(&cluster, 0, resume(&claimed)).await;
         assert_eq!(other.closed().await.why(), Why::Fenced, "{case}");
     }
     stream.kept_alive().await;

@@ -13,24 +13,23 @@ use quorate_api::v1::work_report::Said as ReportedState;
 use quorate_client::{Client, Worker, WorkerBuilder, WorkerState};
 use quorate_replica::machine::{WorkKind, WorkerKind};
 
-use crate::cluster::{Cluster, collection, malformed_field, until};
-use crate::sessions::{Attached, new, resume};
+use crate::cluster::{Cluster, collection, malformed_field, until, until_true};
+use crate::sessions::{SessionStream, new_session, resume};
 
-/// The channels that workers hold, each with its worker's name, and the number of takes so far.
+/// The channels that workers hold, each with its worker's name, and the number of assignments so far.
 #[derive(Clone, Default)]
-struct Taken(Arc<Mutex<BTreeSet<(String, String)>>>, Arc<Mutex<u64>>);
+struct HeldChannels(Arc<Mutex<BTreeSet<(String, String)>>>, Arc<Mutex<u64>>);
 
-impl Taken {
+impl HeldChannels {
     fn all(&self) -> BTreeSet<(String, String)> {
         self.0.lock().unwrap().clone()
     }
 
-    fn by(&self, worker: &str) -> usize {
+    fn count(&self, worker: &str) -> usize {
         self.all().iter().filter(|(_, name)| name == worker).count()
     }
 
-    /// How often a channel was taken.
-    fn times(&self) -> u64 {
+    fn assignment_count(&self) -> u64 {
         *self.1.lock().unwrap()
     }
 
@@ -39,33 +38,33 @@ impl Taken {
     }
 }
 
-fn data_node(client: &Client, name: &'static str, taken: &Taken) -> WorkerBuilder {
-    let (for_assign, for_revoke, for_fenced) = (taken.clone(), taken.clone(), taken.clone());
+fn data_node(client: &Client, name: &'static str, held: &HeldChannels) -> WorkerBuilder {
+    let (for_assign, for_revoke, for_fenced) = (held.clone(), held.clone(), held.clone());
     Worker::builder(client, v1::WorkerKind::DataNode, name, format!("{name}:21124"))
         .on_assign(move |work, _| {
-            let taken = for_assign.clone();
+            let held = for_assign.clone();
             async move {
                 let channel = work.channel.ok_or("no channel")?.virtual_channel;
-                let mut all = taken.0.lock().unwrap();
+                let mut all = held.0.lock().unwrap();
                 assert!(
                     all.iter().all(|(other, _)| *other != channel),
                     "{channel} is held by another worker"
                 );
                 all.insert((channel, name.to_owned()));
-                *taken.1.lock().unwrap() += 1;
+                *held.1.lock().unwrap() += 1;
                 Ok(())
             }
         })
         .on_revoke(move |work| {
-            let taken = for_revoke.clone();
+            let held = for_revoke.clone();
             async move {
                 let channel = work.channel.unwrap().virtual_channel;
-                taken.0.lock().unwrap().remove(&(channel, name.to_owned()));
+                held.0.lock().unwrap().remove(&(channel, name.to_owned()));
             }
         })
         .on_fenced(move || {
-            let taken = for_fenced.clone();
-            async move { taken.clear(name) }
+            let held = for_fenced.clone();
+            async move { held.clear(name) }
         })
 }
 
@@ -79,9 +78,9 @@ async fn collections(client: &Client, count: usize) {
     }
 }
 
-async fn has(taken: &Taken, worker: &str, channels: usize) {
-    until(&format!("{worker} has {channels}"), || async {
-        (taken.by(worker) == channels).then_some(())
+async fn wait_until_holds(held: &HeldChannels, worker: &str, channels: usize) {
+    until_true(&format!("{worker} has {channels}"), || {
+        held.count(worker) == channels
     })
     .await;
 }
@@ -91,28 +90,28 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
     let cluster = Cluster::start(3).await;
     cluster.settled().await;
     let client = cluster.client();
-    let taken = Taken::default();
-    let one = data_node(&client, "d1", &taken).start().await.unwrap();
-    let two = data_node(&client, "d2", &taken).start().await.unwrap();
+    let held = HeldChannels::default();
+    let one = data_node(&client, "d1", &held).start().await.unwrap();
+    let two = data_node(&client, "d2", &held).start().await.unwrap();
     collections(&client, 4).await;
-    has(&taken, "d1", 4).await;
-    has(&taken, "d2", 4).await;
+    wait_until_holds(&held, "d1", 4).await;
+    wait_until_holds(&held, "d2", 4).await;
 
     // A leader change moves and reloads nothing, and the new leader assigns the new channels.
     cluster.transfer().await;
     collections(&client, 5).await;
-    has(&taken, "d1", 5).await;
-    has(&taken, "d2", 5).await;
-    assert_eq!(taken.times(), 10);
+    wait_until_holds(&held, "d1", 5).await;
+    wait_until_holds(&held, "d2", 5).await;
+    assert_eq!(held.assignment_count(), 10);
     assert_eq!(*one.state().borrow(), WorkerState::Ready);
 
     // A crash: the worker's handlers stop without releasing anything.
-    taken.clear("d1");
+    held.clear("d1");
     drop(one);
-    has(&taken, "d2", 10).await;
+    wait_until_holds(&held, "d2", 10).await;
 
     // A drain: no channel is held by two workers at once, and none remains.
-    let one = data_node(&client, "d1", &taken).start().await.unwrap();
+    let one = data_node(&client, "d1", &held).start().await.unwrap();
     let mut states = two.state();
     let drained = tokio::spawn(two.drain(Duration::from_secs(60)));
     states
@@ -120,10 +119,10 @@ async fn two_data_nodes_share_the_channels_and_take_over_from_one_another() {
         .await
         .unwrap();
     assert_eq!(drained.await.unwrap().unwrap(), 0);
-    assert_eq!(taken.by("d2"), 0);
+    assert_eq!(held.count("d2"), 0);
     // The last moves may still be in flight.
-    until("d1 holds 10", || async { (one.held().len() == 10).then_some(()) }).await;
-    assert_eq!(taken.by("d1"), 10);
+    until_true("d1 holds 10", || one.held().len() == 10).await;
+    assert_eq!(held.count("d1"), 10);
     one.close().await.unwrap();
     client.close().await;
     cluster.stop().await;
@@ -142,7 +141,11 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
             async move {
                 let mut tries = counted.lock().unwrap();
                 *tries += 1;
-                if *tries < 3 { Err("no room".into()) } else { Ok(()) }
+                if *tries < 3 {
+                    Err("out of memory".into())
+                } else {
+                    Ok(())
+                }
             }
         });
     let worker = worker.start().await.unwrap();
@@ -156,29 +159,30 @@ async fn a_failed_assignment_is_reported_with_its_reason_and_retried() {
             .map(|holding| holding.failure)
             .filter(|failure| !failure.is_empty())
     };
-    assert_eq!(until("it has failed", failure).await, "no room");
-    until("it is held", || async {
-        (worker.held().len() == 1).then_some(())
-    })
-    .await;
+    assert_eq!(until("it has failed", failure).await, "out of memory");
+    until_true("it is held", || worker.held().len() == 1).await;
     assert_eq!(*tries.lock().unwrap(), 3);
     assert!(worker.lost(worker.held()[0].work.as_ref().unwrap(), "the disk is gone"));
-    until("it is held again", || async {
-        (*tries.lock().unwrap() == 4 && worker.held().len() == 1).then_some(())
+    until_true("it is held again", || {
+        *tries.lock().unwrap() == 4 && worker.held().len() == 1
     })
     .await;
     client.close().await;
     cluster.stop().await;
 }
 
-fn session_with_work(name: &str, kind: v1::WorkerKind) -> v1::OpenSession {
-    let mut open = new(name);
+fn session_with_assignments(name: &str, kind: v1::WorkerKind) -> v1::OpenSession {
+    let mut open = new_session(name);
     open.worker.as_mut().unwrap().kind = kind.into();
     open.takes_work = Some(v1::TakeWork { revision: 0 });
     open
 }
 
-impl Attached {
+fn data_node_session() -> v1::OpenSession {
+    session_with_assignments("d1", v1::WorkerKind::DataNode)
+}
+
+impl SessionStream {
     async fn next_update(&mut self) -> v1::Assignments {
         match self.next().await.unwrap() {
             Some(ResponseKind::Assignments(update)) => update,
@@ -219,7 +223,7 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
     let client = cluster.client();
-    let mut stream = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
+    let mut stream = SessionStream::open(&cluster, 0, data_node_session()).await;
     let opened = stream.opened().await;
     let first = stream.next_update().await;
     assert!(
@@ -248,7 +252,7 @@ async fn a_worker_gets_the_full_list_once_and_then_only_changes() {
     resumed.takes_work = Some(v1::TakeWork {
         revision: update.revision,
     });
-    let mut stream = Attached::open(&cluster, 0, resumed).await;
+    let mut stream = SessionStream::open(&cluster, 0, resumed).await;
     assert!(stream.opened().await.resumed);
     let nothing = stream.next_update().await;
     assert_eq!((nothing.anew, nothing.assignments.len()), (false, 0));
@@ -283,13 +287,13 @@ async fn reports_of_a_replaced_worker_are_rejected() {
     cluster.settled().await;
     let client = cluster.client();
     client.root().create_collection(collection("c0")).await.unwrap();
-    let mut old = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
+    let mut old = SessionStream::open(&cluster, 0, data_node_session()).await;
     old.opened().await;
     let work = old.next_assigned().await.assignments[0].work.unwrap();
 
-    let mut new = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
+    let mut new = SessionStream::open(&cluster, 0, data_node_session()).await;
     new.opened().await;
-    // To the cluster it is the same worker: its assignment stays, and must be taken again.
+    // To the cluster it is the same worker: its assignment stays, and must be confirmed again.
     assert_eq!(new.next_update().await.assignments[0].work, Some(work));
     // The old stream may end before the report arrives.
     let (work, said) = (Some(work), Some(ReportedState::Held(0)));
@@ -319,31 +323,35 @@ async fn reports_of_a_replaced_worker_are_rejected() {
 async fn a_proxy_gets_no_assignments_and_a_session_that_takes_none_cannot_report() {
     let cluster = Cluster::start(1).await;
     cluster.settled().await;
-    let mut proxy = Attached::open(&cluster, 0, session_with_work("p1", v1::WorkerKind::Proxy)).await;
+    let mut proxy =
+        SessionStream::open(&cluster, 0, session_with_assignments("p1", v1::WorkerKind::Proxy)).await;
     proxy.opened().await;
     assert!(proxy.next_update().await.anew);
     proxy
         .send(RequestKind::Drain(v1::DrainWorker { draining: true }))
         .await;
-    assert!(proxy.next_update().await.draining, "it is empty");
+    assert!(
+        proxy.next_update().await.draining,
+        "it has no assignments to move"
+    );
 
     let cases = [
         (RequestKind::Report(v1::ReportWork::default()), "report"),
         (RequestKind::Drain(v1::DrainWorker::default()), "drain"),
     ];
     for (request, field) in cases {
-        let mut stream = Attached::open(&cluster, 0, new("q1")).await;
+        let mut stream = SessionStream::open(&cluster, 0, new_session("q1")).await;
         stream.opened().await;
         stream.send(request).await;
         assert_eq!(malformed_field(&stream.next().await.expect_err(field)), field);
     }
-    let mut stream = Attached::open(&cluster, 0, session_with_work("d1", v1::WorkerKind::DataNode)).await;
+    let mut stream = SessionStream::open(&cluster, 0, data_node_session()).await;
     stream.opened().await;
     stream.next_update().await;
     stream
         .report(1, &v1::Work::default(), ReportedState::Held(0))
         .await;
-    let status = stream.next().await.expect_err("no work");
+    let status = stream.next().await.unwrap_err();
     assert_eq!(malformed_field(&status), "report.reports[0].work.kind");
     cluster.stop().await;
 }
@@ -368,17 +376,12 @@ async fn a_worker_is_suspect_until_it_resumes_at_the_new_leader() {
         one.suspect
     };
     let leader = cluster.leader().await;
-    let mut old = Attached::open(
-        &cluster,
-        leader,
-        session_with_work("d1", v1::WorkerKind::DataNode),
-    )
-    .await;
+    let mut old = SessionStream::open(&cluster, leader, data_node_session()).await;
     let opened = old.opened().await;
     assert!(!suspect().await);
     let leader = cluster.transfer().await;
     assert!(suspect().await);
-    let mut resumed = Attached::open(&cluster, leader, resume(&opened)).await;
+    let mut resumed = SessionStream::open(&cluster, leader, resume(&opened)).await;
     resumed.opened().await;
     assert!(!suspect().await);
     client.close().await;

@@ -6,7 +6,7 @@ use quorate_replica::machine::CollectionId;
 
 use super::n;
 use crate::cluster::{Cluster, collection, database, until};
-use crate::sessions::{Attached, new};
+use crate::sessions::{SessionStream, new_session};
 
 /// The default database has two collections. `books` has the alias `novels`, an index on `vector` and a
 /// growing segment, and is loaded in the resource group `rg`; `papers` is empty. The database `db` has the
@@ -25,7 +25,7 @@ pub(super) struct Fixture {
     /// The session of `q1`.
     pub(super) query_node: v1::SessionOpened,
     /// Keeps both sessions open.
-    _streams: [Attached; 2],
+    _streams: [SessionStream; 2],
 }
 
 impl Fixture {
@@ -90,12 +90,12 @@ impl Fixture {
         };
         let assigned = client.data().assign_segment(allocation).await.unwrap().assigned;
 
-        let mut consumer = new("d1");
+        let mut consumer = new_session("d1");
         consumer.worker.as_mut().unwrap().kind = v1::WorkerKind::DataNode.into();
         consumer.takes_work = Some(v1::TakeWork { revision: 0 });
         let mut streams = [
-            Attached::open(cluster, 0, consumer).await,
-            Attached::open(cluster, 0, new("q1")).await,
+            SessionStream::open(cluster, 0, consumer).await,
+            SessionStream::open(cluster, 0, new_session("q1")).await,
         ];
         let data_node = streams[0].opened().await;
         let query_node = streams[1].opened().await;

@@ -13,11 +13,11 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, collection};
-use crate::sessions::{Attached, new};
+use crate::sessions::{SessionStream, new_session};
 
 /// A query node that the test drives step by step.
-struct Node {
-    stream: Attached,
+struct QueryNode {
+    stream: SessionStream,
     /// The location of each segment, with the name of the node that has it.
     view: BTreeMap<u64, (Place, String)>,
     names: BTreeMap<u64, String>,
@@ -29,12 +29,12 @@ struct Node {
     reports: u64,
 }
 
-impl Node {
+impl QueryNode {
     async fn open(cluster: &Cluster, name: &str) -> Self {
-        let mut open = new(name);
+        let mut open = new_session(name);
         open.worker.as_mut().unwrap().kind = v1::WorkerKind::QueryNode.into();
         open.takes_work = Some(v1::TakeWork { revision: 0 });
-        let mut stream = Attached::open(cluster, 0, open).await;
+        let mut stream = SessionStream::open(cluster, 0, open).await;
         stream.opened().await;
         Self {
             stream,
@@ -81,7 +81,7 @@ impl Node {
     }
 
     /// Waits until the view places a segment at this location.
-    async fn wait_for_place(&mut self, segment: u64, place: Place, node: &str) {
+    async fn wait_for_location(&mut self, segment: u64, place: Place, node: &str) {
         while self.view.get(&segment) != Some(&(place, node.to_owned())) {
             self.receive().await;
         }
@@ -114,7 +114,7 @@ impl Node {
 }
 
 /// Writes rows into a segment of the first shard, and returns the segment once it is flushed.
-async fn flushed(client: &Client, collection_id: u64, fence: Fence, leader: &mut Node) -> u64 {
+async fn flushed(client: &Client, collection_id: u64, fence: Fence, leader: &mut QueryNode) -> u64 {
     let partitions = v1::ListPartitionsRequest {
         collection: "c".to_owned(),
         ..Default::default()
@@ -132,7 +132,7 @@ async fn flushed(client: &Client, collection_id: u64, fence: Fence, leader: &mut
     };
     let assigned = client.data().assign_segment(request).await.unwrap().assigned;
     let segment_id = assigned[0].segment_id;
-    leader.wait_for_place(segment_id, Place::Growing, "").await;
+    leader.wait_for_location(segment_id, Place::Growing, "").await;
     let flush = v1::FlushRequest {
         collection_id,
         ..Default::default()
@@ -186,15 +186,15 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     };
     client.query().load_collection(load).await.unwrap();
 
-    let mut one = Node::open(&cluster, "q1").await;
+    let mut one = QueryNode::open(&cluster, "q1").await;
     one.confirm_held(v1::WorkKind::QueryChannel).await;
     let segment = flushed(&client, collection_id, fence, &mut one).await;
-    one.wait_for_place(segment, Place::Leader, "").await;
+    one.wait_for_location(segment, Place::Leader, "").await;
     one.confirm_held(v1::WorkKind::QuerySegment).await;
-    one.wait_for_place(segment, Place::Node, "q1").await;
+    one.wait_for_location(segment, Place::Node, "q1").await;
     one.confirm_view().await;
 
-    let mut two = Node::open(&cluster, "q2").await;
+    let mut two = QueryNode::open(&cluster, "q2").await;
     let to = v1::WhichWorker {
         name: "q2".to_owned(),
         kind: v1::WorkerKind::QueryNode.into(),
@@ -212,7 +212,7 @@ async fn a_node_keeps_a_segment_until_the_leader_of_its_shard_searches_elsewhere
     let moved = client.workers().move_work(request).await.unwrap();
     assert!(moved.moved, "{moved:?}");
     two.confirm_held(v1::WorkKind::QuerySegment).await;
-    one.wait_for_place(segment, Place::Node, "q2").await;
+    one.wait_for_location(segment, Place::Node, "q2").await;
     one.stream.send(RequestKind::KeepAlive(v1::KeepAlive {})).await;
     while !one.receive().await {}
     assert!(one.released.is_empty(), "the leader may still search there");

@@ -59,18 +59,12 @@ async fn every_replica_serves_stale_reads_and_reports_their_age() {
             name: "none".to_owned(),
         });
         assert!(!has.await.unwrap().answer.exists);
-        let listed = stale
-            .list_databases(v1::ListDatabasesRequest::default())
-            .await
-            .unwrap()
-            .answer;
-        assert_eq!(listed.databases.len(), 2);
+        let listed = stale.list_databases(v1::ListDatabasesRequest::default()).await;
+        assert_eq!(listed.unwrap().answer.databases.len(), 2);
         let listed = stale
             .list_collections(v1::ListCollectionsRequest::default())
-            .await
-            .unwrap()
-            .answer;
-        assert_eq!(listed.collections.len(), 1);
+            .await;
+        assert_eq!(listed.unwrap().answer.collections.len(), 1);
         let partition = v1::HasPartitionRequest {
             collection: name(),
             name: "_default".to_owned(),
@@ -88,16 +82,8 @@ async fn every_replica_serves_stale_reads_and_reports_their_age() {
             collection: name(),
             ..Default::default()
         };
-        assert_eq!(
-            stale
-                .list_partitions(partitions)
-                .await
-                .unwrap()
-                .answer
-                .partitions
-                .len(),
-            1
-        );
+        let listed = stale.list_partitions(partitions).await;
+        assert_eq!(listed.unwrap().answer.partitions.len(), 1);
         let alias = v1::DescribeAliasRequest {
             alias: "read".to_owned(),
             ..Default::default()
@@ -108,12 +94,8 @@ async fn every_replica_serves_stale_reads_and_reports_their_age() {
             ..Default::default()
         };
         assert!(stale.has_alias(alias).await.unwrap().answer.exists);
-        let aliases = stale
-            .list_aliases(v1::ListAliasesRequest::default())
-            .await
-            .unwrap()
-            .answer;
-        assert_eq!(aliases.aliases.len(), 1);
+        let aliases = stale.list_aliases(v1::ListAliasesRequest::default()).await;
+        assert_eq!(aliases.unwrap().answer.aliases.len(), 1);
     }
     client.close().await;
     cluster.stop().await;

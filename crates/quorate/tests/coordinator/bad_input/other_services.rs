@@ -1,11 +1,11 @@
-//! Services that involve no collection and no worker: `Clients`, `Ids`, `Timestamps`, `Watch`, `Writes`,
-//! `Cluster`, `Members` and `Roles`.
+//! Bad input for the services that involve no collection and no worker: `Clients`, `Ids`, `Timestamps`,
+//! `Watch`, `Writes`, `Cluster`, `Members` and `Roles`.
 
 use quorate_api::v1;
 use quorate_api::v1::write_request::Write;
 use tonic::Code::{AlreadyExists, InvalidArgument};
 
-use super::{Fixture, Row, TOO_LONG, UNKNOWN, Want, long, many, unregistered_id};
+use super::{Expected, Fixture, Row, TOO_LONG, UNKNOWN, long, many, unregistered_id};
 use crate::cluster::database;
 
 pub(super) fn rows(fixture: &Fixture) -> Vec<Row> {
@@ -41,7 +41,7 @@ fn clients() -> Vec<Row> {
 
 /// A write in a stream fails as it does alone, but its field is prefixed with the write's name.
 fn writes() -> Vec<Row> {
-    let write = |case, write, want: Want| {
+    let write = |case, write, want: Expected| {
         let message = v1::WriteRequest { tag: 1, write };
         Row::new::<_, v1::WriteResponse>("WriteRequest", case, vec![message], want)
     };
@@ -86,16 +86,16 @@ fn membership_and_roles(fixture: &Fixture) -> Vec<Row> {
 
         "no id" RoleHeartbeatRequest {}
             => InvalidArgument, "candidate_id", "must be 16 random bytes";
-        "a long name" RoleHeartbeatRequest { candidate_id: vec![1; 16], name: super::long() }
-            => InvalidArgument, "name", super::TOO_LONG;
+        "a long name" RoleHeartbeatRequest { candidate_id: vec![1; 16], name: long() }
+            => InvalidArgument, "name", TOO_LONG;
         "no TTL" RoleHeartbeatRequest { candidate_id: vec![1; 16], role: "db".to_owned(), name: "a".to_owned() }
             => InvalidArgument, "INVALID_PARAMETER", "ttl_ms must be from 1000 to 30000";
-        "a long name" WaitRoleRequest { role: super::long() }
-            => InvalidArgument, "role", super::TOO_LONG;
-        "a long name" ListRolesRequest { role: Some(super::long()) }
-            => InvalidArgument, "role", super::TOO_LONG;
-        "a long name" TransferRoleRequest { to: super::long() }
-            => InvalidArgument, "to", super::TOO_LONG;
+        "a long name" WaitRoleRequest { role: long() }
+            => InvalidArgument, "role", TOO_LONG;
+        "a long name" ListRolesRequest { role: Some(long()) }
+            => InvalidArgument, "role", TOO_LONG;
+        "a long name" TransferRoleRequest { to: long() }
+            => InvalidArgument, "to", TOO_LONG;
         "an unknown role" TransferRoleRequest { role: "db".to_owned() }
             => InvalidArgument, "INVALID_PARAMETER", "names no role that has candidates";
     }

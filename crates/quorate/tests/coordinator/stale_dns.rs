@@ -10,16 +10,16 @@ use quorate_client::Client;
 use quorate_host::{BoxFuture, Listener, Network, Stream, Tcp};
 use tokio::time::timeout;
 
-use crate::cluster::{LONG, Reserved, database};
+use crate::cluster::{LONG, ReservedPorts, database};
 
 /// TCP on which only IP addresses work.
 #[derive(Debug, Clone, Copy)]
-enum Names {
+enum BrokenDns {
     NotFound,
     PointToDeadHosts,
 }
 
-impl Network for Names {
+impl Network for BrokenDns {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         Tcp.resolve(address)
     }
@@ -49,7 +49,7 @@ fn by_name(listed: &MemberConfig) -> MemberConfig {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_follows_a_redirect_to_a_stale_name() {
-    let network = Arc::new(Reserved::default());
+    let network = Arc::new(ReservedPorts::default());
     let mut listed = Vec::new();
     for name in ["a", "b", "c"] {
         listed.push(network.listed(name).await);
@@ -70,14 +70,11 @@ async fn a_client_follows_a_redirect_to_a_stale_name() {
     }
     let follows = |replica: &Coordinator| !replica.replica().leadership().borrow().is_me;
     let follower = &listed[replicas.iter().position(follows).unwrap()];
-    for names in [Names::NotFound, Names::PointToDeadHosts] {
-        let client = Client::builder([follower.client_address.clone()]).network(Arc::new(names));
+    for dns in [BrokenDns::NotFound, BrokenDns::PointToDeadHosts] {
+        let client = Client::builder([follower.client_address.clone()]).network(Arc::new(dns));
         let client = client.deadline(LONG).connect().unwrap();
-        let created = client
-            .root()
-            .create_database(database(&format!("{names:?}")))
-            .await;
-        assert!(created.is_ok(), "{names:?}: {created:?}");
+        let created = client.root().create_database(database(&format!("{dns:?}"))).await;
+        assert!(created.is_ok(), "{dns:?}: {created:?}");
         client.close().await;
     }
     for replica in replicas {
