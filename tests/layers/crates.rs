@@ -109,7 +109,7 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "quorate-cli",
+        "quorate-kubernetes",
         &[
             "quorate-types",
             "quorate-host",
@@ -117,7 +117,18 @@ const MAY_IMPORT: &[(&str, &[&str])] = &[
             "quorate-api",
             "quorate-client",
             "quorate-config",
+            "quorate",
+        ],
+    ),
+    (
+        "quorate-cli",
+        &[
+            "quorate-types",
+            "quorate-host",
+            "quorate-client",
+            "quorate-config",
             "quorate-import",
+            "quorate-kubernetes",
             "quorate-local",
             "quorate-bench",
             "quorate-proxy",

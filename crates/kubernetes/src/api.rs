@@ -1,7 +1,6 @@
 //! A minimal client of the Kubernetes API, with the pod's service account. Each request has a connection of
 //! its own.
 
-use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,38 +17,36 @@ use quorate_types::chain;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::objects::{Pod, Set, VOTERS_MAX};
-use crate::exit::Failure;
+use crate::error::Error;
+use crate::stateful_set::{Pod, StatefulSet, VOTERS_MAX};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The API server, as seen from one namespace. A failed request is a [`Failure::Unavailable`].
-pub(super) struct Api {
+/// A client for one namespace. A failed request is a [`Error::Retry`].
+pub(crate) struct Api {
     address: String,
     account: PathBuf,
     namespace: String,
 }
 
 impl Api {
-    /// `account` is the directory with the service account's `token`, `ca.crt` and `namespace`.
-    pub(super) fn in_pod(account: &Path) -> Result<Self, Failure> {
-        let outside = |what: &str| {
-            Failure::Usage(format!(
+    pub(crate) fn in_pod(account: &Path) -> Result<Self, Error> {
+        let not_in_pod = |what: &str| {
+            Error::Usage(format!(
                 "{what}; run this command in a pod that has a service account token"
             ))
         };
-        let variable = |name: &str| env::var(name).map_err(|_| outside(&format!("{name} is not set")));
-        let (host, port) = (
-            variable("KUBERNETES_SERVICE_HOST")?,
-            variable("KUBERNETES_SERVICE_PORT")?,
-        );
+        let variable = |name: &str| env::var(name).map_err(|_| not_in_pod(&format!("{name} is not set")));
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let port = variable("KUBERNETES_SERVICE_PORT")?;
         let path = account.join("namespace");
         let namespace = fs::read_to_string(&path)
-            .map_err(|error| outside(&format!("cannot read {}: {error}", path.display())))?;
+            .map_err(|error| not_in_pod(&format!("cannot read {}: {error}", path.display())))?;
         Ok(Self {
-            address: match host.contains(':') {
-                true => format!("[{host}]:{port}"),
-                false => format!("{host}:{port}"),
+            address: if host.contains(':') {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
             },
             account: account.to_owned(),
             namespace: namespace.trim().to_owned(),
@@ -57,7 +54,7 @@ impl Api {
     }
 
     /// Reads a StatefulSet and then its pods, so that the pods are never older than its status.
-    pub(super) async fn stateful_set(&self, name: &str) -> Result<Option<Set>, Failure> {
+    pub(crate) async fn stateful_set(&self, name: &str) -> Result<Option<StatefulSet>, Error> {
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{name}", self.namespace);
         let Some(set) = self.call(Method::GET, &path, None).await? else {
             return Ok(None);
@@ -67,18 +64,18 @@ impl Api {
             let path = self.path("pods", &format!("{name}-{ordinal}"));
             pods.extend(self.call(Method::GET, &path, None).await?);
         }
-        Ok(Some(Set::parse(&set, &pods)))
+        Ok(Some(StatefulSet::parse(&set, &pods)))
     }
 
-    /// Deletes this pod, and not a later one of its name.
-    pub(super) async fn delete_pod(&self, pod: &Pod) -> Result<(), Failure> {
+    /// Deletes this pod, and not a newer pod with the same name.
+    pub(crate) async fn delete_pod(&self, pod: &Pod) -> Result<(), Error> {
         let options = json!({"preconditions": {"uid": pod.uid}});
         let path = self.path("pods", &pod.name);
         self.call(Method::DELETE, &path, Some(options)).await.map(drop)
     }
 
     /// Deletes this pod if the disruption budget allows it.
-    pub(super) async fn evict_pod(&self, pod: &Pod) -> Result<(), Failure> {
+    pub(crate) async fn evict_pod(&self, pod: &Pod) -> Result<(), Error> {
         let eviction = json!({
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -89,35 +86,35 @@ impl Api {
         self.call(Method::POST, &path, Some(eviction)).await.map(drop)
     }
 
-    /// Reads a volume claim. Also returns `None` if the Role is from an earlier chart, which forbids this.
-    pub(super) async fn claim(&self, name: &str) -> Result<Option<Value>, Failure> {
+    /// Reads a volume claim. Also returns `None` if the RBAC Role is from an earlier chart, which forbids this.
+    pub(crate) async fn claim(&self, name: &str) -> Result<Option<Value>, Error> {
         let path = self.path("persistentvolumeclaims", name);
-        self.call_unless(StatusCode::FORBIDDEN, Method::GET, &path, None)
+        self.call_allowing(StatusCode::FORBIDDEN, Method::GET, &path, None)
             .await
     }
 
-    pub(super) async fn patch_claim(&self, name: &str, patch: Value) -> Result<(), Failure> {
+    pub(crate) async fn patch_claim(&self, name: &str, patch: Value) -> Result<(), Error> {
         let path = self.path("persistentvolumeclaims", name);
         self.call(Method::PATCH, &path, Some(patch)).await.map(drop)
     }
 
     /// Returns whether the claim existed with this uid. Kubernetes keeps it until no pod uses it.
-    pub(super) async fn delete_claim(&self, name: &str, uid: Option<&str>) -> Result<bool, Failure> {
+    pub(crate) async fn delete_claim(&self, name: &str, uid: Option<&str>) -> Result<bool, Error> {
         let path = self.path("persistentvolumeclaims", name);
         let options = json!({"preconditions": {"uid": uid}});
-        let deleted = self.call_unless(StatusCode::CONFLICT, Method::DELETE, &path, Some(options));
+        let deleted = self.call_allowing(StatusCode::CONFLICT, Method::DELETE, &path, Some(options));
         Ok(deleted.await?.is_some())
     }
 
-    pub(super) async fn config_map(&self, name: &str) -> Result<Option<Value>, Failure> {
+    pub(crate) async fn config_map(&self, name: &str) -> Result<Option<Value>, Error> {
         self.call(Method::GET, &self.path("configmaps", name), None).await
     }
 
     /// Returns the changed ConfigMap.
-    pub(super) async fn patch_config_map(&self, name: &str, patch: Value) -> Result<Value, Failure> {
+    pub(crate) async fn patch_config_map(&self, name: &str, patch: Value) -> Result<Value, Error> {
         let path = self.path("configmaps", name);
         let patched = self.call(Method::PATCH, &path, Some(patch)).await?;
-        patched.ok_or_else(|| Failure::Unavailable(format!("the ConfigMap {name} does not exist")))
+        patched.ok_or_else(|| Error::Retry(format!("the ConfigMap {name} does not exist")))
     }
 
     fn path(&self, resource: &str, name: &str) -> String {
@@ -125,18 +122,19 @@ impl Api {
     }
 
     /// Returns the response, or `None` if the object does not exist.
-    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Option<Value>, Failure> {
-        self.call_unless(StatusCode::NOT_FOUND, method, path, body).await
+    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Option<Value>, Error> {
+        self.call_allowing(StatusCode::NOT_FOUND, method, path, body)
+            .await
     }
 
     /// Like [`Self::call`], and also returns `None` for the status `expected`.
-    async fn call_unless(
+    async fn call_allowing(
         &self,
         expected: StatusCode,
         method: Method,
         path: &str,
         body: Option<Value>,
-    ) -> Result<Option<Value>, Failure> {
+    ) -> Result<Option<Value>, Error> {
         let sent = self.send(method.clone(), path, body).boxed_local();
         let why = match timeout(REQUEST_TIMEOUT, sent).await {
             Ok(Ok((status, _))) if status == StatusCode::NOT_FOUND || status == expected => return Ok(None),
@@ -148,9 +146,7 @@ impl Api {
             Ok(Err(error)) => chain(&*error),
             Err(_) => "no response".to_owned(),
         };
-        Err(Failure::Unavailable(format!(
-            "Kubernetes API: {method} {path}: {why}"
-        )))
+        Err(Error::Retry(format!("Kubernetes API: {method} {path}: {why}")))
     }
 
     async fn send(
@@ -158,23 +154,23 @@ impl Api {
         method: Method,
         path: &str,
         body: Option<Value>,
-    ) -> Result<(StatusCode, Bytes), Box<dyn Error>> {
+    ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error>> {
         // The kubelet renews both files.
         let token = fs::read_to_string(self.account.join("token"))?;
         let network = quorate_tls::https_network(&self.account.join("ca.crt"), Arc::new(Tcp))?;
-        let content_type = match method == Method::PATCH {
-            true => "application/merge-patch+json",
-            false => "application/json",
+        let content_type = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
         };
+        let body = body.map(|body| body.to_string()).unwrap_or_default();
         let request = Request::builder()
             .method(method)
             .uri(format!("https://{}{path}", self.address))
             .header("authorization", format!("Bearer {}", token.trim()))
             .header("user-agent", "quorate")
             .header("content-type", content_type)
-            .body(Full::new(Bytes::from(
-                body.map(|body| body.to_string()).unwrap_or_default(),
-            )))?;
+            .body(Full::new(Bytes::from(body)))?;
         let stream = TokioIo::new(network.dial(&self.address).await?);
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;
         // Ends when the sender and the response are dropped.

@@ -1,64 +1,63 @@
-//! Starts, follows and ends a restore or a recovery. `rebuild` chooses the steps of one that is running.
+//! Starts, follows and ends a restore or a recovery. `rebuild_plan` chooses the steps of one that is running.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::api::Api;
-use super::installation::waiting;
-use super::objects::{Rebuild, Set};
-use super::progress::Progress;
-use super::rebuild::{self, Step};
-use super::records::Records;
-use crate::exit::Failure;
-use crate::output::note;
-use crate::snapshot;
+use crate::api::Api;
+use crate::error::{Error, waiting};
+use crate::log::note;
+use crate::progress::Progress;
+use crate::rebuild_plan::{self, Step};
+use crate::records::Records;
+use crate::stateful_set::{Rebuild, StatefulSet};
 
-/// What the release that this process belongs to asks for.
-#[derive(Debug, clap::Args)]
-pub(super) struct Request {
-    /// The restore or recovery that may be started, as the pod template names it
-    #[arg(long, value_name = "NAME")]
-    pub(super) rebuild: Option<String>,
-    /// The file of that restore, which is verified before it starts
-    #[arg(long, value_name = "FILE", requires = "rebuild")]
-    restore: Option<PathBuf>,
-    /// This is a rollback: start no restore or recovery, and cancel one that is running
-    #[arg(long, conflicts_with = "rebuild")]
-    pub(super) rollback: bool,
+/// The rebuild that this process's Helm release asks for.
+#[derive(Debug)]
+pub struct RebuildRequest {
+    /// The rebuild that may be started, as the pod template names it.
+    pub rebuild: Option<String>,
+    /// The backup, if that rebuild is a restore.
+    pub restore: Option<PathBuf>,
+    /// The release is a rollback: start no rebuild, and cancel a running one.
+    pub rollback: bool,
+    /// Checks that a backup can be restored. May block.
+    pub verify_backup: fn(&Path) -> Result<(), Error>,
 }
 
-impl Request {
+impl RebuildRequest {
     /// Verifies the file of a restore.
-    pub(super) async fn check_file(&self) -> Result<(), Failure> {
+    pub(crate) async fn check_file(&self) -> Result<(), Error> {
         let Some(file) = self.restore.clone() else {
             return Ok(());
         };
         note(&format!("verifying {}", file.display()));
         // On another thread, so that a signal ends this process before it records anything.
-        let verified = tokio::task::spawn_blocking(move || snapshot::verify(&file)).await;
-        verified.map_err(|error| Failure::Failed(error.to_string()))?
+        let verify = self.verify_backup;
+        let verified = tokio::task::spawn_blocking(move || verify(&file)).await;
+        verified.map_err(|error| Error::Failed(error.to_string()))?
     }
 }
 
 /// The error of a request for a rebuild that has failed before.
-pub(super) fn failure(rebuild: &str, why: &str) -> Failure {
-    let values = match rebuild.starts_with("recover") {
-        true => "recover.id and recover.from",
-        false => "restore.id and restore.file",
+pub(crate) fn failure(rebuild: &str, why: &str) -> Error {
+    let values = if rebuild.starts_with("recover") {
+        "recover.id and recover.from"
+    } else {
+        "restore.id and restore.file"
     };
-    Failure::Failed(format!(
+    Error::Failed(format!(
         "{rebuild} has failed and will not run again: {why}. Use a new id, or clear {values}"
     ))
 }
 
-/// Takes one step, and ends with [`Failure::Unavailable`] while the StatefulSet's rebuild is running.
-/// Afterwards, returns its failure, if it has failed.
-pub(super) async fn advance(
+/// Takes one step of the StatefulSet's rebuild, and returns [`Error::Retry`] while it is running. Once it has
+/// ended, returns its failure, if any.
+pub(crate) async fn advance(
     api: &Api,
     records: &mut Records<'_>,
-    set: &Set,
-    request: &Request,
-) -> Result<Option<Failure>, Failure> {
+    set: &StatefulSet,
+    request: &RebuildRequest,
+) -> Result<Option<Error>, Error> {
     let current = set.rebuild.as_ref().filter(|_| !request.rollback);
     records
         .cancel_rebuilds(current.map(|rebuild| rebuild.name.as_str()))
@@ -70,9 +69,9 @@ pub(super) async fn advance(
     let Some(progress) = records.progress(set, name).await? else {
         let progress = start(set, rebuild, request).await?;
         records.set_progress(name, progress).await?;
-        return Err(Failure::Unavailable(format!("{name} is requested")));
+        return Err(Error::Retry(format!("{name} is requested")));
     };
-    let line = match rebuild::next(set, rebuild, &progress) {
+    let line = match rebuild_plan::next(set, rebuild, &progress) {
         Step::Done => return Ok(progress.failure.map(|why| failure(name, &why))),
         Step::Wait(why) => return Err(waiting(&set.explain(&why))),
         Step::Record(progress) => {
@@ -91,25 +90,25 @@ pub(super) async fn advance(
             format!("restarting {}", names.join(", "))
         }
     };
-    Err(Failure::Unavailable(format!("{name}: {line}")))
+    Err(Error::Retry(format!("{name}: {line}")))
 }
 
 /// The first record of a rebuild. One that must not run is recorded as failed, because its pods cannot start
 /// without a record.
-async fn start(set: &Set, rebuild: &Rebuild, request: &Request) -> Result<Progress, Failure> {
+async fn start(set: &StatefulSet, rebuild: &Rebuild, request: &RebuildRequest) -> Result<Progress, Error> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let progress = Progress {
         token: set.uid.clone(),
-        pods: set.wanted(),
-        pending: set.wanted(),
+        pods: set.desired_pods(),
+        pending: set.desired_pods(),
         started_us: u64::try_from(now.as_micros()).ok(),
         failure: None,
     };
     if request.rollback {
         return Ok(progress.failed("a rollback never starts a restore or a recovery"));
     }
-    // Only the reconciler that came with these values has the file. The chart of 0.2.0 does not say which
-    // that is.
+    // Only the reconciler of the release that requests the rebuild has its file. A name without a dot comes
+    // from the chart of 0.2.0, which does not say which reconciler that is.
     if request.rebuild.as_ref() != Some(&rebuild.name) && rebuild.name.contains('.') {
         return Err(waiting(&format!(
             "a newer reconciler must start {}",

@@ -1,5 +1,4 @@
-//! `quorate kubernetes prepare`: one pod's part of a restore or a recovery. It never deletes a replica's
-//! data.
+//! One pod's part of a restore or a recovery. It never deletes a replica's data. The volume holds:
 //!
 //! ```text
 //! data/             the data directory; the others are beside it on the volume
@@ -13,68 +12,71 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use futures_util::future::LocalBoxFuture;
 use quorate::MemberName;
 use quorate::recovery::Recovery;
 use quorate_config::parse_list;
 use quorate_types::chain;
 
-use super::progress::Progress;
-use crate::exit::Failure;
-use crate::output::{Format, note};
-use crate::snapshot::{Restore, restore};
+use crate::error::Error;
+use crate::log::note;
+use crate::progress::Progress;
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Arguments {
-    /// Identifies the restore or recovery: letters, digits and hyphens
-    #[arg(long, value_name = "KEY", value_parser = key)]
-    key: String,
-    /// Its progress, as `reconcile` has stored it in the ConfigMap
-    #[arg(long, value_name = "JSON", value_parser = Progress::parse)]
-    progress: Progress,
-    /// Restore this backup, or snapshot of etcd
-    #[arg(
-        long,
-        value_name = "FILE",
-        required_unless_present = "survivor",
-        requires = "peers_dns"
-    )]
-    restore: Option<PathBuf>,
-    /// Start this far above every earlier revision, and compact there; 0 keeps the revision and the history
-    #[arg(long, value_name = "AMOUNT", default_value_t = 0)]
-    bump_revision: u64,
-    /// Recover from this pod's data; any other pod starts empty
-    #[arg(long, value_name = "POD", conflicts_with = "restore")]
-    survivor: Option<String>,
-    /// The name of this pod
-    #[arg(long, env = "QUORATE_NAME", value_name = "POD")]
-    name: String,
-    /// The domain of the StatefulSet's headless service
-    #[arg(long, env = "QUORATE_PEERS_DNS", value_name = "DOMAIN")]
-    peers_dns: Option<String>,
-    /// The data directory, which must be below the root of its volume
-    #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
-    data_dir: PathBuf,
+/// A rebuild, as one pod's init container sees it.
+#[derive(Debug)]
+pub struct Options {
+    /// Identifies the rebuild in the names of marker files.
+    pub key: String,
+    /// The rebuild's record in the ConfigMap.
+    pub progress: Progress,
+    /// For a restore, the backup.
+    pub restore: Option<PathBuf>,
+    /// How far above every earlier revision a restored cluster starts; 0 keeps the revision.
+    pub bump_revision: u64,
+    /// For a recovery, the pod whose data is kept.
+    pub survivor: Option<String>,
+    /// The name of this pod.
+    pub name: String,
+    /// The domain of the StatefulSet's headless service.
+    pub peers_dns: Option<String>,
+    /// The data directory, below the root of its volume.
+    pub data_dir: PathBuf,
+    /// Creates a data directory from a backup.
+    pub restore_backup: fn(Restore) -> LocalBoxFuture<'static, Result<(), Error>>,
 }
 
-fn key(text: &str) -> Result<String, String> {
-    match !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
-        true => Ok(text.to_owned()),
-        false => Err("use only letters, digits and hyphens".to_owned()),
-    }
+/// The arguments of [`Options::restore_backup`].
+#[derive(Debug)]
+pub struct Restore {
+    /// The backup, or a snapshot of etcd.
+    pub file: PathBuf,
+    /// The directory to create.
+    pub data_dir: PathBuf,
+    /// This replica's name.
+    pub name: String,
+    /// The new cluster, as for `--replicas`.
+    pub replicas: String,
+    /// Makes the new cluster's id unique.
+    pub token: String,
+    /// The amount to add to the revision.
+    pub bump_revision: Option<u64>,
+    /// The revision to bump to instead, if the backup's is lower.
+    pub target_revision: Option<u64>,
 }
 
-pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let Arguments {
+/// Replaces this pod's data if the rebuild is pending for it. Returns [`Error::Retry`] if another pod goes first.
+pub async fn run(options: &Options) -> Result<(), Error> {
+    let Options {
         key, name, progress, ..
-    } = arguments;
-    let data_dir = std::path::absolute(&arguments.data_dir).map_err(cannot("find", &arguments.data_dir))?;
+    } = options;
+    let data_dir = std::path::absolute(&options.data_dir).map_err(cannot("find", &options.data_dir))?;
     let volume = data_dir
         .parent()
-        .ok_or_else(|| Failure::Usage("--data-dir: name a directory in the volume".to_owned()))?;
+        .ok_or_else(|| Error::Usage("--data-dir: name a directory in the volume".to_owned()))?;
     if let Some(why) = &progress.failure {
         // Empty pods would form a cluster, and serve it in place of the backup.
-        if arguments.restore.is_some() && !exists(&data_dir)? {
-            return Err(Failure::Failed(format!(
+        if options.restore.is_some() && !exists(&data_dir)? {
+            return Err(Error::Failed(format!(
                 "this pod has no data, and the restore has failed: {why}"
             )));
         }
@@ -84,7 +86,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     let done = volume.join(format!("{key}.done"));
     let is_pending = progress.pending.contains(name);
     // The marker of a copied volume belongs to a recovery of the original.
-    if is_pending && arguments.survivor.is_some() && exists(&done)? && is_copy(arguments, &data_dir) {
+    if is_pending && options.survivor.is_some() && exists(&done)? && is_copy(options, &data_dir) {
         remove(&done, volume)?;
     }
     if !is_pending || exists(&done)? {
@@ -93,9 +95,9 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
         ));
         return write(&done, "", volume);
     }
-    let first = arguments.survivor.as_ref().or(progress.pods.first());
+    let first = options.survivor.as_ref().or(progress.pods.first());
     match first.filter(|first| progress.pending.contains(first)) {
-        Some(first) if first != name => Err(Failure::Unavailable(format!(
+        Some(first) if first != name => Err(Error::Retry(format!(
             "{first} goes first; this pod keeps its data until then"
         ))),
         // The kubelet retries a failed init container, and a later success would come after the rebuild was
@@ -103,52 +105,53 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
         Some(_) => {
             let failed = volume.join(format!("{key}-{}.failed", progress.started_us.unwrap_or(0)));
             if exists(&failed)? {
-                return Err(Failure::Failed(
+                return Err(Error::Failed(
                     fs::read_to_string(&failed).map_err(cannot("read", &failed))?,
                 ));
             }
             write(&failed, "it was interrupted, or ran out of memory", volume)?;
-            if let Err(failure) = Box::pin(replace_data(arguments, &data_dir, volume)).await {
+            if let Err(error) = Box::pin(replace_data(options, &data_dir, volume)).await {
                 // The marker exists already, so a full disk must not hide the cause.
-                let _ = write(&failed, &failure.to_string(), volume);
-                return Err(failure);
+                let _ = write(&failed, &error.to_string(), volume);
+                return Err(error);
             }
             write(&done, "", volume)?;
             remove(&failed, volume)
         }
         None => {
-            Box::pin(replace_data(arguments, &data_dir, volume)).await?;
+            Box::pin(replace_data(options, &data_dir, volume)).await?;
             write(&done, "", volume)
         }
     }
 }
 
-async fn replace_data(arguments: &Arguments, data_dir: &Path, volume: &Path) -> Result<(), Failure> {
-    let Some(file) = &arguments.restore else {
-        return match arguments.survivor.as_ref() == Some(&arguments.name) {
-            true => recover(arguments, data_dir).await,
-            false => set_aside(data_dir, volume, &arguments.key),
+async fn replace_data(options: &Options, data_dir: &Path, volume: &Path) -> Result<(), Error> {
+    let Some(file) = &options.restore else {
+        return if options.survivor.as_ref() == Some(&options.name) {
+            recover(options, data_dir).await
+        } else {
+            set_aside(data_dir, volume, &options.key)
         };
     };
-    // The old data moves only once the backup has proved good.
+    // The old data is moved only after the restore has succeeded.
     let staging = volume.join("restoring");
     if staging.exists() {
         fs::remove_dir_all(&staging).map_err(cannot("remove", &staging))?;
     }
     let restored = staging.join("data");
-    if let Err(failure) = restore(restore_arguments(arguments, file, &restored)).await {
+    if let Err(error) = (options.restore_backup)(restore_request(options, file, &restored)).await {
         // The replica will go on with its old data, and needs the space.
         let _ = fs::remove_dir_all(&staging);
-        return Err(failure);
+        return Err(error);
     }
-    set_aside(data_dir, volume, &arguments.key)?;
+    set_aside(data_dir, volume, &options.key)?;
     fs::rename(&restored, data_dir).map_err(cannot("create", data_dir))?;
     sync(volume)
         .and_then(|()| fs::remove_dir(&staging))
         .map_err(cannot("remove", &staging))
 }
 
-impl Arguments {
+impl Options {
     /// The DNS name of a pod.
     fn host(&self, pod: &str) -> Option<String> {
         Some(format!("{pod}.{}", self.peers_dns.as_ref()?.trim_matches('.')))
@@ -161,8 +164,8 @@ impl Arguments {
 }
 
 /// Whether the data is that of a member with an address in another namespace.
-fn is_copy(arguments: &Arguments, data_dir: &Path) -> bool {
-    let (Some(host), Ok(recovery)) = (arguments.host(&arguments.name), open(arguments, data_dir)) else {
+fn is_copy(options: &Options, data_dir: &Path) -> bool {
+    let (Some(host), Ok(recovery)) = (options.host(&options.name), open(options, data_dir)) else {
         return false;
     };
     let node = recovery.identity().node;
@@ -170,47 +173,45 @@ fn is_copy(arguments: &Arguments, data_dir: &Path) -> bool {
     own.is_some_and(|member| !member.peer_address.starts_with(&host))
 }
 
-fn restore_arguments(arguments: &Arguments, file: &Path, data_dir: &Path) -> Restore {
-    let progress = &arguments.progress;
+fn restore_request(options: &Options, file: &Path, data_dir: &Path) -> Restore {
+    let progress = &options.progress;
     let entries: Vec<String> = progress
         .pods
         .iter()
-        .filter_map(|pod| arguments.entry(pod))
+        .filter_map(|pod| options.entry(pod))
         .collect();
-    let bump = Some(arguments.bump_revision).filter(|amount| *amount > 0);
+    let bump = Some(options.bump_revision).filter(|amount| *amount > 0);
     Restore {
         file: file.to_owned(),
         data_dir: data_dir.to_owned(),
-        name: arguments.name.clone(),
+        name: options.name.clone(),
         replicas: entries.join(","),
-        token: Some(format!("{} {}", arguments.key, progress.token)),
+        token: format!("{} {}", options.key, progress.token),
         bump_revision: bump,
         // Clients may have seen the revisions of an earlier restore that has left no trace. No cluster makes
         // a million revisions a second, so the time in microseconds is above them all.
         target_revision: bump
             .zip(progress.started_us)
             .map(|(amount, started_us)| started_us.saturating_add(amount)),
-        skip_hash_check: false,
-        output: Format::Table,
     }
 }
 
-fn open(arguments: &Arguments, data_dir: &Path) -> Result<Recovery, Failure> {
-    let name = MemberName::new(&arguments.name).map_err(|error| Failure::Usage(error.to_string()))?;
-    Recovery::open(data_dir, &name).map_err(|error| Failure::Failed(chain(&error)))
+fn open(options: &Options, data_dir: &Path) -> Result<Recovery, Error> {
+    let name = MemberName::new(&options.name).map_err(|error| Error::Usage(error.to_string()))?;
+    Recovery::open(data_dir, &name).map_err(|error| Error::Failed(chain(&error)))
 }
 
-async fn recover(arguments: &Arguments, data_dir: &Path) -> Result<(), Failure> {
-    let name = &arguments.name;
+async fn recover(options: &Options, data_dir: &Path) -> Result<(), Error> {
+    let name = &options.name;
     // The volume may be a copy from another namespace, so the member gets this pod's address.
-    let listed = arguments.entry(name).map(|entry| parse_list(&entry, None));
-    let listed = listed.transpose().map_err(Failure::Usage)?.unwrap_or_default();
-    let recovery = open(arguments, data_dir)?;
+    let listed = options.entry(name).map(|entry| parse_list(&entry, None));
+    let listed = listed.transpose().map_err(Error::Usage)?.unwrap_or_default();
+    let recovery = open(options, data_dir)?;
     let last = recovery.last();
     let recovered = recovery
         .run(listed.first())
         .await
-        .map_err(|error| Failure::Failed(chain(&error)))?;
+        .map_err(|error| Error::Failed(chain(&error)))?;
     note(&format!(
         "{name} is the new cluster {}, with everything up to index {} of term {}",
         recovered.cluster, last.index, last.term
@@ -218,7 +219,8 @@ async fn recover(arguments: &Arguments, data_dir: &Path) -> Result<(), Failure> 
     Ok(())
 }
 
-fn set_aside(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Failure> {
+/// Moves the data directory to `replaced/KEY`.
+fn set_aside(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Error> {
     if !exists(data_dir)? {
         return Ok(());
     }
@@ -240,17 +242,17 @@ fn set_aside(data_dir: &Path, volume: &Path, key: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn exists(path: &Path) -> Result<bool, Failure> {
+fn exists(path: &Path) -> Result<bool, Error> {
     path.try_exists().map_err(cannot("read", path))
 }
 
-fn write(marker: &Path, text: &str, volume: &Path) -> Result<(), Failure> {
+fn write(marker: &Path, text: &str, volume: &Path) -> Result<(), Error> {
     fs::write(marker, text)
         .and_then(|()| sync(volume))
         .map_err(cannot("create", marker))
 }
 
-fn remove(marker: &Path, volume: &Path) -> Result<(), Failure> {
+fn remove(marker: &Path, volume: &Path) -> Result<(), Error> {
     fs::remove_file(marker)
         .and_then(|()| sync(volume))
         .map_err(cannot("remove", marker))
@@ -260,7 +262,7 @@ fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure {
+fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let what = format!("cannot {verb} {}", path.display());
-    move |error| Failure::Failed(format!("{what}: {error}"))
+    move |error| Error::Failed(format!("{what}: {error}"))
 }

@@ -1,10 +1,10 @@
 //! Chooses the next step of a restore or a recovery that has been recorded. No I/O.
 
-use super::objects::{Init, Pod, Rebuild, Set};
-use super::progress::Progress;
+use crate::progress::Progress;
+use crate::stateful_set::{InitState, Pod, Rebuild, StatefulSet};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The rebuild has finished, or failed.
     Done,
     Wait(String),
@@ -15,7 +15,7 @@ pub(super) enum Step {
 }
 
 /// Why a recovery must not start. Beside a working majority, it would create a second cluster.
-pub(super) fn recovery_objection(set: &Set, rebuild: &str) -> Option<String> {
+pub(crate) fn reason_not_to_recover(set: &StatefulSet, rebuild: &str) -> Option<String> {
     let mut unchanged = set.pods.iter().filter(|pod| !pod.is_prepared(rebuild));
     let ready = unchanged.find(|pod| pod.is_ready)?;
     Some(format!(
@@ -24,17 +24,17 @@ pub(super) fn recovery_objection(set: &Set, rebuild: &str) -> Option<String> {
     ))
 }
 
-pub(super) fn next(set: &Set, rebuild: &Rebuild, progress: &Progress) -> Step {
+pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) -> Step {
     if rebuild.survivor.is_some()
         && progress.is_at_start()
-        && let Some(why) = recovery_objection(set, &rebuild.name)
+        && let Some(why) = reason_not_to_recover(set, &rebuild.name)
     {
         return Step::Record(progress.clone().failed(why));
     }
-    let wanted = set.wanted();
+    let desired = set.desired_pods();
     let mut pending = progress.pending.clone();
     pending.retain(|name| {
-        wanted.contains(name) && !set.pod(name).is_some_and(|pod| pod.is_prepared(&rebuild.name))
+        desired.contains(name) && !set.pod(name).is_some_and(|pod| pod.is_prepared(&rebuild.name))
     });
     if pending != progress.pending {
         return Step::Record(Progress {
@@ -43,34 +43,35 @@ pub(super) fn next(set: &Set, rebuild: &Rebuild, progress: &Progress) -> Step {
         });
     }
     // One pod goes first, so that its failure leaves the others untouched.
-    let first = rebuild.survivor.as_ref().or(wanted.first());
+    let first = rebuild.survivor.as_ref().or(desired.first());
     let first = first.filter(|first| pending.contains(first));
-    let due = first.map_or(&pending[..], std::slice::from_ref);
+    let next_pods = first.map_or(&pending[..], std::slice::from_ref);
     let pods = || {
-        due.iter()
+        next_pods
+            .iter()
             .filter_map(|name| set.pod(name))
             .filter(|pod| !pod.is_terminating)
     };
     // The kubelet would retry a pod that had to wait only after minutes.
     let stale: Vec<Pod> = pods()
-        .filter(|pod| pod.is_outdated || pod.init == Init::Postponed)
+        .filter(|pod| pod.is_outdated || pod.init == InitState::Postponed)
         .cloned()
         .collect();
     if !stale.is_empty() {
         return Step::Delete(stale);
     }
     let failure = pods().find_map(|pod| match &pod.init {
-        Init::Failed(error) => Some(format!("the init container of {} failed: {error}", pod.name)),
+        InitState::Failed(error) => Some(format!("the init container of {} failed: {error}", pod.name)),
         _ => None,
     });
     match failure {
         Some(why) if first.is_some() => Step::Record(progress.clone().failed(why)),
         // The old cluster has stopped by now, so the kubelet's retries lose nothing.
         Some(why) => Step::Wait(why),
-        None if due.is_empty() => Step::Done,
+        None if next_pods.is_empty() => Step::Done,
         None => Step::Wait(format!(
             "the init container has not finished in {}",
-            due.join(", ")
+            next_pods.join(", ")
         )),
     }
 }
@@ -80,8 +81,8 @@ mod tests {
     use super::*;
 
     /// A rebuild that has just been recorded.
-    fn started(survivor: Option<&str>) -> (Set, Rebuild, Progress) {
-        let mut set = Set::healthy(3);
+    fn started(survivor: Option<&str>) -> (StatefulSet, Rebuild, Progress) {
+        let mut set = StatefulSet::healthy(3);
         for pod in &mut set.pods {
             pod.is_outdated = true;
             pod.is_ready = survivor.is_none();
@@ -91,15 +92,15 @@ mod tests {
             survivor: survivor.map(str::to_owned),
         };
         let progress = Progress {
-            pods: set.wanted(),
-            pending: set.wanted(),
+            pods: set.desired_pods(),
+            pending: set.desired_pods(),
             ..Progress::default()
         };
         (set, rebuild, progress)
     }
 
     /// Runs a rebuild to its end, and returns the groups of pods that it deleted.
-    fn run(set: &mut Set, rebuild: &Rebuild, progress: &mut Progress) -> Vec<String> {
+    fn run(set: &mut StatefulSet, rebuild: &Rebuild, progress: &mut Progress) -> Vec<String> {
         let mut deleted = Vec::new();
         loop {
             match next(set, rebuild, progress) {
@@ -109,7 +110,7 @@ mod tests {
                     let names: Vec<String> = pods.into_iter().map(|pod| pod.name).collect();
                     for pod in set.pods.iter_mut().filter(|pod| names.contains(&pod.name)) {
                         pod.is_outdated = false;
-                        pod.init = Init::Prepared("k".to_owned());
+                        pod.init = InitState::Prepared("k".to_owned());
                     }
                     deleted.push(names.join(" "));
                 }
@@ -129,11 +130,11 @@ mod tests {
     }
 
     #[test]
-    fn pods_that_had_to_wait_are_restarted_when_it_is_their_turn() {
+    fn postponed_pods_are_restarted_after_the_first() {
         let (mut set, rebuild, mut progress) = started(None);
         for pod in &mut set.pods {
             pod.is_outdated = false;
-            pod.init = Init::Postponed;
+            pod.init = InitState::Postponed;
         }
         assert_eq!(run(&mut set, &rebuild, &mut progress), ["q-0", "q-1 q-2"]);
     }
@@ -142,9 +143,9 @@ mod tests {
     fn a_failure_of_the_first_pod_ends_the_rebuild() {
         let (mut set, rebuild, mut progress) = started(None);
         set.pods[0].is_outdated = false;
-        set.pods[0].init = Init::Prepared("an earlier one".to_owned());
+        set.pods[0].init = InitState::Prepared("an earlier one".to_owned());
         assert!(matches!(next(&set, &rebuild, &progress), Step::Wait(_)));
-        set.pods[0].init = Init::Failed("no such file".to_owned());
+        set.pods[0].init = InitState::Failed("no such file".to_owned());
         assert!(run(&mut set, &rebuild, &mut progress).is_empty());
         assert!(progress.failure.as_ref().unwrap().contains("no such file"));
         assert_eq!(next(&started(None).0, &rebuild, &progress), Step::Done);

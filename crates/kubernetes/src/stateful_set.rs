@@ -1,8 +1,8 @@
-//! What the reconciler needs to know of a StatefulSet and its pods, read from their JSON.
+//! The fields of a StatefulSet and its pods that the reconciler needs, read from their JSON.
 
 use serde_json::Value;
 
-pub(super) const VOTERS_MAX: usize = 5;
+pub(crate) const VOTERS_MAX: usize = 5;
 
 /// Annotations of the pod template that name the configured restore or recovery. The chart of 0.2.0 sets only
 /// the second.
@@ -12,51 +12,51 @@ const SURVIVOR_ANNOTATION: &str = "quorate/survivor";
 /// On the StatefulSet while a CronJob backs it up.
 const BACKUPS_ANNOTATION: &str = "quorate/backups";
 /// The exit code of an init container that waits for another pod.
-const POSTPONED: i64 = 3;
+const EXIT_POSTPONED: i64 = 3;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Set {
-    pub(super) name: String,
-    pub(super) uid: String,
-    pub(super) replicas: usize,
+pub(crate) struct StatefulSet {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    pub(crate) replicas: usize,
     /// The status describes the current spec.
-    pub(super) is_observed: bool,
+    pub(crate) is_observed: bool,
     /// Pods that have been ready for `minReadySeconds`.
-    pub(super) available: usize,
-    pub(super) rebuild: Option<Rebuild>,
-    pub(super) has_backups: bool,
+    pub(crate) available: usize,
+    pub(crate) rebuild: Option<Rebuild>,
+    pub(crate) has_backups: bool,
     /// The pods that exist, by ordinal.
-    pub(super) pods: Vec<Pod>,
+    pub(crate) pods: Vec<Pod>,
 }
 
 /// A restore or a recovery that the pod template asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rebuild {
-    pub(super) name: String,
-    pub(super) survivor: Option<String>,
+pub(crate) struct Rebuild {
+    pub(crate) name: String,
+    pub(crate) survivor: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Pod {
-    pub(super) name: String,
-    pub(super) uid: String,
+pub(crate) struct Pod {
+    pub(crate) name: String,
+    pub(crate) uid: String,
     /// It was made from an earlier template.
-    pub(super) is_outdated: bool,
-    pub(super) is_scheduled: bool,
-    pub(super) is_terminating: bool,
+    pub(crate) is_outdated: bool,
+    pub(crate) is_scheduled: bool,
+    pub(crate) is_terminating: bool,
     /// The replica's process runs.
-    pub(super) is_running: bool,
-    pub(super) has_restarted: bool,
+    pub(crate) is_running: bool,
+    pub(crate) has_restarted: bool,
     /// False while it terminates.
-    pub(super) is_ready: bool,
-    pub(super) init: Init,
+    pub(crate) is_ready: bool,
+    pub(crate) init: InitState,
     /// Why Kubernetes has not started the replica.
-    pub(super) obstacle: Option<String>,
+    pub(crate) blocked_reason: Option<String>,
 }
 
 /// The state of a pod's init container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) enum Init {
+pub(crate) enum InitState {
     /// There is none, or it has not ended yet.
     #[default]
     Unfinished,
@@ -68,8 +68,8 @@ pub(super) enum Init {
     Prepared(String),
 }
 
-impl Set {
-    pub(super) fn parse(set: &Value, pods: &[Value]) -> Self {
+impl StatefulSet {
+    pub(crate) fn parse(set: &Value, pods: &[Value]) -> Self {
         let count = |value: &Value| value.as_u64().and_then(|n| usize::try_from(n).ok()).unwrap_or(0);
         let (metadata, status) = (&set["metadata"], &set["status"]);
         let annotations = &set["spec"]["template"]["metadata"]["annotations"];
@@ -90,30 +90,30 @@ impl Set {
     }
 
     /// The names of the pods that the set should have.
-    pub(super) fn wanted(&self) -> Vec<String> {
+    pub(crate) fn desired_pods(&self) -> Vec<String> {
         (0..self.replicas)
             .map(|ordinal| format!("{}-{ordinal}", self.name))
             .collect()
     }
 
     /// Whether this is the name of one of the set's pods, with an ordinal beyond its size.
-    pub(super) fn is_surplus(&self, name: &str) -> bool {
+    pub(crate) fn is_surplus(&self, name: &str) -> bool {
         (self.replicas..VOTERS_MAX).any(|ordinal| name == format!("{}-{ordinal}", self.name))
     }
 
-    pub(super) fn pod(&self, name: &str) -> Option<&Pod> {
+    pub(crate) fn pod(&self, name: &str) -> Option<&Pod> {
         self.pods.iter().find(|pod| pod.name == name)
     }
 
-    pub(super) fn is_ready(&self, name: &str) -> bool {
+    pub(crate) fn is_ready(&self, name: &str) -> bool {
         self.pod(name).is_some_and(|pod| pod.is_ready)
     }
 
     /// Prefixes a symptom, such as a name that does not resolve, with Kubernetes' reason why a pod does not
     /// start.
-    pub(super) fn explain(&self, symptom: &str) -> String {
-        let obstacle = |pod: &Pod| Some(format!("{} {}", pod.name, pod.obstacle.as_ref()?));
-        match self.pods.iter().find_map(obstacle) {
+    pub(crate) fn explain(&self, symptom: &str) -> String {
+        let blocked_reason = |pod: &Pod| Some(format!("{} {}", pod.name, pod.blocked_reason.as_ref()?));
+        match self.pods.iter().find_map(blocked_reason) {
             Some(cause) => format!("{cause}; {symptom}"),
             None => symptom.to_owned(),
         }
@@ -121,16 +121,16 @@ impl Set {
 }
 
 impl Pod {
-    pub(super) fn is_prepared(&self, rebuild: &str) -> bool {
-        matches!(&self.init, Init::Prepared(name) if name == rebuild)
+    pub(crate) fn is_prepared(&self, rebuild: &str) -> bool {
+        matches!(&self.init, InitState::Prepared(name) if name == rebuild)
     }
 
     fn parse(pod: &Value, revision: &Value) -> Self {
         let (metadata, status) = (&pod["metadata"], &pod["status"]);
-        let holds = |condition: &str| {
-            items(&status["conditions"]).any(|each| each["type"] == condition && each["status"] == "True")
+        let is_true = |condition: &str| {
+            items(&status["conditions"]).any(|item| item["type"] == condition && item["status"] == "True")
         };
-        let replica = items(&status["containerStatuses"]).find(|each| each["name"] == "quorate");
+        let replica = items(&status["containerStatuses"]).find(|item| item["name"] == "quorate");
         let is_terminating = metadata["deletionTimestamp"].is_string();
         Self {
             name: text(&metadata["name"]).unwrap_or_default(),
@@ -139,14 +139,15 @@ impl Pod {
             is_scheduled: pod["spec"]["nodeName"].is_string(),
             is_terminating,
             // A ready pod is running, even if its container has another name.
-            is_running: holds("Ready") || replica.is_some_and(|each| each["state"]["running"].is_object()),
-            has_restarted: replica.is_some_and(|each| each["restartCount"].as_u64() > Some(0)),
-            is_ready: holds("Ready") && !is_terminating,
-            init: match holds("Initialized") {
-                true => rebuild_name(&metadata["annotations"]).map_or(Init::Unfinished, Init::Prepared),
-                false => unfinished_init(&status["initContainerStatuses"][0]),
+            is_running: is_true("Ready") || replica.is_some_and(|item| item["state"]["running"].is_object()),
+            has_restarted: replica.is_some_and(|item| item["restartCount"].as_u64() > Some(0)),
+            is_ready: is_true("Ready") && !is_terminating,
+            init: if is_true("Initialized") {
+                rebuild_name(&metadata["annotations"]).map_or(InitState::Unfinished, InitState::Prepared)
+            } else {
+                unfinished_init(&status["initContainerStatuses"][0])
             },
-            obstacle: obstacle(status),
+            blocked_reason: blocked_reason(status),
         }
     }
 }
@@ -155,35 +156,37 @@ fn rebuild_name(annotations: &Value) -> Option<String> {
     REBUILD_ANNOTATIONS.iter().find_map(|key| text(&annotations[key]))
 }
 
-fn unfinished_init(container: &Value) -> Init {
-    let ends = [
+fn unfinished_init(container: &Value) -> InitState {
+    let exits = [
         &container["state"]["terminated"],
         &container["lastState"]["terminated"],
     ];
-    let Some(end) = ends.into_iter().find(|end| end.is_object()) else {
-        return Init::Unfinished;
+    let Some(exit) = exits.into_iter().find(|exit| exit.is_object()) else {
+        return InitState::Unfinished;
     };
-    match end["exitCode"].as_i64() {
-        None | Some(0) => Init::Unfinished,
-        Some(POSTPONED) if container["state"]["running"].is_object() => Init::Unfinished,
-        Some(POSTPONED) => Init::Postponed,
+    match exit["exitCode"].as_i64() {
+        None | Some(0) => InitState::Unfinished,
+        Some(EXIT_POSTPONED) if container["state"]["running"].is_object() => InitState::Unfinished,
+        Some(EXIT_POSTPONED) => InitState::Postponed,
         Some(_) => {
-            let output = text(&end["message"]).or(text(&end["reason"])).unwrap_or_default();
+            let output = text(&exit["message"])
+                .or(text(&exit["reason"]))
+                .unwrap_or_default();
             let line = output.lines().last().unwrap_or_default();
-            Init::Failed(line.trim_start_matches("quorate: ").to_owned())
+            InitState::Failed(line.trim_start_matches("quorate: ").to_owned())
         }
     }
 }
 
-fn obstacle(status: &Value) -> Option<String> {
+fn blocked_reason(status: &Value) -> Option<String> {
     let unscheduled =
-        items(&status["conditions"]).find(|each| each["type"] == "PodScheduled" && each["status"] == "False");
+        items(&status["conditions"]).find(|item| item["type"] == "PodScheduled" && item["status"] == "False");
     if let Some(condition) = unscheduled {
         let why = text(&condition["message"]).unwrap_or_default();
         return Some(format!("is Pending, because it cannot be scheduled: {why}"));
     }
     let mut containers = items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"]));
-    let reason = containers.find_map(|each| text(&each["state"]["waiting"]["reason"]))?;
+    let reason = containers.find_map(|item| text(&item["state"]["waiting"]["reason"]))?;
     Some(format!("is not running ({reason})"))
 }
 
@@ -196,9 +199,9 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 #[cfg(test)]
-impl Set {
+impl StatefulSet {
     /// The set `q`, whose pods are all ready and up to date.
-    pub(super) fn healthy(replicas: usize) -> Self {
+    pub(crate) fn healthy(replicas: usize) -> Self {
         let pod = |ordinal| Pod {
             name: format!("q-{ordinal}"),
             is_running: true,
@@ -244,15 +247,15 @@ mod tests {
             });
             Pod::parse(&pod, &json!("new")).init
         };
-        assert_eq!(parse("False"), Init::Failed("no file".to_owned()));
-        assert_eq!(parse("True"), Init::Prepared("k".to_owned()));
+        assert_eq!(parse("False"), InitState::Failed("no file".to_owned()));
+        assert_eq!(parse("True"), InitState::Prepared("k".to_owned()));
     }
 
     #[test]
     fn a_pod_that_does_not_start_is_named_as_the_cause() {
         let explain = |status: Value| {
             let pod = json!({"metadata": {"name": "q-1"}, "status": status});
-            Set::parse(&json!({}), &[pod]).explain("no leader")
+            StatefulSet::parse(&json!({}), &[pod]).explain("no leader")
         };
         let unscheduled =
             json!({"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available"});
@@ -271,7 +274,7 @@ mod tests {
     fn a_status_of_an_earlier_generation_is_not_used() {
         let is_observed = |observed: u64| {
             let status = json!({"observedGeneration": observed, "updateRevision": "r"});
-            Set::parse(&json!({"metadata": {"generation": 2}, "status": status}), &[]).is_observed
+            StatefulSet::parse(&json!({"metadata": {"generation": 2}, "status": status}), &[]).is_observed
         };
         assert!(is_observed(2) && !is_observed(1));
     }

@@ -1,72 +1,73 @@
-//! `quorate kubernetes reconcile`: observe the StatefulSet and the members, take one step, and repeat.
+//! The reconciler: observes the StatefulSet and the members, takes one step, and repeats.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_client::Client;
 use tokio::time::sleep;
 
-use super::api::Api;
-use super::installation::{Cluster, Log, Target};
-use super::objects::Set;
-use super::rebuilder::{self, Request};
-use super::records::Records;
-use super::steps::Pass;
-use super::{auth, check, claims, plan};
-use crate::connect::Connection;
-use crate::exit::Failure;
+use crate::api::Api;
+use crate::cluster::Cluster;
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::log::Log;
+use crate::pass::Pass;
+use crate::rebuild::{self, RebuildRequest};
+use crate::records::Records;
+use crate::stateful_set::StatefulSet;
+use crate::target::Target;
+use crate::{auth, check, claims, plan};
 
 const BUSY_POLL_EVERY: Duration = Duration::from_secs(1);
 const IDLE_POLL_EVERY: Duration = Duration::from_secs(5);
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Arguments {
-    #[command(flatten)]
-    target: Target,
-    /// Create the user root with the password in --password-file, and enable authentication
-    #[arg(long)]
-    enable_auth: bool,
-    /// Keep running, and follow every later change
-    #[arg(long)]
-    watch: bool,
-    /// Change nothing, and fail unless every pod is a ready, up-to-date voter that accepts puts
-    #[arg(long, conflicts_with_all = ["watch", "enable_auth"])]
-    check: bool,
-    #[command(flatten)]
-    request: Request,
-    #[command(flatten)]
-    connection: Connection,
+/// What the reconciler does.
+#[derive(Debug)]
+pub struct Options {
+    /// The StatefulSet to reconcile.
+    pub target: Target,
+    /// Create the user root, and enable authentication.
+    pub enable_auth: bool,
+    /// Keep running after the members match the pods.
+    pub watch: bool,
+    /// Change nothing, and fail unless the cluster is healthy.
+    pub check: bool,
+    /// The rebuild that may be started.
+    pub request: RebuildRequest,
 }
 
-pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
-    if arguments.enable_auth {
-        auth::password(&arguments.connection)?;
+/// Makes the members match the StatefulSet's size, and replaces outdated pods without losing the quorum.
+pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), Error> {
+    if options.enable_auth {
+        connection.root_password()?;
     }
-    arguments.target.check_settings()?;
-    let api = arguments.target.api()?;
-    if arguments.check {
-        let set = arguments.target.observe(&api).await?;
-        let check = async |client: &Client, _: &_| check::run(client, &set).await;
-        return arguments.connection.run(check).boxed_local().await;
+    options.target.check_settings()?;
+    let api = options.target.api()?;
+    if options.check {
+        let set = options.target.observe(&api).await?;
+        let client = connection.client()?;
+        let result = check::run(connection, &client, &set).boxed_local().await;
+        client.close().await;
+        return result;
     }
     let mut reconciler = Reconciler {
         api: &api,
-        arguments,
+        options,
+        connection,
         authenticated: None,
         protected: BTreeSet::new(),
     };
     let mut log = Log::default();
     loop {
         let (line, pause) = match reconciler.pass().boxed_local().await {
-            Ok(line) if arguments.watch => (line, IDLE_POLL_EVERY),
+            Ok(line) if options.watch => (line, IDLE_POLL_EVERY),
             Ok(line) => {
                 log.report(line);
                 return Ok(());
             }
-            Err(Failure::Unavailable(why)) => (why, BUSY_POLL_EVERY),
-            Err(failure) if arguments.watch => (failure.to_string(), IDLE_POLL_EVERY),
-            Err(failure) => return Err(failure),
+            Err(Error::Retry(why)) => (why, BUSY_POLL_EVERY),
+            Err(error) if options.watch => (error.to_string(), IDLE_POLL_EVERY),
+            Err(error) => return Err(error),
         };
         log.report(line);
         sleep(pause).await;
@@ -75,7 +76,8 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 struct Reconciler<'a> {
     api: &'a Api,
-    arguments: &'a Arguments,
+    options: &'a Options,
+    connection: &'a dyn Connection,
     /// The cluster in which authentication has been enabled. A restore creates another, with the backup's
     /// users.
     authenticated: Option<String>,
@@ -84,31 +86,31 @@ struct Reconciler<'a> {
 }
 
 impl Reconciler<'_> {
-    /// Takes at most one step. Ends with [`Failure::Unavailable`] if another should follow, and otherwise
+    /// Takes at most one step. Ends with [`Error::Retry`] if another should follow, and otherwise
     /// returns a summary.
-    async fn pass(&mut self) -> Result<String, Failure> {
-        let Arguments {
+    async fn pass(&mut self) -> Result<String, Error> {
+        let Options {
             target,
             request,
-            connection,
             watch,
             ..
-        } = self.arguments;
+        } = self.options;
         let set = target.observe(self.api).await?;
         let mut records = Records::read(self.api, &set).await?;
-        let failed_rebuild = match rebuilder::advance(self.api, &mut records, &set, request).await? {
+        let failed_rebuild = match rebuild::advance(self.api, &mut records, &set, request).await? {
             Some(failure) if !watch && !request.rollback => return Err(failure),
             // The pods must still be updated and scaled.
             other => other,
         };
         self.protect_claims(&set).await?;
         // A client is tied to one cluster id, which a rebuild changes, so each pass has its own.
-        let client = connection.client()?;
+        let client = self.connection.client()?;
         let pass = Pass {
             api: self.api,
             target,
             set: &set,
             records,
+            connection: self.connection,
             client: &client,
         };
         let result = self.converge(pass).boxed_local().await;
@@ -116,22 +118,20 @@ impl Reconciler<'_> {
         match (result, failed_rebuild) {
             (Ok(()), None) => Ok("every pod is a ready, up-to-date voter".to_owned()),
             (Ok(()), Some(failure)) => Ok(format!("every pod is ready, but {failure}")),
-            (Err(Failure::Unavailable(why)), Some(failure)) => {
-                Err(Failure::Unavailable(format!("{why}; {failure}")))
-            }
-            (Err(failure), _) => Err(failure),
+            (Err(Error::Retry(why)), Some(failure)) => Err(Error::Retry(format!("{why}; {failure}"))),
+            (Err(error), _) => Err(error),
         }
     }
 
-    async fn converge(&mut self, pass: Pass<'_>) -> Result<(), Failure> {
+    async fn converge(&mut self, pass: Pass<'_>) -> Result<(), Error> {
         let (client, set) = (pass.client, pass.set);
-        let cluster = Cluster::read(client, set).await;
+        let cluster = Cluster::read(self.connection, client, set).await;
         if let Ok(cluster) = &cluster
-            && self.arguments.enable_auth
+            && self.options.enable_auth
             && self.authenticated.as_ref() != Some(&cluster.id)
             && let Some(leader) = cluster.members.iter().find(|member| member.leader)
         {
-            auth::enable(&self.arguments.connection, &leader.client_address)
+            auth::enable(self.connection, &leader.client_address)
                 .boxed_local()
                 .await?;
             self.authenticated = Some(cluster.id.clone());
@@ -140,7 +140,7 @@ impl Reconciler<'_> {
         check::backups(client, set).await
     }
 
-    async fn protect_claims(&mut self, set: &Set) -> Result<(), Failure> {
+    async fn protect_claims(&mut self, set: &StatefulSet) -> Result<(), Error> {
         self.protected
             .retain(|uid| set.pods.iter().any(|pod| pod.uid == *uid));
         // The claim of a pod exists once the pod has been scheduled.

@@ -3,11 +3,11 @@
 //! Kubernetes' own rolling update of a `Parallel` StatefulSet deletes the highest pod even while another is
 //! down. Here a pod is only replaced if the quorum does not depend on it.
 
-use super::objects::{Pod, Set};
-use crate::member::Member;
+use crate::cluster::Member;
+use crate::stateful_set::{Pod, StatefulSet};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Done,
     /// Nothing can be done now, for this reason.
     Wait(String),
@@ -25,7 +25,7 @@ pub(super) enum Step {
 }
 
 /// `members` are as the leader sees them, or the reason why they are unknown.
-pub(super) fn next(set: &Set, members: Result<&[Member], String>) -> Step {
+pub(crate) fn next(set: &StatefulSet, members: Result<&[Member], String>) -> Step {
     if let Some(pod) = replaceable_while_down(set, members.as_deref().unwrap_or_default()) {
         return Step::Delete(pod.clone());
     }
@@ -40,8 +40,8 @@ pub(super) fn next(set: &Set, members: Result<&[Member], String>) -> Step {
     }
 }
 
-/// An outdated pod that is down may need the update to come back.
-fn replaceable_while_down<'a>(set: &'a Set, members: &[Member]) -> Option<&'a Pod> {
+/// An outdated pod that is down and safe to replace. It may need the update in order to start again.
+fn replaceable_while_down<'a>(set: &'a StatefulSet, members: &[Member]) -> Option<&'a Pod> {
     let pods = || {
         set.pods
             .iter()
@@ -59,11 +59,11 @@ fn replaceable_while_down<'a>(set: &'a Set, members: &[Member]) -> Option<&'a Po
 }
 
 /// The step towards one voter for each pod of the set. Members with other names are left alone.
-pub(super) fn membership(set: &Set, members: &[Member]) -> Step {
-    let wanted = set.wanted();
+pub(crate) fn membership(set: &StatefulSet, members: &[Member]) -> Step {
+    let desired = set.desired_pods();
     let named =
         |name: &str| -> Vec<&Member> { members.iter().filter(|member| member.name == name).collect() };
-    let unknown: Vec<String> = wanted
+    let unknown: Vec<String> = desired
         .iter()
         .filter(|name| named(name).is_empty())
         .cloned()
@@ -72,11 +72,11 @@ pub(super) fn membership(set: &Set, members: &[Member]) -> Step {
         return Step::Approve(unknown);
     }
     let mut promote = Vec::new();
-    for name in &wanted {
+    for name in &desired {
         match named(name)[..] {
             [voter] if voter.voter => {}
-            [learner] if learner.is_caught_up() => promote.push(learner.clone()),
-            // With two of one name, a volume was lost, and the leader swaps them by itself.
+            [learner] if learner.caught_up => promote.push(learner.clone()),
+            // Two members with one name mean a lost volume. The leader replaces the old member by itself.
             _ => return Step::Wait(format!("{name} has not joined and caught up yet")),
         }
     }
@@ -87,15 +87,15 @@ pub(super) fn membership(set: &Set, members: &[Member]) -> Step {
     }
     match members
         .iter()
-        .find(|member| !member.connected && wanted.contains(&member.name))
+        .find(|member| !member.connected && desired.contains(&member.name))
     {
         Some(member) => Step::Wait(format!("{} is not connected to the leader", member.name)),
         None => Step::Change { promote, remove },
     }
 }
 
-fn update(set: &Set, members: &[Member]) -> Step {
-    if let Some(name) = set.wanted().iter().find(|name| !set.is_ready(name)) {
+fn update(set: &StatefulSet, members: &[Member]) -> Step {
+    if let Some(name) = set.desired_pods().iter().find(|name| !set.is_ready(name)) {
         return Step::Wait(format!("{name} is not ready"));
     }
     // A pod stays ready for some seconds after its replica is cut off.
@@ -106,13 +106,13 @@ fn update(set: &Set, members: &[Member]) -> Step {
         return Step::Wait(format!("{} has not been deleted yet", pod.name));
     }
     // The leader goes last, so that leadership moves once.
-    let leads = |pod: &Pod| {
+    let is_leader = |pod: &Pod| {
         members
             .iter()
             .any(|member| member.leader && member.name == pod.name)
     };
     let outdated = set.pods.iter().filter(|pod| pod.is_outdated);
-    match outdated.max_by_key(|pod| !leads(pod)) {
+    match outdated.max_by_key(|pod| !is_leader(pod)) {
         None => Step::Done,
         Some(_) if set.available < set.replicas => {
             Step::Wait("not every pod has been ready for minReadySeconds yet".to_owned())
@@ -122,5 +122,4 @@ fn update(set: &Set, members: &[Member]) -> Step {
 }
 
 #[cfg(test)]
-#[path = "plan_tests.rs"]
 mod tests;

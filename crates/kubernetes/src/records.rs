@@ -1,4 +1,4 @@
-//! What the reconciler remembers, in the ConfigMap `NAME-rebuilds`: the progress of rebuilds, and removals of
+//! The reconciler's persistent state, in the ConfigMap `NAME-rebuilds`: the progress of rebuilds, and removals of
 //! members.
 
 use std::collections::BTreeMap;
@@ -6,25 +6,25 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::api::Api;
-use super::objects::Set;
-use super::progress::Progress;
-use crate::exit::Failure;
-use crate::output::note;
+use crate::api::Api;
+use crate::error::Error;
+use crate::log::note;
+use crate::progress::Progress;
+use crate::stateful_set::StatefulSet;
 
 const REMOVAL_PREFIX: &str = "removal.";
 
 /// A member whose removal has been requested, and whose claim has not been deleted yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Removal {
+pub(crate) struct Removal {
     /// Only this cluster can confirm the removal. After a recovery, the claim may hold the best copy of the
     /// data.
-    pub(super) cluster: String,
-    /// The uid of the claim, unless the Role of an earlier chart forbade reading it.
-    pub(super) claim: Option<String>,
+    pub(crate) cluster: String,
+    /// The uid of the claim, unless the RBAC Role of an earlier chart forbade reading it.
+    pub(crate) claim: Option<String>,
 }
 
-pub(super) struct Records<'a> {
+pub(crate) struct Records<'a> {
     api: &'a Api,
     name: String,
     /// A write fails if the ConfigMap has changed since, so that a reconciler that is being replaced undoes
@@ -32,23 +32,21 @@ pub(super) struct Records<'a> {
     version: Value,
     rebuilds: BTreeMap<String, Progress>,
     /// By the name of the pod.
-    pub(super) removals: BTreeMap<String, Removal>,
+    pub(crate) removals: BTreeMap<String, Removal>,
 }
 
 impl<'a> Records<'a> {
-    pub(super) async fn read(api: &'a Api, set: &Set) -> Result<Self, Failure> {
+    pub(crate) async fn read(api: &'a Api, set: &StatefulSet) -> Result<Self, Error> {
         let name = format!("{}-rebuilds", set.name);
         let map = api.config_map(&name).await?.unwrap_or_default();
         let (mut rebuilds, mut removals) = (BTreeMap::new(), BTreeMap::new());
         for (key, text) in map["data"].as_object().into_iter().flatten() {
             let text = text.as_str().unwrap_or_default();
-            let invalid =
-                |error| Failure::Failed(format!("{key} in the ConfigMap {name} is invalid: {error}"));
-            match key.strip_prefix(REMOVAL_PREFIX) {
-                Some(pod) => {
-                    _ = removals.insert(pod.to_owned(), serde_json::from_str(text).map_err(invalid)?)
-                }
-                None => _ = rebuilds.insert(key.clone(), serde_json::from_str(text).map_err(invalid)?),
+            let invalid = |error| Error::Failed(format!("{key} in the ConfigMap {name} is invalid: {error}"));
+            if let Some(pod) = key.strip_prefix(REMOVAL_PREFIX) {
+                removals.insert(pod.to_owned(), serde_json::from_str(text).map_err(invalid)?);
+            } else {
+                rebuilds.insert(key.clone(), serde_json::from_str(text).map_err(invalid)?);
             }
         }
         Ok(Self {
@@ -60,33 +58,38 @@ impl<'a> Records<'a> {
         })
     }
 
-    /// The progress of a rebuild, whose name is `KEY.NAMESPACE`: what was copied from another namespace does
-    /// not count.
+    /// The progress of a rebuild, whose name is `KEY.NAMESPACE` so that a record copied from another
+    /// namespace does not match.
     ///
     /// The chart of 0.2.0 named it `KEY`. If this StatefulSet has such a record, it is stored again under the
     /// new name.
-    pub(super) async fn progress(&mut self, set: &Set, rebuild: &str) -> Result<Option<Progress>, Failure> {
+    pub(crate) async fn progress(
+        &mut self,
+        set: &StatefulSet,
+        rebuild: &str,
+    ) -> Result<Option<Progress>, Error> {
         if !self.rebuilds.contains_key(rebuild)
             && let Some((key, _)) = rebuild.split_once('.')
             && let Some(earlier) = self.rebuilds.get(key).filter(|earlier| earlier.token == set.uid)
         {
-            let progress = match earlier.is_running() {
-                true => earlier.clone().failed("it was left unfinished"),
-                false => earlier.clone(),
+            let progress = if earlier.is_running() {
+                earlier.clone().failed("it was left unfinished")
+            } else {
+                earlier.clone()
             };
             self.set_progress(rebuild, progress).await?;
         }
         Ok(self.rebuilds.get(rebuild).cloned())
     }
 
-    pub(super) async fn set_progress(&mut self, rebuild: &str, progress: Progress) -> Result<(), Failure> {
+    pub(crate) async fn set_progress(&mut self, rebuild: &str, progress: Progress) -> Result<(), Error> {
         self.write(rebuild, Some(json!(progress))).await?;
         self.rebuilds.insert(rebuild.to_owned(), progress);
         Ok(())
     }
 
-    /// Ends every running rebuild but one, so that no pod acts on it at a later restart.
-    pub(super) async fn cancel_rebuilds(&mut self, except: Option<&str>) -> Result<(), Failure> {
+    /// Cancels every running rebuild other than `except`, so that no pod acts on it at a later restart.
+    pub(crate) async fn cancel_rebuilds(&mut self, except: Option<&str>) -> Result<(), Error> {
         for (name, progress) in self.rebuilds.clone() {
             if progress.is_running() && Some(name.as_str()) != except {
                 let why = format!(
@@ -100,7 +103,7 @@ impl<'a> Records<'a> {
         Ok(())
     }
 
-    pub(super) async fn set_removal(&mut self, pod: &str, removal: Option<Removal>) -> Result<(), Failure> {
+    pub(crate) async fn set_removal(&mut self, pod: &str, removal: Option<Removal>) -> Result<(), Error> {
         let key = format!("{REMOVAL_PREFIX}{pod}");
         self.write(&key, removal.as_ref().map(|removal| json!(removal)))
             .await?;
@@ -111,7 +114,7 @@ impl<'a> Records<'a> {
         Ok(())
     }
 
-    async fn write(&mut self, key: &str, value: Option<Value>) -> Result<(), Failure> {
+    async fn write(&mut self, key: &str, value: Option<Value>) -> Result<(), Error> {
         let data = Map::from_iter([(key.to_owned(), json!(value.map(|value| value.to_string())))]);
         let patch = json!({"metadata": {"resourceVersion": self.version}, "data": data});
         let map = self.api.patch_config_map(&self.name, patch).await?;

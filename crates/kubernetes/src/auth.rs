@@ -1,6 +1,5 @@
 //! Creates the root user and enables authentication, through the etcd API.
 
-use std::fs;
 use std::sync::Arc;
 
 use quorate_api::etcdserverpb::auth_client::AuthClient;
@@ -13,27 +12,25 @@ use quorate_tls::ClientTls;
 use quorate_types::chain;
 use tonic::{Code, Status};
 
-use crate::connect::Connection;
-use crate::exit::Failure;
-use crate::output::note;
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::log::note;
 
 const ROOT: &str = "root";
 
-/// Afterwards authentication is on, and root has the connection's password. If it was on already, nothing is
-/// changed.
-pub(super) async fn enable(connection: &Connection, address: &str) -> Result<(), Failure> {
-    let password = password(connection)?;
+/// Gives root the connection's password, and enables authentication. Changes nothing if it is on already.
+pub(crate) async fn enable(connection: &dyn Connection, address: &str) -> Result<(), Error> {
+    let password = connection.root_password()?;
     let network: Arc<dyn Network> = match connection.tls()? {
         Some(files) => ClientTls::load(&files)
-            .map_err(|error| Failure::Usage(chain(&error)))?
+            .map_err(|error| Error::Usage(chain(&error)))?
             .network(Arc::new(Tcp)),
         None => Arc::new(Tcp),
     };
     let endpoint =
-        channel_endpoint(address, connection.deadline()).map_err(|error| Failure::Failed(chain(&error)))?;
-    let mut auth = AuthClient::new(connect_lazy(&endpoint.timeout(connection.deadline()), network));
-    let failed =
-        |status: Status| Failure::Unavailable(format!("cannot enable authentication: {}", status.message()));
+        channel_endpoint(address, connection.timeout()).map_err(|error| Error::Failed(chain(&error)))?;
+    let mut auth = AuthClient::new(connect_lazy(&endpoint.timeout(connection.timeout()), network));
+    let failed = |status: Status| Error::Retry(format!("cannot enable authentication: {}", status.message()));
 
     let login = AuthenticateRequest {
         name: ROOT.to_owned(),
@@ -43,7 +40,7 @@ pub(super) async fn enable(connection: &Connection, address: &str) -> Result<(),
         Ok(_) => return Ok(()),
         Err(status) if status.message().ends_with("authentication is not enabled") => {}
         Err(status) if status.code() == Code::InvalidArgument => {
-            return Err(Failure::Failed(
+            return Err(Error::Failed(
                 "authentication is on, and root has another password; put that one in the Secret".to_owned(),
             ));
         }
@@ -74,19 +71,4 @@ pub(super) async fn enable(connection: &Connection, address: &str) -> Result<(),
     auth.auth_enable(AuthEnableRequest {}).await.map_err(failed)?;
     note("created the user root and enabled authentication");
     Ok(())
-}
-
-/// Reads the password as the client library does.
-pub(super) fn password(connection: &Connection) -> Result<String, Failure> {
-    let (Some(ROOT), Some(path)) = (connection.user.as_deref(), &connection.password_file) else {
-        return Err(Failure::Usage(
-            "--enable-auth needs --user root and --password-file".to_owned(),
-        ));
-    };
-    let text = fs::read_to_string(path)
-        .map_err(|error| Failure::Usage(format!("--password-file: {}: {error}", path.display())))?;
-    Ok(text
-        .trim_start_matches('\u{feff}')
-        .trim_end_matches(['\r', '\n'])
-        .to_owned())
 }

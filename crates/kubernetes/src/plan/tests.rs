@@ -8,7 +8,7 @@ fn members(letters: &str) -> Vec<Member> {
         voter: "LVD".contains(letter),
         leader: letter == 'L',
         connected: !"DU".contains(letter),
-        behind: Some(if letter == 'B' { 1_000_000 } else { 0 }),
+        caught_up: "LVC".contains(letter),
         started: letter != 'U',
         ..Member::default()
     };
@@ -16,8 +16,8 @@ fn members(letters: &str) -> Vec<Member> {
 }
 
 /// One letter for each pod: Ready, Unready, Crashing, Stopped or Terminating. Lower case is outdated.
-fn set(replicas: usize, letters: &str) -> Set {
-    let mut set = Set::healthy(letters.len());
+fn set(replicas: usize, letters: &str) -> StatefulSet {
+    let mut set = StatefulSet::healthy(letters.len());
     for (pod, letter) in set.pods.iter_mut().zip(letters.chars()) {
         let state = letter.to_ascii_uppercase();
         pod.is_outdated = letter != state;
@@ -31,7 +31,7 @@ fn set(replicas: usize, letters: &str) -> Set {
     set
 }
 
-fn step(set: &Set, members: &[Member]) -> String {
+fn step(set: &StatefulSet, members: &[Member]) -> String {
     let names = |members: &[Member]| {
         members
             .iter()
@@ -51,7 +51,7 @@ fn step(set: &Set, members: &[Member]) -> String {
 }
 
 #[test]
-fn an_update_takes_a_pod_only_if_the_quorum_does_not_depend_on_it() {
+fn an_update_replaces_a_pod_only_if_the_quorum_does_not_depend_on_it() {
     let cases = [
         ("up to date", "RRR", "LVV", "done"),
         ("highest first", "rrr", "LVV", "evict q-2"),

@@ -2,15 +2,15 @@
 
 use serde_json::json;
 
-use super::api::Api;
-use super::installation::Cluster;
-use super::objects::Set;
-use super::records::{Records, Removal};
-use crate::exit::Failure;
-use crate::output::note;
+use crate::api::Api;
+use crate::cluster::Cluster;
+use crate::error::Error;
+use crate::log::note;
+use crate::records::{Records, Removal};
+use crate::stateful_set::StatefulSet;
 
 const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
-const KEEP: [&str; 2] = ["Prune=false", "Delete=false"];
+const KEEP_OPTIONS: [&str; 2] = ["Prune=false", "Delete=false"];
 
 fn claim_of(pod: &str) -> String {
     format!("data-{pod}")
@@ -18,14 +18,17 @@ fn claim_of(pod: &str) -> String {
 
 /// Argo CD treats the claims as its own, because of their labels. The claim template cannot carry the
 /// annotation that stops it from deleting them, because the template of an existing StatefulSet is immutable.
-pub(super) async fn protect(api: &Api, pod: &str) -> Result<(), Failure> {
+pub(crate) async fn protect(api: &Api, pod: &str) -> Result<(), Error> {
     let name = claim_of(pod);
     let Some(claim) = api.claim(&name).await? else {
         return Ok(());
     };
     let present = claim["metadata"]["annotations"][SYNC_OPTIONS].as_str();
     let mut options: Vec<&str> = present.into_iter().flat_map(|text| text.split(',')).collect();
-    let missing: Vec<&str> = KEEP.into_iter().filter(|keep| !options.contains(keep)).collect();
+    let missing: Vec<&str> = KEEP_OPTIONS
+        .into_iter()
+        .filter(|keep| !options.contains(keep))
+        .collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -35,12 +38,12 @@ pub(super) async fn protect(api: &Api, pod: &str) -> Result<(), Failure> {
 }
 
 /// Records, before a member is removed, that its claim must be deleted afterwards.
-pub(super) async fn record_removal(
+pub(crate) async fn record_removal(
     api: &Api,
     records: &mut Records<'_>,
     cluster: &Cluster,
     pod: &str,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let claim = api.claim(&claim_of(pod)).await?;
     let removal = Removal {
         cluster: cluster.id.clone(),
@@ -50,12 +53,12 @@ pub(super) async fn record_removal(
 }
 
 /// A removed member's data can never rejoin, and would stop its pod after the next scale-up.
-pub(super) async fn finish_removals(
+pub(crate) async fn finish_removals(
     api: &Api,
     records: &mut Records<'_>,
-    set: &Set,
+    set: &StatefulSet,
     cluster: &Cluster,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     for (pod, removal) in records.removals.clone() {
         if removal.cluster != cluster.id {
             records.set_removal(&pod, None).await?;
@@ -69,8 +72,9 @@ pub(super) async fn finish_removals(
     }
     // If the StatefulSet did not shrink after all, such a pod keeps its deleted claim alive, and can never
     // join.
-    let outside = set.pods.iter().filter(|pod| !cluster.has(&pod.name));
-    for pod in outside.filter(|pod| pod.is_scheduled && !pod.is_terminating && !set.is_surplus(&pod.name)) {
+    let non_members = set.pods.iter().filter(|pod| !cluster.has(&pod.name));
+    for pod in non_members.filter(|pod| pod.is_scheduled && !pod.is_terminating && !set.is_surplus(&pod.name))
+    {
         let claim = api.claim(&claim_of(&pod.name)).await?;
         if claim.is_some_and(|claim| claim["metadata"]["deletionTimestamp"].is_string()) {
             api.delete_pod(pod).await?;

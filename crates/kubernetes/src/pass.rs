@@ -1,38 +1,39 @@
-//! Takes the steps that `plan` chooses.
+//! One pass of the reconciler: takes the step that `plan` chooses.
 
 use futures_util::FutureExt;
-use quorate_client::{Client, Error, v1};
+use quorate_client::{Client, Error as ClientError, v1};
+use quorate_config::address::PEER_PORT;
 
-use super::api::Api;
-use super::claims;
-use super::installation::{Cluster, Target, waiting};
-use super::objects::Set;
-use super::plan::Step;
-use super::records::Records;
-use crate::exit::Failure;
-use crate::member::Member;
+use crate::api::Api;
+use crate::claims;
+use crate::cluster::{Cluster, Member};
+use crate::connection::Connection;
+use crate::error::{Error, waiting};
+use crate::plan::Step;
+use crate::records::Records;
+use crate::stateful_set::StatefulSet;
+use crate::target::Target;
 
-const PEER_PORT: u16 = 2380;
-
-pub(super) type Planner = fn(&Set, Result<&[Member], String>) -> Step;
+pub(crate) type Planner = fn(&StatefulSet, Result<&[Member], String>) -> Step;
 
 /// One observation of the StatefulSet, and what is needed to act on it.
-pub(super) struct Pass<'a> {
-    pub(super) api: &'a Api,
-    pub(super) target: &'a Target,
-    pub(super) set: &'a Set,
-    pub(super) records: Records<'a>,
-    pub(super) client: &'a Client,
+pub(crate) struct Pass<'a> {
+    pub(crate) api: &'a Api,
+    pub(crate) target: &'a Target,
+    pub(crate) set: &'a StatefulSet,
+    pub(crate) records: Records<'a>,
+    pub(crate) connection: &'a dyn Connection,
+    pub(crate) client: &'a Client,
 }
 
 impl Pass<'_> {
-    /// Takes at most one step. Ends with [`Failure::Unavailable`], and a line for the log, if another should
+    /// Takes at most one step. Ends with [`Error::Retry`], and a line for the log, if another should
     /// follow.
-    pub(super) async fn advance(
+    pub(crate) async fn advance(
         mut self,
-        cluster: &Result<Cluster, Failure>,
+        cluster: &Result<Cluster, Error>,
         planner: Planner,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         if let Ok(cluster) = cluster {
             claims::finish_removals(self.api, &mut self.records, self.set, cluster).await?;
         }
@@ -67,10 +68,10 @@ impl Pass<'_> {
                 self.change(cluster, &promote, &remove).boxed_local().await?
             }
         };
-        Err(Failure::Unavailable(line))
+        Err(Error::Retry(line))
     }
 
-    async fn approve(&self, name: &str) -> Result<(), Failure> {
+    async fn approve(&self, name: &str) -> Result<(), Error> {
         let address = |domain: &String| format!("{name}.{}:{PEER_PORT}", domain.trim_matches('.'));
         let member = v1::AddPendingMemberRequest {
             name: name.to_owned(),
@@ -78,8 +79,8 @@ impl Pass<'_> {
         };
         match self.client.cluster().add_pending_member(member).await {
             // A leader of release 0.1.0 lacks the call, and lets every replica join.
-            Ok(()) | Err(Error::Protocol { .. }) => Ok(()),
-            Err(error) => Err(retry_unless_denied(error)),
+            Ok(()) | Err(ClientError::Protocol { .. }) => Ok(()),
+            Err(error) => Err(self.retry_unless_denied(error)),
         }
     }
 
@@ -88,7 +89,7 @@ impl Pass<'_> {
         cluster: &Cluster,
         promote: &[Member],
         remove: &[Member],
-    ) -> Result<String, Failure> {
+    ) -> Result<String, Error> {
         for member in remove.iter().filter(|member| member.started) {
             claims::record_removal(self.api, &mut self.records, cluster, &member.name).await?;
         }
@@ -99,17 +100,17 @@ impl Pass<'_> {
             force: false,
         };
         let members = self.client.cluster().change_members(change).await;
-        let members = members.map_err(retry_unless_denied)?;
+        let members = members.map_err(|error| self.retry_unless_denied(error))?;
         let voters = members.iter().filter(|member| member.voter);
         let names: Vec<&str> = voters.map(|voter| voter.name.as_str()).collect();
         Ok(format!("the voters are now {}", names.join(", ")))
     }
-}
 
-/// The leader may reject a change that was valid a moment ago.
-fn retry_unless_denied(error: Error) -> Failure {
-    match error {
-        Error::Denied { .. } => error.into(),
-        error => waiting(&error.to_string()),
+    /// The leader may reject a change that was valid a moment ago.
+    fn retry_unless_denied(&self, error: ClientError) -> Error {
+        match error {
+            ClientError::Denied { .. } => self.connection.explain(error),
+            error => waiting(&error.to_string()),
+        }
     }
 }

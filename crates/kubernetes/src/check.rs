@@ -1,0 +1,67 @@
+//! The health check of `reconcile --check`, which `helm test` runs.
+
+use quorate_client::{Client, Error as ClientError};
+use quorate_types::NodeId;
+
+use crate::cluster::Cluster;
+use crate::connection::Connection;
+use crate::error::{Error, waiting};
+use crate::log::note;
+use crate::plan::{self, Step};
+use crate::stateful_set::StatefulSet;
+
+/// How a replica's warnings about the quota and about alarms begin.
+const PUTS_REJECTED_PREFIX: &str = "puts are rejected";
+
+pub(crate) async fn run(
+    connection: &dyn Connection,
+    client: &Client,
+    set: &StatefulSet,
+) -> Result<(), Error> {
+    let cluster = Cluster::read(connection, client, set)
+        .await
+        .map_err(|error| match error {
+            Error::Retry(why) => Error::Retry(set.explain(&why)),
+            other => other,
+        })?;
+    let why = match plan::next(set, Ok(&cluster.members)) {
+        Step::Done => None,
+        Step::Wait(why) => Some(why),
+        Step::Delete(pod) | Step::Evict(pod) => Some(format!("{} is outdated", pod.name)),
+        Step::Approve(_) | Step::Change { .. } => Some("the members do not match the pods".to_owned()),
+    };
+    if let Some(why) = why {
+        return Err(Error::Failed(set.explain(&why)));
+    }
+    for member in cluster.members.iter().filter(|member| member.voter) {
+        let status = client.cluster().status(NodeId(member.node_id)).await;
+        let status = status.map_err(|error| connection.explain(error))?;
+        if let Some(warning) = status
+            .warnings
+            .iter()
+            .find(|text| text.starts_with(PUTS_REJECTED_PREFIX))
+        {
+            return Err(Error::Failed(format!("{}: {warning}", member.name)));
+        }
+    }
+    backups(client, set).await?;
+    note(&format!("all {} pods are ready, up-to-date voters", set.replicas));
+    Ok(())
+}
+
+/// Fails if the backups, which use the same credentials as this process, would be denied. Authentication stays
+/// on even after the chart value that enabled it is removed.
+pub(crate) async fn backups(client: &Client, set: &StatefulSet) -> Result<(), Error> {
+    if !set.has_backups {
+        return Ok(());
+    }
+    // This call needs the same role as a backup, and is cheap.
+    match client.cluster().pending_members().await {
+        Ok(_) | Err(ClientError::Protocol { .. }) => Ok(()),
+        Err(error @ ClientError::Denied { .. }) => Err(Error::Failed(format!(
+            "every backup will fail, because authentication is on: {error}; set auth.rootSecretName to a Secret \
+             with root's password"
+        ))),
+        Err(error) => Err(waiting(&error.to_string())),
+    }
+}

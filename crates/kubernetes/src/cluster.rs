@@ -1,0 +1,95 @@
+//! The cluster and its members, as the leader reports them.
+
+use futures_util::FutureExt;
+use quorate_client::{Client, Error as ClientError};
+
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::stateful_set::StatefulSet;
+
+/// A learner at most this many entries behind counts as caught up. The leader makes the final check.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+
+pub(crate) struct Cluster {
+    pub(crate) id: String,
+    pub(crate) members: Vec<Member>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) node_id: u64,
+    pub(crate) client_address: String,
+    pub(crate) voter: bool,
+    pub(crate) leader: bool,
+    /// The member is the leader, or is connected to it.
+    pub(crate) connected: bool,
+    /// It is connected to the leader and has nearly all of its log, so a learner can be promoted.
+    pub(crate) caught_up: bool,
+    /// False for a member that was added and has not joined yet.
+    pub(crate) started: bool,
+}
+
+impl Cluster {
+    pub(crate) async fn read(
+        connection: &dyn Connection,
+        client: &Client,
+        set: &StatefulSet,
+    ) -> Result<Self, Error> {
+        // Pods on copied volumes are never ready, and the members that they know are those of the original
+        // cluster.
+        if !set.pods.iter().any(|pod| pod.is_ready) {
+            return Err(Error::Retry(
+                "no pod is ready; the log of each says why".to_owned(),
+            ));
+        }
+        let cluster = Self::from_leader(client).boxed_local().await;
+        cluster.map_err(|error| connection.explain(error))
+    }
+
+    async fn from_leader(client: &Client) -> Result<Self, ClientError> {
+        let mut unstarted = match client.cluster().pending_members().await {
+            Err(ClientError::Denied { .. } | ClientError::Protocol { .. }) => Vec::new(),
+            unstarted => unstarted?,
+        };
+        let leader = client.ready().await?.node;
+        let status = client.cluster().status(leader).await?;
+        let topology = status.topology.unwrap_or_default();
+        let mut members = Vec::new();
+        for member in topology.members {
+            // It may have joined between the two calls.
+            unstarted.retain(|pending| pending.node_id != member.node_id);
+            let is_leader = member.node_id == leader.0;
+            let peer = status
+                .peers
+                .iter()
+                .find(|peer| peer.node_id == member.node_id && peer.linked);
+            let matched = peer.map_or(0, |peer| peer.matched_index);
+            members.push(Member {
+                name: member.name,
+                node_id: member.node_id,
+                client_address: member.client_address,
+                voter: member.voter,
+                leader: is_leader,
+                connected: is_leader || peer.is_some(),
+                caught_up: is_leader
+                    || matched > 0 && status.last_log_index.saturating_sub(matched) <= LAG_ENTRIES_MAX,
+                started: true,
+            });
+        }
+        members.extend(unstarted.into_iter().map(|pending| Member {
+            name: pending.name,
+            node_id: pending.node_id,
+            ..Member::default()
+        }));
+        let id = base16ct::lower::encode_string(&topology.cluster_id);
+        Ok(Self { id, members })
+    }
+
+    /// Whether a replica of this name has joined, and has not been removed.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.members
+            .iter()
+            .any(|member| member.started && member.name == name)
+    }
+}

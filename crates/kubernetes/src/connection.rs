@@ -1,0 +1,21 @@
+//! How the caller connects to the cluster.
+
+use std::time::Duration;
+
+use quorate_client::{Client, TlsFiles};
+
+use crate::error::Error;
+
+/// The caller's connection settings. Each is read only when it is needed, and again at every use.
+pub trait Connection {
+    /// A new client of the cluster.
+    fn client(&self) -> Result<Client, Error>;
+    /// The client's TLS files, if TLS is on.
+    fn tls(&self) -> Result<Option<TlsFiles>, Error>;
+    /// The timeout of one request.
+    fn timeout(&self) -> Duration;
+    /// The password of root. Fails if the client does not log in as root.
+    fn root_password(&self) -> Result<String, Error>;
+    /// Converts a client's error, and adds which setting to check.
+    fn explain(&self, error: quorate_client::Error) -> Error;
+}

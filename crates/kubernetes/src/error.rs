@@ -1,0 +1,20 @@
+//! The error of every operation in this crate.
+
+/// Why an operation has not finished, in one line for the user.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum Error {
+    /// It failed, and repeating it will not help.
+    #[error("{0}")]
+    Failed(String),
+    /// An option or the environment is wrong.
+    #[error("{0}")]
+    Usage(String),
+    /// It must be tried again, because it has more steps or waits for something.
+    #[error("{0}")]
+    Retry(String),
+}
+
+/// Ends a pass that can do nothing now.
+pub(crate) fn waiting(why: &str) -> Error {
+    Error::Retry(format!("waiting: {why}"))
+}

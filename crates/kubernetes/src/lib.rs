@@ -1,0 +1,32 @@
+//! Operates a Quorate StatefulSet: the work behind `quorate kubernetes`, which the Helm chart and the
+//! kustomize manifests run.
+//!
+//! [`preflight`] runs before the StatefulSet changes, [`reconcile`] afterwards, and [`prepare`] in each pod's
+//! init container. Each can be interrupted and run again. A *rebuild* is a restore or a recovery: it replaces
+//! the data of every pod once.
+
+mod api;
+mod auth;
+mod check;
+mod claims;
+mod cluster;
+mod connection;
+mod error;
+mod log;
+mod pass;
+mod plan;
+pub mod preflight;
+pub mod prepare;
+mod progress;
+mod rebuild;
+mod rebuild_plan;
+pub mod reconcile;
+mod records;
+mod stateful_set;
+mod target;
+
+pub use connection::Connection;
+pub use error::Error;
+pub use progress::Progress;
+pub use rebuild::RebuildRequest;
+pub use target::{Target, is_supported_size};

@@ -1,0 +1,114 @@
+//! Rejects a Helm release that cannot work, and removes members before a scale-down deletes their pods.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::{Instant, sleep};
+
+use crate::api::Api;
+use crate::cluster::Cluster;
+use crate::connection::Connection;
+use crate::error::Error;
+use crate::log::Log;
+use crate::pass::{Pass, Planner};
+use crate::plan::{self, Step};
+use crate::rebuild::{self, RebuildRequest};
+use crate::rebuild_plan::reason_not_to_recover;
+use crate::records::Records;
+use crate::stateful_set::StatefulSet;
+use crate::target::Target;
+
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+
+/// The change that is about to be applied.
+#[derive(Debug)]
+pub struct Options {
+    /// The StatefulSet that will change.
+    pub target: Target,
+    /// Its new size.
+    pub replicas: usize,
+    /// The name of a recovery that will be configured.
+    pub recovery: Option<String>,
+    /// How long to wait for a cluster that cannot be scaled down yet.
+    pub timeout: Duration,
+    /// The rebuild that the release asks for.
+    pub request: RebuildRequest,
+}
+
+/// Returns once the change can be applied safely.
+pub async fn run(options: &Options, connection: &dyn Connection) -> Result<(), Error> {
+    let api = options.target.api()?;
+    let mut log = Log::default();
+    // The Job outlives Helm's timeout, and must not remove members long after its upgrade has failed.
+    let deadline = Instant::now() + options.timeout;
+    loop {
+        match pass(&api, options, connection).boxed_local().await {
+            Err(Error::Retry(why)) if Instant::now() >= deadline => {
+                return Err(Error::Failed(format!("gave up; {why}")));
+            }
+            Err(Error::Retry(why)) => log.report(why),
+            result => return result,
+        }
+        sleep(RETRY_EVERY).await;
+    }
+}
+
+async fn pass(api: &Api, options: &Options, connection: &dyn Connection) -> Result<(), Error> {
+    let target = &options.target;
+    let Some(mut set) = api.stateful_set(&target.statefulset).await? else {
+        return target.check_settings();
+    };
+    let mut records = Records::read(api, &set).await?;
+    let checked = match check(&mut records, &set, options).await {
+        Err(error @ Error::Retry(_)) => return Err(error),
+        checked => checked,
+    };
+    // This Job has replaced the one that drove a running rebuild. The rebuild continues only if this
+    // upgrade requests it again.
+    let repeated = match (&options.request.rebuild, &set.rebuild) {
+        (Some(requested), _) => Some(requested.as_str()),
+        // The chart of 0.2.0 does not say what it requests.
+        (None, Some(live)) if !live.name.contains('.') => Some(live.name.as_str()),
+        (None, _) => None,
+    };
+    records
+        .cancel_rebuilds(repeated.filter(|_| checked.is_ok() && !options.request.rollback))
+        .await?;
+    checked?;
+    // Any other change must pass while the cluster is down, because it may be the repair.
+    if set.replicas <= options.replicas {
+        return Ok(());
+    }
+    set.replicas = options.replicas;
+    let client = connection.client()?;
+    let cluster = Cluster::read(connection, &client, &set).await;
+    let pass = Pass {
+        api,
+        target,
+        set: &set,
+        records,
+        connection,
+        client: &client,
+    };
+    let shrink: Planner =
+        |set, members| members.map_or_else(Step::Wait, |members| plan::membership(set, members));
+    let result = pass.advance(&cluster, shrink).boxed_local().await;
+    client.close().await;
+    result
+}
+
+async fn check(records: &mut Records<'_>, set: &StatefulSet, options: &Options) -> Result<(), Error> {
+    options.target.check_settings()?;
+    let Some(name) = options.request.rebuild.as_ref().or(options.recovery.as_ref()) else {
+        return Ok(());
+    };
+    match records.progress(set, name).await? {
+        Some(progress) => progress
+            .failure
+            .map_or(Ok(()), |why| Err(rebuild::failure(name, &why))),
+        None if options.recovery.is_some() => {
+            reason_not_to_recover(set, name).map_or(Ok(()), |why| Err(Error::Failed(why)))
+        }
+        None => options.request.check_file().await,
+    }
+}

@@ -1,0 +1,71 @@
+//! The StatefulSet that a command operates on.
+
+use std::path::PathBuf;
+
+use quorate::Builder;
+use quorate_config::Settings;
+use quorate_config::environment::Environment;
+use quorate_types::chain;
+use serde_json::{Map, Value};
+
+use crate::api::Api;
+use crate::error::{Error, waiting};
+use crate::stateful_set::{StatefulSet, VOTERS_MAX};
+
+/// A StatefulSet in this pod's namespace.
+#[derive(Debug)]
+pub struct Target {
+    /// Its name.
+    pub statefulset: String,
+    /// The domain of its headless service. With authentication on, new replicas may join only from there.
+    pub peers_dns: Option<String>,
+    /// The replicas' environment variables as a JSON object, to be checked.
+    pub replica_settings: Option<String>,
+    /// The directory with the service account's `token`, `ca.crt` and `namespace`.
+    pub service_account_dir: PathBuf,
+}
+
+impl Target {
+    pub(crate) fn api(&self) -> Result<Api, Error> {
+        Api::in_pod(&self.service_account_dir)
+    }
+
+    /// Reads the StatefulSet, if it is in a state that the reconciler can work with.
+    pub(crate) async fn observe(&self, api: &Api) -> Result<StatefulSet, Error> {
+        let name = &self.statefulset;
+        match api.stateful_set(name).await? {
+            None => Err(waiting(&format!("the StatefulSet {name} does not exist"))),
+            Some(set) if !set.is_observed => Err(waiting("Kubernetes has not processed the last change yet")),
+            Some(set) if !is_supported_size(set.replicas) => Err(waiting(&format!(
+                "{name} has {} replicas; nothing is changed unless it has 3 or 5",
+                set.replicas
+            ))),
+            Some(set) => Ok(set),
+        }
+    }
+
+    /// Rejects settings with which a replica would not start, or which it would ignore.
+    pub(crate) fn check_settings(&self) -> Result<(), Error> {
+        let Some(text) = &self.replica_settings else {
+            return Ok(());
+        };
+        let settings: Map<String, Value> = serde_json::from_str(text)
+            .map_err(|error| Error::Usage(format!("--replica-settings: {error}")))?;
+        let variables = settings.into_iter().map(|(name, value)| match value {
+            Value::String(text) => (name, text),
+            other => (name, other.to_string()),
+        });
+        let check = |settings| {
+            Builder::from_settings(&settings)
+                .check()
+                .map_err(|error| chain(&error))
+        };
+        let checked = Settings::from_pod_variables(&Environment::new(variables)).and_then(check);
+        checked.map_err(|why| Error::Usage(format!("settings: {why}")))
+    }
+}
+
+/// Whether the reconciler can operate a StatefulSet of this size.
+pub fn is_supported_size(replicas: usize) -> bool {
+    replicas == 3 || replicas == VOTERS_MAX
+}
