@@ -181,7 +181,7 @@ async fn read_members(client: &Client) -> Result<MemberList, Failure> {
 
 /// Like [`read_members`], plus the unstarted members if the caller may list them and the leader supports
 /// them.
-pub(crate) async fn read_members_with_unstarted(client: &Client) -> Result<MemberList, Failure> {
+async fn read_members_with_unstarted(client: &Client) -> Result<MemberList, Failure> {
     let unstarted = match client.cluster().pending_members().await {
         Ok(unstarted) => unstarted,
         Err(Error::Denied { .. } | Error::Protocol { .. }) => Vec::new(),

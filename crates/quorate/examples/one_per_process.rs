@@ -31,24 +31,17 @@ fn listed() -> Result<Vec<MemberConfig>, Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let number: usize = std::env::args()
-        .nth(1)
+    let number = std::env::args().nth(1);
+    let number: usize = number
         .ok_or("give the number of the process: 0, 1 or 2")?
         .parse()?;
     let listed = listed()?;
-    let name = listed
-        .get(number)
-        .ok_or("the number must be 0, 1 or 2")?
-        .name
-        .clone();
+    let name = &listed.get(number).ok_or("the number must be 0, 1 or 2")?.name;
+    let directory = std::env::temp_dir().join("quorate-one-per-process");
     let coordinator = Coordinator::builder()
         .name(name.as_str())
-        .replicas(listed)
-        .data_dir(
-            std::env::temp_dir()
-                .join("quorate-one-per-process")
-                .join(name.as_str()),
-        )
+        .replicas(listed.clone())
+        .data_dir(directory.join(name.as_str()))
         .bind("127.0.0.1")
         .start()
         .await?;
@@ -63,16 +56,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
             }
         }
     };
-    let lead = coordinator.while_leader(|guard| {
-        let name = name.clone();
-        async move {
-            while guard.is_valid() {
-                println!(
-                    "{name}: running the leader's task, fencing token {}",
-                    guard.term()
-                );
-                sleep(Duration::from_secs(1)).await;
-            }
+    let lead = coordinator.while_leader(|guard| async move {
+        let token = guard.term();
+        while guard.is_valid() {
+            println!("{name}: running the leader's task, fencing token {token}");
+            sleep(Duration::from_secs(1)).await;
         }
     });
     let fault = tokio::select! {

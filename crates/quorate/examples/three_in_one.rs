@@ -27,14 +27,9 @@ async fn lead(guard: LeaderGuard, name: String, steps: mpsc::Sender<String>) {
             println!("{name} stops its task: {why}");
             return;
         }
-        if steps
-            .send(format!(
-                "{name} is the leader with fencing token {}, step {step}",
-                guard.term()
-            ))
-            .await
-            .is_err()
-        {
+        let token = guard.term();
+        let line = format!("{name} is the leader with fencing token {token}, step {step}");
+        if steps.send(line).await.is_err() {
             return;
         }
         sleep(Duration::from_millis(50)).await;
@@ -45,9 +40,9 @@ async fn lead(guard: LeaderGuard, name: String, steps: mpsc::Sender<String>) {
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = std::env::temp_dir().join(format!("quorate-three-in-one-{}", std::process::id()));
     let listed = (0..3).map(replica).collect::<Result<Vec<_>, _>>()?;
-    let (steps, mut seen) = mpsc::channel(16);
+    let (steps, mut reports) = mpsc::channel(16);
 
-    let mut group = Vec::new();
+    let mut cluster = Vec::new();
     for entry in &listed {
         let name = entry.name.as_str();
         let coordinator = Coordinator::builder()
@@ -57,16 +52,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .bind("127.0.0.1")
             .start()
             .await?;
-        group.push(coordinator);
+        cluster.push(coordinator);
     }
-    for coordinator in &group {
+    for coordinator in &cluster {
         coordinator.ready().await?;
     }
     println!("the cluster is ready");
 
     // One task per replica; only the leader's does anything.
     let mut tasks = Vec::new();
-    for coordinator in group {
+    for coordinator in cluster {
         let steps = steps.clone();
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let name = coordinator.listed().name.to_string();
@@ -84,9 +79,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     drop(steps);
 
     for _ in 0..3 {
-        println!("{}", seen.recv().await.ok_or("no leader reported a step")?);
+        println!("{}", reports.recv().await.ok_or("no leader reported a step")?);
     }
-    let line = seen.recv().await.ok_or("no leader reported a step")?;
+    let line = reports.recv().await.ok_or("no leader reported a step")?;
     let leader = tasks
         .iter()
         .position(|(name, ..)| line.starts_with(name.as_str()))
@@ -95,13 +90,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("stopping {name}");
     drop(stop);
     task.await?;
-    while let Some(line) = seen.recv().await {
+    while let Some(line) = reports.recv().await {
         if !line.starts_with(&name) {
             println!("{line}");
             break;
         }
     }
-    drop(seen);
+    drop(reports);
     for (_, stop, task) in tasks {
         drop(stop);
         task.await?;

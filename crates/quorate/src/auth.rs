@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use quorate_coordinator_api::{AuthError, Authorizer};
 use quorate_etcd::{Denied, TokenChecker};
 use quorate_host::BoxFuture;
@@ -28,12 +29,7 @@ impl Authorizer for EtcdUsers {
         metadata: &'a MetadataMap,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), AuthError>> {
-        Box::pin(async move {
-            self.tokens
-                .require_login(metadata, deadline)
-                .await
-                .map_err(auth_error)
-        })
+        Box::pin(self.tokens.require_login(metadata, deadline).map_err(auth_error))
     }
 
     fn require_root<'a>(
@@ -41,12 +37,7 @@ impl Authorizer for EtcdUsers {
         metadata: &'a MetadataMap,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), AuthError>> {
-        Box::pin(async move {
-            self.tokens
-                .require_root(metadata, deadline)
-                .await
-                .map_err(auth_error)
-        })
+        Box::pin(self.tokens.require_root(metadata, deadline).map_err(auth_error))
     }
 }
 
@@ -77,7 +68,7 @@ pub(crate) fn warnings(is_login_required: bool, has_tls: bool) -> Vec<String> {
     warnings
 }
 
-/// Logs the warnings each time that authentication is found to be on. Never returns.
+/// Logs the warnings whenever authentication is turned on. Never returns.
 pub(crate) async fn log_warnings(replica: Replica) {
     let mut is_logged = false;
     loop {

@@ -5,8 +5,7 @@ use std::path::Path;
 use quorate_config::environment::Environment;
 use quorate_config::{RawSettings, Settings};
 
-use crate::builder::Builder;
-use crate::coordinator::Coordinator;
+use crate::coordinator::{Builder, Coordinator};
 
 /// Why a configuration file cannot be used. The message is one line. For an unknown key or an invalid value,
 /// it names the key and its line.

@@ -1,86 +1,68 @@
-//! A running coordinator and its shutdown.
+//! The public handle of a running replica, and its builder.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::stream::{self, Stream};
-use quorate_replica::{Fault, Leadership, MemberConfig, Replica};
-use quorate_server::Server;
+use quorate_etcd::LeasePolicy;
+use quorate_host::{BoxFuture, Clock, Network};
+use quorate_replica::{AutoCompaction, Fault, Leadership, MemberConfig, Profile, Replica, SnapshotEvery};
+use quorate_server::Keepalive;
+use quorate_store::Store;
+use quorate_tls::{ClientPortSettings, ReplicaFiles};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
-use crate::builder::Builder;
+use crate::error::StartError;
+use crate::startup::{Running, StartOptions, Storage};
 
 /// A Quorate replica running in this process, with its client and HTTP servers.
 ///
 /// Stop it with [`Self::shutdown`]. Dropping it instead disconnects its clients immediately, but the replica
 /// keeps participating in the cluster until the runtime ends.
-pub struct Coordinator {
-    replica: Replica,
-    server: Server,
-    entry: MemberConfig,
-    http_address: Option<String>,
-    /// Background tasks that stop with the replica.
-    tasks: JoinSet<()>,
-}
+pub struct Coordinator(Running);
 
 impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut debug = f.debug_struct("Coordinator");
         debug
-            .field("replica", &self.entry)
-            .field("http_address", &self.http_address)
+            .field("replica", &self.0.entry)
+            .field("http_address", &self.0.http_address)
             .finish_non_exhaustive()
     }
 }
 
 impl Coordinator {
-    pub(crate) fn new(
-        replica: Replica,
-        server: Server,
-        entry: MemberConfig,
-        http_address: Option<String>,
-        tasks: JoinSet<()>,
-    ) -> Self {
-        Self {
-            replica,
-            server,
-            entry,
-            http_address,
-            tasks,
-        }
-    }
-
     /// Returns a builder with the default settings.
     pub fn builder() -> Builder {
-        Builder::new()
+        Builder(StartOptions::default())
     }
 
     /// Returns this replica's entry in the list of replicas.
     #[must_use]
     pub fn listed(&self) -> &MemberConfig {
-        &self.entry
+        &self.0.entry
     }
 
     /// Returns the bound address of the HTTP server (probes, metrics and console), if it is enabled.
     #[must_use]
     pub fn http_address(&self) -> Option<&str> {
-        self.http_address.as_deref()
+        self.0.http_address.as_deref()
     }
 
     /// Waits until the replica is ready for clients: it is a voter in the cluster, has caught up, and knows
-    /// the leader or is the leader.
-    ///
-    /// # Errors
-    /// The fault that stopped the replica.
+    /// the leader or is the leader. Fails if a fault stops the replica first.
     pub async fn ready(&self) -> Result<(), Arc<Fault>> {
-        self.replica.ready().await
+        self.0.replica.ready().await
     }
 
     /// Returns a stream of this replica's view of the leadership: the current value, then each change. A slow
     /// reader may skip intermediate values but always gets the latest. The stream ends with the replica.
     pub fn leadership(&self) -> impl Stream<Item = Leadership> + Send + Unpin + use<> {
-        values(self.replica.leadership())
+        values(self.0.replica.leadership())
     }
 
     /// Waits for a fault that stops this replica, such as a disk failure, corruption or a broken invariant.
@@ -89,23 +71,23 @@ impl Coordinator {
     /// The replica serves no requests after a fault. Exit the process, or at least call [`Self::shutdown`],
     /// so that its peers detect the failure immediately.
     pub async fn fault(&self) -> Arc<Fault> {
-        let mut faults = self.replica.fault();
-        loop {
-            let fault = faults.borrow_and_update().clone();
-            if let Some(fault) = fault {
-                return fault;
-            }
-            if faults.changed().await.is_err() {
-                // The replica stopped cleanly, so no fault will come.
-                std::future::pending::<()>().await;
-            }
+        let mut faults = self.0.replica.fault();
+        let fault = faults
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|fault| fault.clone());
+        match fault {
+            Some(fault) => fault,
+            // The replica stopped cleanly, so no fault will come.
+            None => std::future::pending().await,
         }
     }
 
     /// Returns the underlying replica, for reads, writes, status and metrics.
     #[must_use]
     pub fn replica(&self) -> &Replica {
-        &self.replica
+        &self.0.replica
     }
 
     /// Shuts down gracefully.
@@ -113,13 +95,291 @@ impl Coordinator {
     /// In order: reports not ready, transfers leadership while still serving and redirecting clients, drains
     /// requests in flight, closes the client port, and stops the replica. The liveness port closes last.
     pub async fn shutdown(mut self) {
-        tracing::info!(name = %self.entry.name, "replica stopping");
-        self.replica.prepare_stop().await;
-        self.server.drain().await;
-        self.server.close().await;
-        self.replica.stop().await;
-        self.tasks.shutdown().await;
-        tracing::info!(name = %self.entry.name, "replica stopped");
+        tracing::info!(name = %self.0.entry.name, "replica stopping");
+        self.0.replica.prepare_stop().await;
+        self.0.server.drain().await;
+        self.0.server.close().await;
+        self.0.replica.stop().await;
+        self.0.tasks.shutdown().await;
+        tracing::info!(name = %self.0.entry.name, "replica stopped");
+    }
+}
+
+/// The settings of a [`Coordinator`]. Create it with [`Coordinator::builder`] or [`Self::from_config_file`].
+#[derive(Clone)]
+#[must_use = "a builder does nothing until `start` is called"]
+pub struct Builder(StartOptions);
+
+impl Builder {
+    /// Sets this replica's name, which must be in [`Self::replicas`]. Required.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.0.name = Some(name.into());
+        self
+    }
+
+    /// Sets the initial members of the cluster: one, three or five. Every replica needs the same list.
+    /// Required.
+    pub fn replicas(mut self, replicas: impl IntoIterator<Item = MemberConfig>) -> Self {
+        self.0.replicas = replicas.into_iter().collect();
+        self
+    }
+
+    /// If true, the replica only joins a running cluster and never forms a new one. [`Self::replicas`] then
+    /// lists this replica and one or more members of that cluster.
+    ///
+    /// The default is false: a replica with an empty data directory joins the cluster of the listed replicas
+    /// if they have one, and otherwise forms a new cluster with them.
+    pub fn joins(mut self, joins: bool) -> Self {
+        self.0.joins = joins;
+        self
+    }
+
+    /// If true, the replica follows etcd's rules for members. It stops with a fault instead of joining a
+    /// cluster to which it was not added. Its name and client address may change between two starts, and a
+    /// new cluster may also have two or four members. The default is false.
+    pub fn etcd_membership(mut self, enabled: bool) -> Self {
+        self.0.etcd_membership = enabled;
+        self
+    }
+
+    /// Declares that the replicas are the pods of a StatefulSet, whose headless Service has this domain:
+    /// `NAME-N` is at `NAME-N.DOMAIN`. An empty replica then also asks the pods that [`Self::replicas`] does
+    /// not list, and joins their cluster instead of forming another.
+    pub fn peers_dns(mut self, domain: impl Into<String>) -> Self {
+        self.0.peers_dns = Some(domain.into());
+        self
+    }
+
+    /// Sets the data directory, which is created if it does not exist. Either this or [`Self::store`] is
+    /// required; the last call wins.
+    pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
+        self.0.storage = Some(Storage::Directory(path.into()));
+        self
+    }
+
+    /// Uses a store that is already open, such as a [`MemoryStore`](quorate_store::MemoryStore), instead of a
+    /// data directory. The coordinator closes the store when it shuts down.
+    pub fn store(mut self, store: Arc<dyn Store>) -> Self {
+        self.0.storage = Some(Storage::Open(store));
+        self
+    }
+
+    /// The local address for the client, peer and liveness ports. The default is `0.0.0.0` if this replica's
+    /// listed addresses are IPv4, and otherwise `::`, which accepts both IPv4 and IPv6.
+    pub fn bind(mut self, host: impl Into<String>) -> Self {
+        self.0.listen.bind = Some(host.into());
+        self
+    }
+
+    /// Accepts peers at these local addresses instead of the listed port on [`Self::bind`]. Each is
+    /// `host:port`, or `:port` for all interfaces. A separate liveness port opens on the same hosts.
+    pub fn listen_peers(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.0.listen.peers = addresses.into_iter().collect();
+        self
+    }
+
+    /// Accepts clients at these local addresses instead of the listed port on [`Self::bind`].
+    pub fn listen_clients(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.0.listen.clients = addresses.into_iter().collect();
+        self
+    }
+
+    /// Like [`Self::listen_clients`] and in addition to it, but these addresses never use TLS.
+    pub fn listen_clients_without_tls(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.0.listen.plain_clients = addresses.into_iter().collect();
+        self
+    }
+
+    /// Like [`Self::http`], for several addresses.
+    pub fn listen_http(mut self, addresses: impl IntoIterator<Item = String>) -> Self {
+        self.0.listen.http = addresses.into_iter().collect();
+        self
+    }
+
+    /// Serves health probes, metrics and the console at this `host:port`. Off by default. Port 0 picks a
+    /// free port; see [`Coordinator::http_address`].
+    pub fn http(mut self, address: impl Into<String>) -> Self {
+        self.0.listen.http = vec![address.into()];
+        self
+    }
+
+    /// Sets the heartbeat and election timeouts. The default is [`Profile::Zone`].
+    pub fn profile(mut self, profile: Profile) -> Self {
+        self.0.profile = profile;
+        self
+    }
+
+    /// Sets how often snapshots are taken.
+    pub fn snapshot(mut self, every: SnapshotEvery) -> Self {
+        self.0.snapshot = every;
+        self
+    }
+
+    /// Sets how long a worker has to resume its session after its stream breaks, before the session expires.
+    /// The default is one second.
+    pub fn session_grace(mut self, grace: Duration) -> Self {
+        self.0.session_grace = grace;
+        self
+    }
+
+    /// Sets how much history of etcd keys is kept. By default all of it is kept until a client compacts. Use
+    /// the same value on every replica: the current leader's value applies.
+    pub fn auto_compaction(mut self, compaction: Option<AutoCompaction>) -> Self {
+        self.0.compaction = compaction;
+        self
+    }
+
+    /// Sets the policy for etcd leases: early revocation when the holder disconnects, and a maximum TTL. By
+    /// default leases behave as in etcd. Use the same policy on every replica.
+    pub fn leases(mut self, policy: LeasePolicy) -> Self {
+        self.0.etcd.leases = policy;
+        self
+    }
+
+    /// Sets the maximum number of operations in an etcd transaction sent to this replica. The default is 128.
+    pub fn txn_ops_max(mut self, ops: usize) -> Self {
+        self.0.etcd.txn_ops_max = ops;
+        self
+    }
+
+    /// Sets the largest etcd request that this replica accepts for a write. The default is 1.5 MiB, and a
+    /// value above 10 MiB is lowered to that.
+    pub fn max_request_bytes(mut self, bytes: usize) -> Self {
+        self.0.etcd.request_bytes_max = bytes;
+        self
+    }
+
+    /// Sets how often an idle etcd watch that asks for progress notifications gets one. The default is ten
+    /// minutes, and a value below 100 ms is raised to that.
+    pub fn watch_progress_notify_interval(mut self, interval: Duration) -> Self {
+        self.0.etcd.watch_progress_every = interval;
+        self
+    }
+
+    /// If true, the coordinator API needs a login as any etcd user while authentication is on; only status
+    /// and topology stay open. By default only backups and changes of members or leader need one. Use the
+    /// same value on every replica.
+    pub fn require_login(mut self, required: bool) -> Self {
+        self.0.is_login_required = required;
+        self
+    }
+
+    /// If true, a request without a token acts as the etcd user that the common name of its client
+    /// certificate names. Only a certificate that the client CA verified counts, so this has no effect
+    /// without one. The default is false.
+    pub fn client_cert_user(mut self, enabled: bool) -> Self {
+        self.0.client_cert_user = enabled;
+        self
+    }
+
+    /// If true, etcd's `MemberList` needs no login, as in etcd 3.5.16. Patroni calls it before it logs in.
+    /// The default is false.
+    pub fn open_member_list(mut self, open: bool) -> Self {
+        self.0.etcd.open_member_list = open;
+        self
+    }
+
+    /// Sets how long a token stays valid after its issue, or after its last use at this replica. The default
+    /// is five minutes, and a value below one second is raised to that. Use the same value on every replica.
+    pub fn auth_token_ttl(mut self, ttl: Duration) -> Self {
+        self.0.token_ttl = ttl.max(Duration::from_secs(1));
+        self
+    }
+
+    /// Sets the memory quota for etcd keys and their history. Puts are rejected once it is reached.
+    ///
+    /// `None`, the default, is a third of the memory available to the process beyond 256 MiB, and at least
+    /// 16 MiB. A replica that catches up from a snapshot holds two states in memory.
+    pub fn kv_quota_bytes(mut self, bytes: Option<u64>) -> Self {
+        self.0.kv_quota_bytes = bytes;
+        self
+    }
+
+    /// Sets the version shown in the status. The default is this crate's version.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.0.version = version.into();
+        self
+    }
+
+    /// Serves clients on a separate runtime, so that client load does not delay Raft. On a shared runtime,
+    /// thousands of clients connecting at once can delay heartbeats and cause an election, after which they
+    /// all reconnect.
+    ///
+    /// By default everything runs on the runtime that calls [`Self::start`]. The runtime must outlive the
+    /// coordinator.
+    pub fn clients_on(mut self, runtime: Handle) -> Self {
+        self.0.server.runtime = Some(runtime);
+        self
+    }
+
+    /// Sets how long [`Coordinator::shutdown`] waits for client requests in flight. The default is five
+    /// seconds.
+    pub fn drain_timeout(mut self, timeout: Duration) -> Self {
+        self.0.server.drain_timeout = timeout;
+        self
+    }
+
+    /// Closes the connection of a client that has been silent for `interval` plus `timeout`, as etcd's
+    /// `--grpc-keepalive-interval` and `--grpc-keepalive-timeout` do. A client that is receiving a response
+    /// is not silent. The defaults are two hours and 20 seconds, and a value below one second is raised to
+    /// that.
+    pub fn grpc_keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
+        self.0.server.keepalive = Keepalive::new(interval, timeout);
+        self
+    }
+
+    /// Enables TLS on the client, peer and liveness ports; replicas authenticate each other with mutual TLS.
+    /// Enable it on all replicas or on none. The files are reloaded when they change. The HTTP port does not
+    /// use TLS.
+    pub fn tls(mut self, files: ReplicaFiles) -> Self {
+        self.0.tls.replica = Some(files);
+        self.0.tls.is_for_peers_only = false;
+        self
+    }
+
+    /// Like [`Self::tls`], but for the peer and liveness ports only. `client_ca` is not used.
+    pub fn peer_tls(mut self, files: ReplicaFiles) -> Self {
+        self.0.tls.replica = Some(files);
+        self.0.tls.is_for_peers_only = true;
+        self
+    }
+
+    /// Enables TLS on the client port with its own certificate, whether or not the other ports use TLS. The
+    /// files are reloaded when they change.
+    pub fn client_tls(mut self, settings: ClientPortSettings) -> Self {
+        self.0.tls.clients = Some(settings);
+        self
+    }
+
+    /// Uses this network instead of TCP, for example in a simulation.
+    pub fn network(mut self, network: Arc<dyn Network>) -> Self {
+        self.0.network = network;
+        self
+    }
+
+    /// Uses this wall clock instead of the system's.
+    pub fn clock(mut self, clock: Arc<dyn Clock>) -> Self {
+        self.0.clock = clock;
+        self
+    }
+
+    /// Validates the settings, including the TLS files, as [`Self::start`] does. Opens no port and no store.
+    pub fn check(&self) -> Result<(), StartError> {
+        self.0.check()
+    }
+
+    /// Starts the coordinator.
+    ///
+    /// Binds the liveness port and then the other ports, opens the store, and starts the replica. Returns as
+    /// soon as the replica responds to peers and clients. Forming or joining the cluster continues in the
+    /// background; wait for it with [`Coordinator::ready`].
+    ///
+    /// # Errors
+    /// [`StartError`] if a setting is invalid, a port or the store cannot be opened, or the data directory
+    /// holds etcd's data. Everything that was already opened is closed again.
+    pub fn start(self) -> BoxFuture<'static, Result<Coordinator, StartError>> {
+        // Boxed, so that the servers are compiled here and not in each program that embeds a coordinator.
+        Box::pin(self.0.start().map_ok(Coordinator))
     }
 }
 
@@ -142,8 +402,43 @@ fn values<T: Clone + Send + Sync + 'static>(
 #[cfg(test)]
 mod tests {
     use futures_util::StreamExt;
+    use quorate_replica::ConfigError;
+    use quorate_types::MemberName;
 
     use super::*;
+
+    fn listed(name: &str, port: u16) -> MemberConfig {
+        MemberConfig {
+            name: MemberName::new(name).expect("a valid name"),
+            client_address: format!("{name}:{port}"),
+            peer_address: format!("{name}:{}", port + 1),
+            liveness_address: format!("{name}:{}", port + 2),
+        }
+    }
+
+    #[test]
+    fn settings_are_checked_before_anything_is_opened() {
+        let unnamed = || Coordinator::builder().replicas([listed("a", 2_379)]);
+        let valid = || unnamed().name("a").data_dir("/tmp/none");
+        assert!(valid().check().is_ok());
+        let cases = [
+            (unnamed(), "the replica has no name"),
+            (valid().name(""), "a replica's name is empty"),
+            (valid().name("b"), "this replica's name, b, is not in the list"),
+            (valid().replicas([]), "0 replicas are listed"),
+            (
+                valid().replicas([listed("a", 0)]),
+                "the address a:0 of replica a has port 0",
+            ),
+            (unnamed().name("a"), "no data directory is set"),
+        ];
+        for (builder, want) in cases {
+            let line = builder.check().expect_err(want).to_string();
+            assert!(line.starts_with(want), "{line}");
+        }
+        let two = valid().replicas([listed("a", 1), listed("b", 1)]).check();
+        assert!(matches!(two, Err(StartError::Config(ConfigError::GroupSize(2)))));
+    }
 
     #[tokio::test]
     async fn a_stream_starts_with_the_current_value_and_ends_with_its_sender() {

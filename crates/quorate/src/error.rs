@@ -42,7 +42,7 @@ pub enum StartError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// A port cannot be bound.
-    #[error("{}", listen_text(.what, .address, .cause))]
+    #[error("{}", listen_message(.what, .address, .cause))]
     Listen {
         /// The purpose of the port.
         what: Port,
@@ -81,7 +81,7 @@ impl fmt::Display for Port {
     }
 }
 
-fn listen_text(what: &Port, address: &str, cause: &io::Error) -> String {
+fn listen_message(what: &Port, address: &str, cause: &io::Error) -> String {
     match cause.kind() {
         io::ErrorKind::AddrInUse => format!(
             "the address {address} (for {what}) is in use; stop the program that uses it, or choose another \
@@ -102,11 +102,12 @@ fn listen_text(what: &Port, address: &str, cause: &io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use std::error::Error;
+    use std::io::ErrorKind::{AddrInUse, AddrNotAvailable, Other, PermissionDenied};
 
     use super::*;
 
     #[test]
-    fn every_reason_is_one_line_that_says_what_to_do() {
+    fn every_error_is_one_line_that_says_what_to_do() {
         let listen = |kind: io::ErrorKind| StartError::Listen {
             what: Port::Peers,
             address: "0.0.0.0:2380".to_owned(),
@@ -114,33 +115,21 @@ mod tests {
         };
         let cases = [
             (
-                listen(io::ErrorKind::AddrInUse),
+                listen(AddrInUse),
                 "the address 0.0.0.0:2380 (for peers) is in use; stop",
-                true,
             ),
-            (
-                listen(io::ErrorKind::AddrNotAvailable),
-                "does not belong to this machine; bind",
-                true,
-            ),
-            (
-                listen(io::ErrorKind::PermissionDenied),
-                "choose a port above 1023",
-                true,
-            ),
-            (listen(io::ErrorKind::Other), "check the host and the port", true),
-            (StartError::NoName, "has no name; give it", false),
-            (StartError::NoStore, "give a data directory", false),
-            (StartError::Name(NameError::Empty), "name is empty", false),
-            (
-                StartError::Config(ConfigError::GroupSize(2)),
-                "list 1, 3 or 5",
-                false,
-            ),
+            (listen(AddrNotAvailable), "does not belong to this machine; bind"),
+            (listen(PermissionDenied), "choose a port above 1023"),
+            (listen(Other), "check the host and the port"),
+            (StartError::NoName, "has no name; give it"),
+            (StartError::NoStore, "give a data directory"),
+            (StartError::Name(NameError::Empty), "name is empty"),
+            (StartError::Config(ConfigError::GroupSize(2)), "list 1, 3 or 5"),
         ];
-        for (error, want, has_cause) in cases {
+        for (error, want) in cases {
             let line = error.to_string();
             assert!(line.contains(want) && !line.contains('\n'), "{line}");
+            let has_cause = matches!(error, StartError::Listen { .. });
             assert_eq!(error.source().is_some(), has_cause, "{line}");
         }
     }

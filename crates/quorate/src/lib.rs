@@ -33,22 +33,21 @@
 //! ```
 
 mod auth;
-mod builder;
 mod config_file;
 mod coordinator;
 mod deprecated;
 mod error;
 mod etcd_directory;
-mod leading;
+mod leader_task;
 mod listen;
+mod startup;
 mod tls;
 
-pub use builder::Builder;
 pub use config_file::ConfigFileError;
-pub use coordinator::Coordinator;
+pub use coordinator::{Builder, Coordinator};
 pub use deprecated::*;
 pub use error::StartError;
-pub use leading::{LeaderGuard, NotLeading};
+pub use leader_task::{LeaderGuard, NotLeading};
 
 /// Inspects backup files and restores new clusters from them. [`Replica::backup`] takes a backup.
 pub mod backup {

@@ -47,16 +47,16 @@ pub(crate) struct Bound {
 
 type Connections = BoxStream<'static, io::Result<Stream>>;
 
-/// Opens all ports. The peer and liveness ports go through `replicas`.
+/// Opens all ports. The peer and liveness ports go through `peer_network`.
 pub(crate) async fn listen(
-    replicas: &Arc<dyn Network>,
+    peer_network: &Arc<dyn Network>,
     network: &dyn Network,
     tls: &Tls,
     addresses: &Addresses,
     entry: &MemberConfig,
 ) -> Result<Bound, StartError> {
     let bind = addresses.bind.as_deref().map(bracketed);
-    let any = match &bind {
+    let wildcard = match &bind {
         Some(host) if host.contains(':') => ANY_IPV6,
         Some(_) => ANY_IPV4,
         None if is_ipv4(network, entry).await => ANY_IPV4,
@@ -68,41 +68,48 @@ pub(crate) async fn listen(
             "this replica is listed with an IPv6 address but listens on IPv4 only; set bind to ::"
         );
     }
-    let or_listed = |given: &[String], listed: &str| match given {
+    let or_listed = |configured: &[String], listed: &str| match configured {
         [] => vec![format!(
             "{}:{}",
             bind.as_deref().unwrap_or_default(),
             port(listed)
         )],
-        given => given.to_vec(),
+        configured => configured.to_vec(),
     };
 
     let peers = or_listed(&addresses.peers, &entry.peer_address);
     let (members, membership) = oneshot::channel();
     let replica = if entry.liveness_address == entry.peer_address {
-        let listeners = open(&**replicas, Port::Peers, &peers, any).await?;
-        let stored = stored_liveness_port(Arc::clone(replicas), entry.name.clone(), peers, any, membership);
+        let listeners = open(&**peer_network, Port::Peers, &peers, wildcard).await?;
+        let stored = stored_liveness_port(
+            Arc::clone(peer_network),
+            entry.name.clone(),
+            peers,
+            wildcard,
+            membership,
+        );
         let stored = stream::once(stored).flatten().boxed();
         Listeners::shared(Listener::new(Merged::new(listeners, Some(stored))))
     } else {
         let liveness = with_port(&peers, port(&entry.liveness_address));
         Listeners {
-            liveness: merge(open(&**replicas, Port::Liveness, &liveness, any).await?),
-            peer: merge(open(&**replicas, Port::Peers, &peers, any).await?),
+            liveness: merge(open(&**peer_network, Port::Liveness, &liveness, wildcard).await?),
+            peer: merge(open(&**peer_network, Port::Peers, &peers, wildcard).await?),
         }
     };
 
-    let clients = match addresses.plain_clients.is_empty() {
-        true => or_listed(&addresses.clients, &entry.client_address),
-        false => addresses.clients.clone(),
+    let clients = if addresses.plain_clients.is_empty() {
+        or_listed(&addresses.clients, &entry.client_address)
+    } else {
+        addresses.clients.clone()
     };
-    let clients = open(network, Port::Clients, &clients, any).await?;
+    let clients = open(network, Port::Clients, &clients, wildcard).await?;
     let mut clients: Vec<_> = clients
         .into_iter()
-        .map(|listener| tls.clients(listener))
+        .map(|listener| tls.client_listener(listener))
         .collect();
-    clients.extend(open(network, Port::Clients, &addresses.plain_clients, any).await?);
-    let http = open(network, Port::Http, &addresses.http, any).await?;
+    clients.extend(open(network, Port::Clients, &addresses.plain_clients, wildcard).await?);
+    let http = open(network, Port::Http, &addresses.http, wildcard).await?;
     Ok(Bound {
         replica,
         clients: merge(clients),
@@ -111,27 +118,26 @@ pub(crate) async fn listen(
     })
 }
 
-/// Opens each address. `any` is the host of those that have none.
+/// Opens each address. `wildcard` is the host of those that have none.
 async fn open(
     network: &dyn Network,
-    what: Port,
+    purpose: Port,
     addresses: &[String],
-    any: &str,
+    wildcard: &str,
 ) -> Result<Vec<Listener>, StartError> {
     let mut listeners = Vec::new();
     for address in addresses {
-        let host = if address.starts_with(':') { any } else { "" };
-        listeners.push(
-            match bind_with_retry(network, what, format!("{host}{address}")).await {
-                // The kernel has no IPv6. A port in use is an error in both families.
-                Err(StartError::Listen { cause, .. })
-                    if host == ANY_IPV6 && cause.kind() != io::ErrorKind::AddrInUse =>
-                {
-                    bind_with_retry(network, what, format!("{ANY_IPV4}{address}")).await?
-                }
-                listener => listener?,
-            },
-        );
+        let host = if address.starts_with(':') { wildcard } else { "" };
+        let listener = match bind_with_retry(network, purpose, format!("{host}{address}")).await {
+            // The kernel has no IPv6. A port in use is an error in both families.
+            Err(StartError::Listen { cause, .. })
+                if host == ANY_IPV6 && cause.kind() != io::ErrorKind::AddrInUse =>
+            {
+                bind_with_retry(network, purpose, format!("{ANY_IPV4}{address}")).await
+            }
+            bound => bound,
+        };
+        listeners.push(listener?);
     }
     Ok(listeners)
 }
@@ -143,7 +149,7 @@ async fn stored_liveness_port(
     network: Arc<dyn Network>,
     name: MemberName,
     peers: Vec<String>,
-    any: &'static str,
+    wildcard: &'static str,
     membership: oneshot::Receiver<watch::Receiver<Vec<Member>>>,
 ) -> Connections {
     let Ok(mut members) = membership.await else {
@@ -160,7 +166,7 @@ async fn stored_liveness_port(
             return stream::empty().boxed();
         }
     };
-    match open(&*network, Port::Liveness, &addresses, any).await {
+    match open(&*network, Port::Liveness, &addresses, wildcard).await {
         Ok(listeners) => Merged::new(listeners, None).connections,
         Err(error) => {
             tracing::warn!(%error, "cannot open the liveness port of the stored membership; failover is slower");
@@ -194,9 +200,9 @@ struct Merged {
 impl Merged {
     fn new(listeners: Vec<Listener>, more: Option<Connections>) -> Self {
         let address = listeners.first().and_then(|first| first.local_address().ok());
-        let each = listeners.into_iter().map(|listener| incoming(listener).boxed());
+        let streams = listeners.into_iter().map(|listener| incoming(listener).boxed());
         Self {
-            connections: stream::select_all(each.chain(more)).boxed(),
+            connections: stream::select_all(streams.chain(more)).boxed(),
             address,
         }
     }
@@ -232,17 +238,27 @@ async fn is_ipv4(network: &dyn Network, entry: &MemberConfig) -> bool {
     true
 }
 
-async fn bind_with_retry(network: &dyn Network, what: Port, address: String) -> Result<Listener, StartError> {
-    let began = Instant::now();
+async fn bind_with_retry(
+    network: &dyn Network,
+    purpose: Port,
+    address: String,
+) -> Result<Listener, StartError> {
+    let started = Instant::now();
     loop {
         match network.listen(&address).await {
             Ok(listener) => return Ok(listener),
             Err(cause)
-                if cause.kind() == io::ErrorKind::AddrInUse && began.elapsed() < BIND_RETRY_TIMEOUT =>
+                if cause.kind() == io::ErrorKind::AddrInUse && started.elapsed() < BIND_RETRY_TIMEOUT =>
             {
                 sleep(BIND_RETRY_INTERVAL).await;
             }
-            Err(cause) => return Err(StartError::Listen { what, address, cause }),
+            Err(cause) => {
+                return Err(StartError::Listen {
+                    what: purpose,
+                    address,
+                    cause,
+                });
+            }
         }
     }
 }
@@ -271,12 +287,12 @@ mod tests {
     use crate::tls::TlsSettings;
 
     /// Resolves a few fixed names, and records the addresses that it listens on.
-    struct Recorder {
+    struct FakeNetwork {
         has_ipv6: bool,
         addresses: Mutex<Vec<String>>,
     }
 
-    impl Network for Recorder {
+    impl Network for FakeNetwork {
         fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
             let found = match address.split(':').next() {
                 Some("v4") => vec!["10.0.0.1:1"],
@@ -324,15 +340,17 @@ mod tests {
                 client_address: format!("{listed}:3"),
             };
             let addresses = Mutex::default();
-            let network = Arc::new(Recorder { has_ipv6, addresses });
-            let replicas: Arc<dyn Network> = network.clone();
+            let network = Arc::new(FakeNetwork { has_ipv6, addresses });
+            let peer_network: Arc<dyn Network> = network.clone();
             let local = Addresses {
                 bind: bind.map(str::to_owned),
                 http: vec![":4".to_owned()],
                 ..Addresses::default()
             };
             let tls = TlsSettings::default().load(&entry).unwrap();
-            listen(&replicas, &*network, &tls, &local, &entry).await.unwrap();
+            listen(&peer_network, &*network, &tls, &local, &entry)
+                .await
+                .unwrap();
             assert_eq!(
                 network.addresses.lock().unwrap().join(" "),
                 format!("{host}:1 {host}:2 {host}:3 {http}:4"),
@@ -342,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_ports() {
+    fn ipv6_hosts_get_brackets_and_ports_are_split_off() {
         for (host, want) in [
             ("0.0.0.0", "0.0.0.0"),
             ("::", "[::]"),

@@ -17,6 +17,7 @@ pub(crate) struct TlsSettings {
     pub(crate) clients: Option<ClientPortSettings>,
 }
 
+/// [`TlsSettings`] with the files loaded.
 pub(crate) struct Tls {
     replica: Option<ReplicaTls>,
     is_for_peers_only: bool,
@@ -54,15 +55,14 @@ impl Tls {
         self.replica.is_some()
     }
 
-    /// The network between replicas.
-    pub(crate) fn replicas(&self, transport: Arc<dyn Network>) -> Arc<dyn Network> {
+    pub(crate) fn peer_network(&self, transport: Arc<dyn Network>) -> Arc<dyn Network> {
         match &self.replica {
             Some(tls) => tls.replicas(transport),
             None => transport,
         }
     }
 
-    pub(crate) fn clients(&self, listener: Listener) -> Listener {
+    pub(crate) fn client_listener(&self, listener: Listener) -> Listener {
         match (&self.clients, &self.replica) {
             (Some(tls), _) => tls.clients(listener),
             (None, Some(tls)) if !self.is_for_peers_only => tls.clients(listener),
@@ -79,8 +79,8 @@ impl Tls {
         }
     }
 
-    /// Starts the tasks that reload the files.
-    pub(crate) fn reload_forever(self, tasks: &mut JoinSet<()>) {
+    /// Starts the tasks that reload the files when they change.
+    pub(crate) fn spawn_reloaders(self, tasks: &mut JoinSet<()>) {
         if let Some(tls) = self.replica {
             tasks.spawn(tls.reload_forever());
         }

@@ -41,11 +41,6 @@ impl Member {
             (false, false) => "learner",
         }
     }
-
-    /// Whether a learner can be promoted.
-    pub(crate) fn is_caught_up(&self) -> bool {
-        self.connected && self.behind.is_some_and(|behind| behind <= LAG_ENTRIES_MAX)
-    }
 }
 
 impl Listed for Member {

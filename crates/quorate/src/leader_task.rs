@@ -1,4 +1,4 @@
-//! Running a task only on the leader.
+//! Runs a task only on the leader.
 //!
 //! [`Coordinator::while_leader`] starts the task once this replica is the leader and has applied everything
 //! that earlier leaders acknowledged. It drops the task as soon as the replica learns that it lost
@@ -8,7 +8,6 @@
 //! replaced. Fence external writes with [`LeaderGuard::term`], or call [`LeaderGuard::confirm`] first where a
 //! late write is harmless.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,21 +55,18 @@ impl LeaderGuard {
     /// check; another replica may already have taken over.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        leads(&self.leadership.borrow(), self.term)
+        is_leader_of(&self.leadership.borrow(), self.term)
     }
 
     /// Waits until the leadership is lost.
     pub async fn lost(&self) {
         let mut leadership = self.leadership.clone();
         // A replica that has stopped does not lead.
-        let _ = leadership.wait_for(|now| !leads(now, self.term)).await;
+        let _ = leadership.wait_for(|state| !is_leader_of(state, self.term)).await;
     }
 
     /// Confirms with a majority that this replica was the leader of this term at some point after the call
-    /// began. Waits at most `timeout`.
-    ///
-    /// # Errors
-    /// [`NotLeading`] if leadership was lost or could not be confirmed. The task should then stop.
+    /// began. Waits at most `timeout`. After an error, the task should stop.
     pub async fn confirm(&self, timeout: Duration) -> Result<(), NotLeading> {
         match self.replica.confirm_leadership(Instant::now() + timeout).await {
             Ok(term) if term == self.term => Ok(()),
@@ -95,20 +91,24 @@ impl std::fmt::Debug for LeaderGuard {
 }
 
 impl Coordinator {
-    /// Runs `work` whenever this replica is the leader, once per term, and drops its future when leadership
-    /// is lost. If `work` finishes early, it is not restarted in the same term. Returns when the replica
+    /// Runs `task` whenever this replica is the leader, once per term, and drops its future when leadership
+    /// is lost. If `task` finishes early, it is not restarted in the same term. Returns when the replica
     /// stops; drop the returned future to stop sooner.
     ///
-    /// A deposed leader may keep running `work` briefly while its successor starts. Fence external writes
+    /// A deposed leader may keep running `task` briefly while its successor starts. Fence external writes
     /// with [`LeaderGuard::term`].
-    pub async fn while_leader<W, F>(&self, mut work: W)
+    pub async fn while_leader<W, F>(&self, mut task: W)
     where
         W: FnMut(LeaderGuard) -> F,
         F: Future<Output = ()>,
     {
         let mut leadership = self.replica().leadership();
         loop {
-            let Ok(term) = leadership.wait_for(|now| now.serving).await.map(|now| now.term) else {
+            let Ok(term) = leadership
+                .wait_for(|state| state.serving)
+                .await
+                .map(|state| state.term)
+            else {
                 return;
             };
             let guard = LeaderGuard {
@@ -116,10 +116,9 @@ impl Coordinator {
                 replica: self.replica().clone(),
                 leadership: self.replica().leadership(),
             };
-            let lost = guard.clone();
             tokio::select! {
-                () = work(guard) => lost.lost().await,
-                () = lost.lost() => {}
+                () = task(guard.clone()) => guard.lost().await,
+                () = guard.lost() => {}
             }
             if leadership.has_changed().is_err() {
                 return;
@@ -128,8 +127,8 @@ impl Coordinator {
     }
 }
 
-fn leads(now: &Leadership, term: Term) -> bool {
-    now.serving && now.term == term
+fn is_leader_of(state: &Leadership, term: Term) -> bool {
+    state.serving && state.term == term
 }
 
 #[cfg(test)]
@@ -138,20 +137,20 @@ mod tests {
 
     #[test]
     fn a_guard_holds_for_one_term_of_a_serving_leader() {
-        let now = |term, serving| Leadership {
+        let state = |term, serving| Leadership {
             term: Term(term),
             leader: None,
             is_me: serving,
             serving,
         };
         let cases = [
-            ("its own term", now(3, true), true),
-            ("not serving", now(3, false), false),
-            ("leads again, later", now(5, true), false),
-            ("follows another", now(4, false), false),
+            ("its own term", state(3, true), true),
+            ("not serving", state(3, false), false),
+            ("leader of a later term", state(5, true), false),
+            ("a follower", state(4, false), false),
         ];
         for (name, leadership, want) in cases {
-            assert_eq!(leads(&leadership, Term(3)), want, "{name}");
+            assert_eq!(is_leader_of(&leadership, Term(3)), want, "{name}");
         }
     }
 }

@@ -1,0 +1,245 @@
+//! Starts a replica and its servers. All settings are validated before a port or a file is opened.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_etcd::TokenChecker;
+use quorate_etcd::limits::TOKEN_TTL;
+use quorate_host::{Clock, Network, SystemClock, Tcp, memory_bytes};
+use quorate_replica::{
+    AutoCompaction, MemberConfig, NetworkAndClock, Profile, Replica, ReplicaConfig, SnapshotEvery,
+};
+use quorate_server::{Environment, Lifecycle, Options, Server};
+use quorate_store::{DiskOptions, DiskStore, Store};
+use quorate_types::MemberName;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use crate::auth::{self, EtcdUsers};
+use crate::error::StartError;
+use crate::etcd_directory;
+use crate::listen::{self, Addresses, Bound};
+use crate::tls::TlsSettings;
+
+/// A session whose stream broke expires after this time, unless its worker resumes it.
+const SESSION_GRACE_DEFAULT: Duration = Duration::from_secs(1);
+
+/// The values of a `Builder`, whose methods describe them.
+#[derive(Clone)]
+pub(crate) struct StartOptions {
+    pub(crate) name: Option<String>,
+    pub(crate) replicas: Vec<MemberConfig>,
+    pub(crate) joins: bool,
+    pub(crate) etcd_membership: bool,
+    pub(crate) peers_dns: Option<String>,
+    pub(crate) storage: Option<Storage>,
+    pub(crate) listen: Addresses,
+    pub(crate) profile: Profile,
+    pub(crate) snapshot: SnapshotEvery,
+    pub(crate) session_grace: Duration,
+    pub(crate) compaction: Option<AutoCompaction>,
+    pub(crate) etcd: quorate_etcd::Settings,
+    pub(crate) is_login_required: bool,
+    pub(crate) client_cert_user: bool,
+    pub(crate) token_ttl: Duration,
+    pub(crate) kv_quota_bytes: Option<u64>,
+    pub(crate) version: String,
+    pub(crate) server: Options,
+    pub(crate) tls: TlsSettings,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+/// A started replica and its servers.
+pub(crate) struct Running {
+    pub(crate) replica: Replica,
+    pub(crate) server: Server,
+    pub(crate) entry: MemberConfig,
+    pub(crate) http_address: Option<String>,
+    /// Background tasks that stop with the replica.
+    pub(crate) tasks: JoinSet<()>,
+}
+
+/// Where the replica stores its data.
+#[derive(Clone)]
+pub(crate) enum Storage {
+    Directory(PathBuf),
+    Open(Arc<dyn Store>),
+}
+
+impl Default for StartOptions {
+    fn default() -> Self {
+        Self {
+            name: None,
+            replicas: Vec::new(),
+            joins: false,
+            etcd_membership: false,
+            peers_dns: None,
+            storage: None,
+            listen: Addresses::default(),
+            profile: Profile::default(),
+            snapshot: SnapshotEvery::default(),
+            session_grace: SESSION_GRACE_DEFAULT,
+            compaction: None,
+            etcd: quorate_etcd::Settings::default(),
+            is_login_required: false,
+            client_cert_user: false,
+            token_ttl: TOKEN_TTL,
+            kv_quota_bytes: None,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            server: Options::default(),
+            tls: TlsSettings::default(),
+            network: Arc::new(Tcp),
+            clock: Arc::new(SystemClock),
+        }
+    }
+}
+
+impl StartOptions {
+    pub(crate) fn check(&self) -> Result<(), StartError> {
+        let (config, _) = self.checked()?;
+        Ok(self.tls.load(&own_entry(&config)).map(drop)?)
+    }
+
+    pub(crate) async fn start(self) -> Result<Running, StartError> {
+        let (config, storage) = self.checked()?;
+        let entry = own_entry(&config);
+        let tls = self.tls.load(&entry)?;
+        if let Storage::Directory(path) = &storage {
+            etcd_directory::reject(path, &config)?;
+        }
+        let transport = self.network.first_to_end();
+        let transport = transport.unwrap_or_else(|| Arc::clone(&self.network));
+        let peer_network = tls.peer_network(transport);
+        let Bound {
+            replica: listeners,
+            clients,
+            http,
+            members,
+        } = listen::listen(&peer_network, &*self.network, &tls, &self.listen, &entry).await?;
+        let http_address = http.as_ref().and_then(|listener| listener.local_address().ok());
+        let store = match storage {
+            Storage::Open(store) => store,
+            Storage::Directory(path) => Arc::new(DiskStore::open(&path, DiskOptions::default()).await?),
+        };
+        let stats_store = Arc::clone(&store);
+        let environment = Environment {
+            etcd_version: quorate_etcd::ETCD_RELEASE,
+            etcd_message_bytes_max: self.etcd.message_bytes_max(),
+            flush_times: Box::new(move || stats_store.stats().flush_times),
+            clock: Arc::clone(&self.clock),
+            clients_authenticate: self.is_login_required || self.tls.requires_client_certificates(),
+        };
+        let replica = Replica::start(
+            config,
+            store,
+            listeners,
+            NetworkAndClock {
+                network: peer_network,
+                clock: Arc::clone(&self.clock),
+            },
+        )
+        .await;
+        // There is no receiver if the liveness port is separate.
+        let _ = members.send(replica.members());
+        let listeners = quorate_server::Listeners { clients, http };
+        let scheme = tls.scheme();
+        let tokens = TokenChecker::new(replica.clone(), self.clock, self.token_ttl)
+            .client_cert_user(self.client_cert_user);
+        let users = Arc::new(EtcdUsers {
+            tokens: tokens.clone(),
+            is_login_required: self.is_login_required,
+        });
+        replica.set_auth_warnings(auth::warnings(self.is_login_required, tls.protects_peers()));
+        // Hash passwords on this runtime and not on the clients', whose threads may have a low priority.
+        let hashing_runtime = Handle::current();
+        let services = |lifecycle: &Lifecycle, routes| {
+            let mut services = quorate_coordinator_api::start(replica.clone(), users, lifecycle, routes);
+            let etcd = quorate_etcd::routes(
+                replica.clone(),
+                scheme,
+                &self.etcd,
+                &tokens,
+                &hashing_runtime,
+                &lifecycle.stopping,
+                &lifecycle.tasks,
+            );
+            let etcd = etcd.into_axum_router().reset_fallback();
+            let routes = services.routes.into_axum_router().merge(etcd);
+            services.routes = tokens.with_certificate_users(routes.into());
+            services
+        };
+        let server = Server::start(replica.clone(), listeners, self.server, environment, services);
+        tracing::info!(name = %entry.name, clients = entry.client_address, "replica started");
+        let mut tasks = JoinSet::new();
+        tasks.spawn(auth::log_warnings(replica.clone()));
+        tls.spawn_reloaders(&mut tasks);
+        Ok(Running {
+            replica,
+            server,
+            entry,
+            http_address,
+            tasks,
+        })
+    }
+
+    fn checked(&self) -> Result<(ReplicaConfig, Storage), StartError> {
+        let name = MemberName::new(self.name.clone().ok_or(StartError::NoName)?)?;
+        let config = ReplicaConfig {
+            name,
+            listed: self.replicas.clone(),
+            joins: self.joins,
+            etcd_membership: self.etcd_membership,
+            peers_dns: self.peers_dns.clone(),
+            profile: self.profile,
+            snapshot: self.snapshot,
+            session_grace: self.session_grace,
+            compaction: self.compaction,
+            orphan_grace: self.etcd.leases.checked()?.orphan_grace,
+            kv_quota_bytes: self
+                .kv_quota_bytes
+                .unwrap_or_else(|| default_quota(memory_bytes())),
+            version: self.version.clone(),
+        };
+        let config = config.checked_for_start()?;
+        for listed in &config.listed {
+            for address in [
+                &listed.client_address,
+                &listed.peer_address,
+                &listed.liveness_address,
+            ] {
+                if listen::port(address).parse() == Ok(0_u16) {
+                    let (name, address) = (listed.name.clone(), address.clone());
+                    return Err(StartError::PortZero { name, address });
+                }
+            }
+        }
+        Ok((config, self.storage.clone().ok_or(StartError::NoStore)?))
+    }
+}
+
+/// Leaves memory for the process and its log, for a second state while a snapshot is installed, and for the
+/// allocator's overhead on both.
+fn default_quota(memory_bytes: u64) -> u64 {
+    const PROCESS_BYTES: u64 = 256 << 20;
+    const QUOTA_BYTES_MIN: u64 = 16 << 20;
+    (memory_bytes.saturating_sub(PROCESS_BYTES) / 3).max(QUOTA_BYTES_MIN)
+}
+
+fn own_entry(config: &ReplicaConfig) -> MemberConfig {
+    let entry = config.listed.iter().find(|listed| listed.name == config.name);
+    entry.expect("a checked list names the replica itself").clone()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_quota_is_as_documented() {
+        for (memory_mib, quota_mib) in [(128, 16), (512, 85), (2_048, 597)] {
+            assert_eq!(default_quota(memory_mib << 20) >> 20, quota_mib);
+        }
+    }
+}
