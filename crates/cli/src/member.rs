@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use crate::connect::Connection;
 use crate::exit::Failure;
 use crate::output::note;
-pub(crate) use list::Member;
 use list::MemberList;
 
 /// How often a joining replica's progress is checked.
