@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use crate::auth::AuthError;
 use crate::convert::Malformed;
-use crate::convert::selector::NoWorker;
+use crate::convert::selector::WorkerLookupError;
 
 /// The request is invalid.
 pub(crate) fn malformed(malformed: Malformed) -> Status {
@@ -63,7 +63,7 @@ pub(crate) fn unauthorized(error: AuthError) -> Status {
 }
 
 /// A worker selector matches no worker, or more than one.
-pub(crate) fn no_worker(error: &NoWorker) -> Status {
+pub(crate) fn worker_lookup(error: &WorkerLookupError) -> Status {
     let refused = v1::Refused {
         reason: v1::Reason::WorkerNotFound.into(),
         milvus_code: 0,

@@ -1,19 +1,24 @@
 //! Converts the assignments that are sent to workers, and the reports that workers send back.
 
 use quorate_api::v1;
-use quorate_api::v1::work_report::Said as Wire;
+use quorate_api::v1::work_report::Said as ProtoReport;
 use quorate_replica::machine::{
     Assignment, BuiltIndex, CollectionId, Image, IndexId, QueryReplicaId, Said, SegmentId, Work, WorkKind,
     WorkReport,
 };
 use quorate_types::limits::REPORTS_PER_MESSAGE_MAX;
 
-use super::{Malformed, count, data, index};
+use super::proto::{ProtoEnum, ToProto, enums};
+use super::{Malformed, list};
+
+enums! {
+    WorkKind <=> v1::WorkKind { DataChannel, QueryChannel, QuerySegment, IndexTask }
+}
 
 /// Converts a work item to the message that identifies it.
 pub(crate) fn work(work: Work) -> v1::Work {
     let mut message = v1::Work {
-        kind: kind(work.kind()).into(),
+        kind: work.kind().to_proto(),
         collection_id: work.collection().0,
         ..Default::default()
     };
@@ -30,34 +35,23 @@ pub(crate) fn work(work: Work) -> v1::Work {
     message
 }
 
-pub(super) fn kind(kind: WorkKind) -> v1::WorkKind {
-    match kind {
-        WorkKind::DataChannel => v1::WorkKind::DataChannel,
-        WorkKind::QueryChannel => v1::WorkKind::QueryChannel,
-        WorkKind::QuerySegment => v1::WorkKind::QuerySegment,
-        WorkKind::IndexTask => v1::WorkKind::IndexTask,
-    }
-}
-
-fn work_from(message: &v1::Work) -> Result<Work, Malformed> {
+fn work_from_proto(message: &v1::Work) -> Result<Work, Malformed> {
     let collection = CollectionId(message.collection_id);
     let (replica, segment) = (QueryReplicaId(message.replica_id), SegmentId(message.segment_id));
-    let kind = v1::WorkKind::try_from(message.kind).map_err(|_| Malformed::unknown("kind", message.kind))?;
     let shard = message.shard;
-    let work = match kind {
-        v1::WorkKind::Unspecified => return Err(Malformed::missing("kind")),
-        v1::WorkKind::DataChannel => Work::DataChannel { collection, shard },
-        v1::WorkKind::QueryChannel => Work::QueryChannel {
+    let work = match WorkKind::required("kind", message.kind)? {
+        WorkKind::DataChannel => Work::DataChannel { collection, shard },
+        WorkKind::QueryChannel => Work::QueryChannel {
             collection,
             replica,
             shard,
         },
-        v1::WorkKind::QuerySegment => Work::QuerySegment {
+        WorkKind::QuerySegment => Work::QuerySegment {
             collection,
             replica,
             segment,
         },
-        v1::WorkKind::IndexTask => Work::IndexTask {
+        WorkKind::IndexTask => Work::IndexTask {
             collection,
             segment,
             index: IndexId(message.index_id),
@@ -86,9 +80,7 @@ pub(crate) fn assignment(image: &Image, assignment: &Assignment) -> v1::Assignme
         Work::DataChannel { shard, .. } => message.channel = channel(image, collection, shard),
         Work::QueryChannel { shard, .. } => {
             let checkpoint = image.channel(collection, shard).ok();
-            let checkpoint = checkpoint
-                .and_then(|channel| channel.checkpoint)
-                .map(data::checkpoint);
+            let checkpoint = checkpoint.and_then(|channel| channel.checkpoint).to_proto();
             let channel = channel(image, collection, shard);
             message.channel = channel.map(|channel| v1::ChannelDetails {
                 checkpoint,
@@ -96,18 +88,11 @@ pub(crate) fn assignment(image: &Image, assignment: &Assignment) -> v1::Assignme
             });
         }
         Work::QuerySegment { segment, .. } | Work::IndexTask { segment, .. } => {
-            message.segment = image
-                .segment(collection, segment)
-                .map(|segment| v1::SegmentDetails {
-                    partition_id: segment.partition.0,
-                    shard: segment.shard,
-                    rows: segment.rows,
-                    bytes: segment.bytes,
-                });
+            message.segment = image.segment(collection, segment).to_proto();
         }
     }
     if let Work::IndexTask { index, .. } = assignment.work {
-        message.index = image.index(collection, index).map(index::to_proto);
+        message.index = image.index(collection, index).to_proto();
     }
     message
 }
@@ -125,26 +110,22 @@ fn channel(image: &Image, collection: CollectionId, shard: u32) -> Option<v1::Ch
 
 /// Validates and converts a worker's reports.
 pub(crate) fn reports(messages: Vec<v1::WorkReport>) -> Result<Vec<WorkReport>, Malformed> {
-    count("reports", messages.len(), REPORTS_PER_MESSAGE_MAX)?;
-    let checked = messages.into_iter().enumerate().map(|(position, message)| {
-        report(message).map_err(|malformed| malformed.under(&format!("reports[{position}]")))
-    });
-    checked.collect()
+    list("reports", messages, REPORTS_PER_MESSAGE_MAX, report)
 }
 
 fn report(report: v1::WorkReport) -> Result<WorkReport, Malformed> {
     let work = report.work.ok_or_else(|| Malformed::missing("work"))?;
-    let work = work_from(&work).map_err(|malformed| malformed.under("work"))?;
+    let work = work_from_proto(&work).map_err(|malformed| malformed.under("work"))?;
     let said = match report.said.ok_or_else(|| Malformed::missing("said"))? {
-        Wire::Held(generation) => Said::Held { generation },
-        Wire::Released(_) => Said::Released,
+        ProtoReport::Held(generation) => Said::Held { generation },
+        ProtoReport::Released(_) => Said::Released,
         // The state machine truncates a reason that is too long.
-        Wire::Failed(why) => Said::Failed { why },
-        Wire::Built(_) if work.kind() != WorkKind::IndexTask => {
+        ProtoReport::Failed(why) => Said::Failed { why },
+        ProtoReport::Built(_) if work.kind() != WorkKind::IndexTask => {
             return Err(Malformed::new("built", "is valid only for an index task"));
         }
         // The file count is not checked here: too many files fail the task, not the stream.
-        Wire::Built(v1::BuiltIndex { files, bytes }) => Said::Built(BuiltIndex { files, bytes }),
+        ProtoReport::Built(v1::BuiltIndex { files, bytes }) => Said::Built(BuiltIndex { files, bytes }),
     };
     Ok(WorkReport { work, said })
 }
@@ -183,7 +164,7 @@ mod tests {
     #[test]
     fn work_items_round_trip() {
         for work in work_items() {
-            assert_eq!(work_from(&self::work(work)), Ok(work), "{work}");
+            assert_eq!(work_from_proto(&self::work(work)), Ok(work), "{work}");
         }
     }
 
@@ -193,7 +174,7 @@ mod tests {
             let [channel, ..] = work_items();
             let mut report = v1::WorkReport {
                 work: Some(work(channel)),
-                said: Some(Wire::Held(0)),
+                said: Some(ProtoReport::Held(0)),
             };
             change(&mut report);
             reports(vec![v1::WorkReport::clone(&report)])
@@ -202,7 +183,7 @@ mod tests {
             let [channel, ..] = work_items();
             let mut work = work(channel);
             change(&mut work);
-            work_from(&work).map(|work| {
+            work_from_proto(&work).map(|work| {
                 vec![WorkReport {
                     work,
                     said: Said::Released,
@@ -222,7 +203,7 @@ mod tests {
             ),
             (
                 "a channel that was built",
-                with_report(|report| report.said = Some(Wire::Built(v1::BuiltIndex::default()))),
+                with_report(|report| report.said = Some(ProtoReport::Built(v1::BuiltIndex::default()))),
                 "reports[0].built",
             ),
             (

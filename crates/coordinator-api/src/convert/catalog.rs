@@ -1,190 +1,206 @@
-//! Converts catalog objects to messages.
+//! The messages, writes and reads of the catalog. `Root` and `StaleRoot` share the reads, and differ only in
+//! where the image comes from.
 
 use quorate_api::v1;
-use quorate_replica::machine::{Alias, Collection, ConsistencyLevel, Database, Partition, Shard};
+use quorate_replica::machine::{
+    Alias, AlterAlias, AlterCollection, AlterDatabase, Collection, CollectionId, Command, ConsistencyLevel,
+    CreateAlias, CreateCollection, CreateDatabase, CreatePartition, Database, DropAlias, DropCollection,
+    DropDatabase, DropPartition, Image, Partition, Refusal, RenameCollection, Reply, Shard,
+};
 
-use super::{Malformed, schema};
+use super::proto::{ProtoEnum, ToProto, enums, messages};
+use super::read::{names, reads};
+use super::write::writes;
+use super::{Malformed, description, keys, name, page, properties, schema};
 
-pub(super) fn database(database: Database) -> v1::Database {
-    v1::Database {
-        id: database.id.0,
-        name: database.name,
-        properties: database.properties,
-        created_at_ms: database.created_at.0,
-    }
+enums! {
+    ConsistencyLevel <=> v1::ConsistencyLevel { Strong, Session, Bounded, Eventually }
 }
 
-pub(super) fn collection(collection: Collection) -> v1::Collection {
-    v1::Collection {
-        id: collection.id.0,
-        database_id: collection.database_id.0,
-        name: collection.name,
-        description: collection.description,
-        schema: Some(schema::to_proto(collection.schema)),
-        shards: collection.shards.into_iter().map(shard).collect(),
-        consistency_level: level_to_proto(collection.consistency_level).into(),
-        properties: collection.properties,
-        created_at_ms: collection.created_at.0,
-        partitions: collection.partitions,
-        aliases: collection.aliases,
+messages! {
+    self;
+
+    Database => v1::Database { id, name, properties; created_at_ms: self.created_at }
+    Collection => v1::Collection {
+        id, database_id, name, description, schema, shards, consistency_level, properties, partitions,
+        aliases;
+        created_at_ms: self.created_at,
     }
+    Shard => v1::Shard { virtual_channel, physical_channel }
+    Partition => v1::Partition { id, collection_id, name; created_at_ms: self.created_at }
+    Alias => v1::Alias { name, database_id, collection_id, collection_name }
 }
 
-pub(super) fn shard(shard: Shard) -> v1::Shard {
-    v1::Shard {
-        virtual_channel: shard.virtual_channel,
-        physical_channel: shard.physical_channel,
-    }
+writes! {
+    self;
+
+    CreateDatabaseRequest -> CreateDatabaseResponse as Command::CreateDatabase(CreateDatabase {
+        name: name("name", self.name)?,
+        properties: properties("properties", self.properties)?,
+    }), Reply::DatabaseCreated { id } => { database_id: id.0 };
+
+    DropDatabaseRequest -> DropDatabaseResponse as Command::DropDatabase(DropDatabase {
+        name: name("name", self.name)?,
+    }), Reply::DatabaseDropped { existed } => { existed };
+
+    AlterDatabaseRequest -> AlterDatabaseResponse as Command::AlterDatabase(AlterDatabase {
+        name: name("name", self.name)?,
+        set: properties("set", self.set)?,
+        remove: keys("remove", self.remove)?,
+    }), Reply::DatabaseAltered => {};
+
+    CreateCollectionRequest -> CreateCollectionResponse as Command::CreateCollection(CreateCollection {
+        database: name("database", self.database)?,
+        name: name("name", self.name)?,
+        description: description("description", self.description)?,
+        schema: schema::from_proto(self.schema.ok_or_else(|| Malformed::missing("schema"))?)
+            .map_err(|malformed| malformed.under("schema"))?,
+        shards: self.shards,
+        // The default is that of Milvus.
+        consistency_level: ConsistencyLevel::optional("consistency_level", self.consistency_level)?
+            .unwrap_or(ConsistencyLevel::Bounded),
+        properties: properties("properties", self.properties)?,
+        partitions: self.partitions,
+    }), Reply::CollectionCreated { id, shards } => {
+        collection_id: id.0,
+        shards: shards.to_proto(),
+    };
+
+    DropCollectionRequest -> DropCollectionResponse as Command::DropCollection(DropCollection {
+        database: name("database", self.database)?,
+        name: name("name", self.name)?,
+    }), Reply::CollectionDropped { existed } => { existed };
+
+    AlterCollectionRequest -> AlterCollectionResponse as Command::AlterCollection(AlterCollection {
+        database: name("database", self.database)?,
+        name: name("name", self.name)?,
+        set: properties("set", self.set)?,
+        remove: keys("remove", self.remove)?,
+        description: self.description.map(|text| description("description", text)).transpose()?,
+    }), Reply::CollectionAltered => {};
+
+    RenameCollectionRequest -> RenameCollectionResponse as Command::RenameCollection(RenameCollection {
+        database: name("database", self.database)?,
+        name: name("name", self.name)?,
+        new_name: name("new_name", self.new_name)?,
+        new_database: name("new_database", self.new_database)?,
+    }), Reply::CollectionRenamed => {};
+
+    CreatePartitionRequest -> CreatePartitionResponse as Command::CreatePartition(CreatePartition {
+        database: name("database", self.database)?,
+        collection: name("collection", self.collection)?,
+        name: name("name", self.name)?,
+    }), Reply::PartitionCreated { id } => { partition_id: id.0 };
+
+    DropPartitionRequest -> DropPartitionResponse as Command::DropPartition(DropPartition {
+        database: name("database", self.database)?,
+        collection: name("collection", self.collection)?,
+        name: name("name", self.name)?,
+    }), Reply::PartitionDropped { existed } => { existed };
+
+    CreateAliasRequest -> CreateAliasResponse as Command::CreateAlias(CreateAlias {
+        database: name("database", self.database)?,
+        collection: name("collection", self.collection)?,
+        alias: name("alias", self.alias)?,
+    }), Reply::AliasCreated => {};
+
+    DropAliasRequest -> DropAliasResponse as Command::DropAlias(DropAlias {
+        database: name("database", self.database)?,
+        alias: name("alias", self.alias)?,
+    }), Reply::AliasDropped { existed } => { existed };
+
+    AlterAliasRequest -> AlterAliasResponse as Command::AlterAlias(AlterAlias {
+        database: name("database", self.database)?,
+        collection: name("collection", self.collection)?,
+        alias: name("alias", self.alias)?,
+    }), Reply::AliasAltered => {};
 }
 
-pub(super) fn partition(partition: Partition) -> v1::Partition {
-    v1::Partition {
-        id: partition.id.0,
-        collection_id: partition.collection_id.0,
-        name: partition.name,
-        created_at_ms: partition.created_at.0,
-    }
-}
+reads! {
+    self, image;
 
-pub(super) fn alias(alias: Alias) -> v1::Alias {
-    v1::Alias {
-        name: alias.name,
-        database_id: alias.database_id.0,
-        collection_id: alias.collection_id.0,
-        collection_name: alias.collection_name,
-    }
-}
-
-fn level_to_proto(level: ConsistencyLevel) -> v1::ConsistencyLevel {
-    match level {
-        ConsistencyLevel::Strong => v1::ConsistencyLevel::Strong,
-        ConsistencyLevel::Session => v1::ConsistencyLevel::Session,
-        ConsistencyLevel::Bounded => v1::ConsistencyLevel::Bounded,
-        ConsistencyLevel::Eventually => v1::ConsistencyLevel::Eventually,
-    }
-}
-
-/// Unspecified means bounded, as in Milvus.
-pub(super) fn consistency_level(field: &str, number: i32) -> Result<ConsistencyLevel, Malformed> {
-    let known = v1::ConsistencyLevel::try_from(number).map_err(|_| Malformed::unknown(field, number))?;
-    let level = ConsistencyLevel::ALL
-        .iter()
-        .copied()
-        .find(|level| level_to_proto(*level) == known);
-    Ok(level.unwrap_or(ConsistencyLevel::Bounded))
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_replica::machine::{CollectionId, DatabaseId, PartitionId, Schema};
-    use quorate_types::LogTime;
-
-    use super::*;
-
-    #[test]
-    fn consistency_levels() {
-        for level in ConsistencyLevel::ALL {
-            assert_eq!(consistency_level("l", level_to_proto(*level).into()), Ok(*level));
-        }
-        assert_eq!(consistency_level("l", 0), Ok(ConsistencyLevel::Bounded));
-        for unknown in [-1, 5, i32::MAX] {
-            let malformed = consistency_level("l", unknown).expect_err("unknown");
-            assert_eq!(malformed.field, "l", "{unknown}");
-        }
+    DescribeDatabaseRequest -> DescribeDatabaseResponse {
+        check names!(self.name);
+        respond { database: image.describe_database(&self.name)?.to_proto() }
     }
 
-    #[test]
-    fn catalog_objects_keep_every_field() {
-        let properties = [("k".to_owned(), "v".to_owned())];
-        let got = collection(Collection {
-            id: CollectionId(7),
-            database_id: DatabaseId(1),
-            name: "books".to_owned(),
-            description: "all of them".to_owned(),
-            schema: Schema {
-                fields: vec![],
-                dynamic_fields: true,
-            },
-            shards: vec![Shard {
-                virtual_channel: "p_7v0".to_owned(),
-                physical_channel: "p".to_owned(),
-            }],
-            consistency_level: ConsistencyLevel::Strong,
-            properties: properties.clone().into(),
-            created_at: LogTime(9),
-            partitions: 3,
-            aliases: vec!["b".to_owned()],
-        });
-        let want = v1::Collection {
-            id: 7,
-            database_id: 1,
-            name: "books".to_owned(),
-            description: "all of them".to_owned(),
-            schema: Some(v1::Schema {
-                fields: vec![],
-                dynamic_fields: true,
-            }),
-            shards: vec![v1::Shard {
-                virtual_channel: "p_7v0".to_owned(),
-                physical_channel: "p".to_owned(),
-            }],
-            consistency_level: v1::ConsistencyLevel::Strong.into(),
-            properties: properties.clone().into(),
-            created_at_ms: 9,
-            partitions: 3,
-            aliases: vec!["b".to_owned()],
+    HasDatabaseRequest -> HasDatabaseResponse {
+        check names!(self.name);
+        respond { exists: image.has_database(&self.name) }
+    }
+
+    ListDatabasesRequest -> ListDatabasesResponse {
+        check page::check(self.page.as_ref());
+        let (databases, next_token) = page::read(self.page.as_ref(), |page| image.list_databases(page))?;
+        respond { databases, next_token }
+    }
+
+    DescribeCollectionRequest -> DescribeCollectionResponse {
+        check names!(self.database, self.name);
+        check has_name_or_id(self);
+        let collection = if self.name.is_empty() {
+            image.describe_collection_by_id(CollectionId(self.collection_id))?
+        } else {
+            image.describe_collection(&self.database, &self.name)?
         };
-        assert_eq!(got, want);
-
-        let (name, created_at) = ("n".to_owned(), LogTime(4));
-        let got = partition(Partition {
-            id: PartitionId(8),
-            collection_id: CollectionId(7),
-            name: name.clone(),
-            created_at,
-        });
-        assert_eq!(
-            got,
-            v1::Partition {
-                id: 8,
-                collection_id: 7,
-                name: name.clone(),
-                created_at_ms: 4
-            }
-        );
-
-        let got = database(Database {
-            id: DatabaseId(2),
-            name: name.clone(),
-            properties: properties.clone().into(),
-            created_at,
-        });
-        let properties = properties.into();
-        assert_eq!(
-            got,
-            v1::Database {
-                id: 2,
-                name: name.clone(),
-                properties,
-                created_at_ms: 4
-            }
-        );
-
-        let got = alias(Alias {
-            name: name.clone(),
-            database_id: DatabaseId(2),
-            collection_id: CollectionId(7),
-            collection_name: "books".to_owned(),
-        });
-        let collection_name = "books".to_owned();
-        assert_eq!(
-            got,
-            v1::Alias {
-                name,
-                database_id: 2,
-                collection_id: 7,
-                collection_name
-            }
-        );
+        respond { collection: collection.to_proto() }
     }
+
+    HasCollectionRequest -> HasCollectionResponse {
+        check names!(self.database, self.name);
+        respond { exists: image.has_collection(&self.database, &self.name) }
+    }
+
+    ListCollectionsRequest -> ListCollectionsResponse {
+        check names!(self.database);
+        check page::check(self.page.as_ref());
+        let list = |page: &_| image.list_collections(&self.database, page);
+        let (collections, next_token) = page::read(self.page.as_ref(), list)?;
+        respond { collections, next_token }
+    }
+
+    DescribePartitionRequest -> DescribePartitionResponse {
+        check names!(self.database, self.collection, self.name);
+        let partition = image.describe_partition(&self.database, &self.collection, &self.name)?;
+        respond { partition: partition.to_proto() }
+    }
+
+    HasPartitionRequest -> HasPartitionResponse {
+        check names!(self.database, self.collection, self.name);
+        respond { exists: image.has_partition(&self.database, &self.collection, &self.name)? }
+    }
+
+    ListPartitionsRequest -> ListPartitionsResponse {
+        check names!(self.database, self.collection);
+        check page::check(self.page.as_ref());
+        let list = |page: &_| image.list_partitions(&self.database, &self.collection, page);
+        let (partitions, next_token) = page::read(self.page.as_ref(), list)?;
+        respond { partitions, next_token }
+    }
+
+    DescribeAliasRequest -> DescribeAliasResponse {
+        check names!(self.database, self.alias);
+        respond { alias: image.describe_alias(&self.database, &self.alias)?.to_proto() }
+    }
+
+    HasAliasRequest -> HasAliasResponse {
+        check names!(self.database, self.alias);
+        respond { exists: image.has_alias(&self.database, &self.alias) }
+    }
+
+    ListAliasesRequest -> ListAliasesResponse {
+        check names!(self.database, self.collection);
+        check page::check(self.page.as_ref());
+        let list = |page: &_| image.list_aliases(&self.database, &self.collection, page);
+        let (aliases, next_token) = page::read(self.page.as_ref(), list)?;
+        respond { aliases, next_token }
+    }
+}
+
+fn has_name_or_id(request: &v1::DescribeCollectionRequest) -> Result<(), Malformed> {
+    if request.name.is_empty() && request.collection_id == 0 {
+        let why = "is empty; name the collection, or give its collection_id";
+        return Err(Malformed::new("name", why));
+    }
+    Ok(())
 }

@@ -2,15 +2,18 @@
 //!
 //! An invalid request yields [`Malformed`], with the path of the offending field. The sizes of strings and
 //! lists are checked here, so that oversized data never enters the log. Rules that depend on state or
-//! meaning, such as valid names and schemas, belong to the state machine, which enforces them with a
-//! `Refusal`.
+//! meaning, such as valid names and schemas, belong to the state machine, which rejects what breaks them.
+//!
+//! Each service lists its messages, reads and writes in tables, whose macros are in `proto`, `read` and
+//! `write`.
 
 pub(crate) mod assignment;
-pub(crate) mod catalog;
+mod catalog;
 mod data;
 mod index;
 pub(crate) mod member;
 pub(crate) mod page;
+mod proto;
 mod query;
 pub(crate) mod read;
 pub(crate) mod role;
@@ -21,6 +24,11 @@ pub(crate) mod shard;
 pub(crate) mod watch;
 pub(crate) mod work;
 pub(crate) mod write;
+
+#[cfg(test)]
+mod response_tests;
+#[cfg(test)]
+mod validation_tests;
 
 use std::collections::BTreeMap;
 
@@ -68,15 +76,17 @@ impl Malformed {
     }
 }
 
-/// Checks that a string has at most `bytes_max` bytes.
-fn text(field: &str, text: String, bytes_max: usize) -> Result<String, Malformed> {
-    match text.len() {
-        bytes if bytes > bytes_max => Err(Malformed::new(
-            field,
-            format!("has {bytes} bytes; at most {bytes_max} are allowed"),
-        )),
-        _ => Ok(text),
+/// Checks that a field has at most `max` bytes.
+fn size(field: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
+    if bytes > max {
+        let why = format!("has {bytes} bytes; at most {max} are allowed");
+        return Err(Malformed::new(field, why));
     }
+    Ok(())
+}
+
+fn text(field: &str, text: String, bytes_max: usize) -> Result<String, Malformed> {
+    size(field, text.len(), bytes_max).map(|()| text)
 }
 
 /// Checks the length of a name. The state machine checks the other rules.
@@ -90,126 +100,52 @@ fn description(field: &str, description: String) -> Result<String, Malformed> {
 
 /// Checks that a list is not too long.
 fn count(field: &str, count: usize, max: usize) -> Result<(), Malformed> {
-    match count {
-        count if count > max => Err(Malformed::new(
-            field,
-            format!("has {count} entries; at most {max} are allowed"),
-        )),
-        _ => Ok(()),
+    if count > max {
+        let why = format!("has {count} entries; at most {max} are allowed");
+        return Err(Malformed::new(field, why));
     }
+    Ok(())
+}
+
+/// Converts a list of at most `max` messages. The path in an error includes the message's index.
+fn list<M, T>(
+    field: &str,
+    messages: Vec<M>,
+    max: usize,
+    convert: fn(M) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    count(field, messages.len(), max)?;
+    let convert =
+        |(index, message)| convert(message).map_err(|error| error.under(&format!("{field}[{index}]")));
+    messages.into_iter().enumerate().map(convert).collect()
+}
+
+/// Checks a list of at most `max` strings.
+fn texts(field: &str, texts: &[String], max: usize, bytes_max: usize) -> Result<(), Malformed> {
+    count(field, texts.len(), max)?;
+    let check = |(index, text): (usize, &String)| size(&format!("{field}[{index}]"), text.len(), bytes_max);
+    texts.iter().enumerate().try_for_each(check)
+}
+
+/// Checks the size of a key or a value in a map. `part` says which it is.
+fn map_entry(field: &str, part: &str, bytes: usize, max: usize) -> Result<(), Malformed> {
+    if bytes > max {
+        let why = format!("has a {part} of {bytes} bytes; at most {max} are allowed");
+        return Err(Malformed::new(field, why));
+    }
+    Ok(())
 }
 
 fn properties(field: &str, properties: BTreeMap<String, String>) -> Result<Properties, Malformed> {
     count(field, properties.len(), PROPERTIES_MAX)?;
     for (key, value) in &properties {
-        let too_long = |what, bytes, max| {
-            Malformed::new(
-                field,
-                format!("has a {what} of {bytes} bytes; at most {max} are allowed"),
-            )
-        };
-        if key.len() > PROPERTY_KEY_BYTES_MAX {
-            return Err(too_long("key", key.len(), PROPERTY_KEY_BYTES_MAX));
-        }
-        if value.len() > PROPERTY_VALUE_BYTES_MAX {
-            return Err(too_long("value", value.len(), PROPERTY_VALUE_BYTES_MAX));
-        }
+        map_entry(field, "key", key.len(), PROPERTY_KEY_BYTES_MAX)?;
+        map_entry(field, "value", value.len(), PROPERTY_VALUE_BYTES_MAX)?;
     }
     Ok(properties)
 }
 
 /// Checks a list of property keys to remove.
 fn keys(field: &str, keys: Vec<String>) -> Result<Vec<String>, Malformed> {
-    count(field, keys.len(), PROPERTIES_MAX)?;
-    for (index, key) in keys.iter().enumerate() {
-        if key.len() > PROPERTY_KEY_BYTES_MAX {
-            let why = format!(
-                "has {} bytes; at most {PROPERTY_KEY_BYTES_MAX} are allowed",
-                key.len()
-            );
-            return Err(Malformed::new(format!("{field}[{index}]"), why));
-        }
-    }
-    Ok(keys)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn map(count: usize, key: &str, value: &str) -> BTreeMap<String, String> {
-        (0..count)
-            .map(|index| (format!("{key}{index}"), value.to_owned()))
-            .collect()
-    }
-
-    #[test]
-    fn texts_lists_and_properties_have_limits() {
-        let long = "x".repeat(NAME_BYTES_MAX + 1);
-        let cases: Vec<(&str, Result<(), Malformed>, Option<&str>)> = vec![
-            (
-                "the state machine checks for empty names",
-                name("name", String::new()).map(drop),
-                None,
-            ),
-            (
-                "the longest name",
-                name("name", long[1..].to_owned()).map(drop),
-                None,
-            ),
-            (
-                "a name too long",
-                name("name", long.clone()).map(drop),
-                Some("name has 256 bytes; at most 255 are allowed"),
-            ),
-            (
-                "bytes count, not characters",
-                name("name", "é".repeat(128)).map(drop),
-                Some("name has 256 bytes; at most 255 are allowed"),
-            ),
-            (
-                "the maximum number of properties",
-                properties("set", map(64, "k", "v")).map(drop),
-                None,
-            ),
-            (
-                "too many properties",
-                properties("set", map(65, "k", "v")).map(drop),
-                Some("set has 65 entries; at most 64 are allowed"),
-            ),
-            (
-                "a key too long",
-                properties("set", map(1, &long, "v")).map(drop),
-                Some("set has a key of 257 bytes; at most 255 are allowed"),
-            ),
-            (
-                "a value too long",
-                properties("set", map(1, "k", &"v".repeat(4_097))).map(drop),
-                Some("set has a value of 4097 bytes; at most 4096 are allowed"),
-            ),
-            (
-                "a key to remove that is too long",
-                keys("remove", vec!["a".to_owned(), long]).map(drop),
-                Some("remove[1] has 256 bytes; at most 255 are allowed"),
-            ),
-            (
-                "too many keys to remove",
-                keys("remove", vec![String::new(); 65]).map(drop),
-                Some("remove has 65 entries; at most 64 are allowed"),
-            ),
-        ];
-        for (case, got, want) in cases {
-            assert_eq!(
-                got.map_err(|malformed| malformed.to_string()).err().as_deref(),
-                want,
-                "{case}"
-            );
-        }
-    }
-
-    #[test]
-    fn nested_fields_get_their_full_path() {
-        let malformed = Malformed::missing("data_type").under("fields[2]").under("schema");
-        assert_eq!(malformed.field, "schema.fields[2].data_type");
-    }
+    texts(field, &keys, PROPERTIES_MAX, PROPERTY_KEY_BYTES_MAX).map(|()| keys)
 }

@@ -9,47 +9,51 @@ use quorate_replica::machine::{
 };
 use quorate_types::limits::{NAME_BYTES_MAX, WORKER_TEXT_BYTES_MAX};
 
-use super::{Malformed, session, text};
+use super::proto::ProtoEnum;
+use super::{Malformed, text};
 
 /// Selects a worker by id or by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum WhichWorker {
+pub(crate) enum WorkerSelector {
     Id(WorkerId),
     Name { name: String, kind: Option<WorkerKind> },
 }
 
 /// Why a name does not identify exactly one worker.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoWorker {
+pub(crate) enum WorkerLookupError {
     #[error("no live worker that accepts assignments is named {0}")]
-    Absent(String),
+    NotFound(String),
     #[error("workers of several kinds are named {0}; specify the kind")]
-    Several(String),
+    Ambiguous(String),
 }
 
 /// Validates a worker selector.
-pub(crate) fn which_worker(field: &str, which: Option<v1::WhichWorker>) -> Result<WhichWorker, Malformed> {
-    let which = which.ok_or_else(|| Malformed::missing(field))?;
-    if which.worker_id != 0 {
-        return Ok(WhichWorker::Id(WorkerId(which.worker_id)));
+pub(crate) fn worker_selector(
+    field: &str,
+    selector: Option<v1::WhichWorker>,
+) -> Result<WorkerSelector, Malformed> {
+    let selector = selector.ok_or_else(|| Malformed::missing(field))?;
+    if selector.worker_id != 0 {
+        return Ok(WorkerSelector::Id(WorkerId(selector.worker_id)));
     }
     let named = || {
-        let kind = session::worker_kind("kind", which.kind)?;
-        let name = text("name", which.name, WORKER_TEXT_BYTES_MAX)?;
+        let kind = WorkerKind::optional("kind", selector.kind)?;
+        let name = text("name", selector.name, WORKER_TEXT_BYTES_MAX)?;
         if name.is_empty() {
             return Err(Malformed::new(
                 "name",
                 "is empty; name the worker, or give its worker_id",
             ));
         }
-        Ok(WhichWorker::Name { name, kind })
+        Ok(WorkerSelector::Name { name, kind })
     };
     named().map_err(|malformed| malformed.under(field))
 }
 
-impl WhichWorker {
+impl WorkerSelector {
     /// Resolves the selector. An id is returned unchecked, so that worker may not exist.
-    pub(crate) fn find(&self, image: &Image) -> Result<WorkerId, NoWorker> {
+    pub(crate) fn find(&self, image: &Image) -> Result<WorkerId, WorkerLookupError> {
         let (name, kind) = match self {
             Self::Id(id) => return Ok(*id),
             Self::Name { name, kind } => (name, kind),
@@ -59,16 +63,16 @@ impl WhichWorker {
             .filter(|other| kind.is_none_or(|kind| kind == **other));
         let named = kinds.filter_map(|kind| image.session_of(*kind, name)?.work_as);
         match named.collect::<Vec<_>>()[..] {
-            [] => Err(NoWorker::Absent(name.clone())),
+            [] => Err(WorkerLookupError::NotFound(name.clone())),
             [one] => Ok(one),
-            _ => Err(NoWorker::Several(name.clone())),
+            _ => Err(WorkerLookupError::Ambiguous(name.clone())),
         }
     }
 }
 
 /// Selects work items of one collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct WhichWork {
+pub(crate) struct WorkSelector {
     database: String,
     collection: String,
     replica: Option<QueryReplicaId>,
@@ -84,35 +88,35 @@ enum Part {
 }
 
 /// Validates a work selector.
-pub(crate) fn which_work(field: &str, which: Option<v1::WhichWork>) -> Result<WhichWork, Malformed> {
-    let which = which.ok_or_else(|| Malformed::missing(field))?;
+pub(crate) fn work_selector(field: &str, selector: Option<v1::WhichWork>) -> Result<WorkSelector, Malformed> {
+    let selector = selector.ok_or_else(|| Malformed::missing(field))?;
     let checked = || {
-        let part = part(&which)?;
-        let collection = text("collection", which.collection, NAME_BYTES_MAX)?;
+        let part = part(&selector)?;
+        let collection = text("collection", selector.collection, NAME_BYTES_MAX)?;
         if collection.is_empty() {
             return Err(Malformed::new("collection", "is empty"));
         }
-        Ok(WhichWork {
-            database: text("database", which.database, NAME_BYTES_MAX)?,
+        Ok(WorkSelector {
+            database: text("database", selector.database, NAME_BYTES_MAX)?,
             collection,
-            replica: (which.replica_id != 0).then_some(QueryReplicaId(which.replica_id)),
+            replica: (selector.replica_id != 0).then_some(QueryReplicaId(selector.replica_id)),
             part,
         })
     };
     checked().map_err(|malformed| malformed.under(field))
 }
 
-fn part(which: &v1::WhichWork) -> Result<Part, Malformed> {
-    let segment = SegmentId(which.segment_id);
-    if which.index_id != 0 {
-        if which.segment_id == 0 || which.shard.is_some() || which.replica_id != 0 {
+fn part(selector: &v1::WhichWork) -> Result<Part, Malformed> {
+    let segment = SegmentId(selector.segment_id);
+    if selector.index_id != 0 {
+        if selector.segment_id == 0 || selector.shard.is_some() || selector.replica_id != 0 {
             let why = "requires segment_id and cannot be combined with shard or replica_id; an index task has a \
                  segment and an index";
             return Err(Malformed::new("index_id", why));
         }
-        return Ok(Part::IndexTask(segment, IndexId(which.index_id)));
+        return Ok(Part::IndexTask(segment, IndexId(selector.index_id)));
     }
-    match (which.segment_id, which.shard) {
+    match (selector.segment_id, selector.shard) {
         (0, None) => Ok(Part::Channels),
         (0, Some(shard)) => Ok(Part::Channel(shard)),
         (_, None) => Ok(Part::Segment(segment)),
@@ -123,7 +127,7 @@ fn part(which: &v1::WhichWork) -> Result<Part, Malformed> {
     }
 }
 
-impl WhichWork {
+impl WorkSelector {
     /// Whether the selector covers all channels of the collection.
     pub(crate) fn is_all(&self) -> bool {
         self.part == Part::Channels && self.replica.is_none()
@@ -225,7 +229,7 @@ mod tests {
     use quorate_types::Index;
 
     use super::*;
-    use crate::convert::query::tests::machine;
+    use crate::convert::response_tests::machine;
 
     #[test]
     fn malformed_worker_selector_names_the_field() {
@@ -255,55 +259,55 @@ mod tests {
             ),
             ("a name", named("q1", 0), None),
         ];
-        for (case, which, want) in cases {
-            let got = which_worker("worker", which).map_err(|malformed| malformed.to_string());
+        for (case, selector, want) in cases {
+            let got = worker_selector("worker", selector).map_err(|malformed| malformed.to_string());
             assert_eq!(got.err().as_deref(), want, "{case}");
         }
     }
 
     #[test]
     fn malformed_work_selector_names_the_field() {
-        let which = |change: fn(&mut v1::WhichWork)| {
-            let mut which = v1::WhichWork {
+        let selector = |change: fn(&mut v1::WhichWork)| {
+            let mut selector = v1::WhichWork {
                 collection: "books".to_owned(),
                 ..Default::default()
             };
-            change(&mut which);
-            Some(which)
+            change(&mut selector);
+            Some(selector)
         };
         let cases: Vec<(&str, Option<v1::WhichWork>, Option<&str>)> = vec![
             ("nothing", None, Some("work is missing")),
             (
                 "no collection",
-                which(|which| which.collection.clear()),
+                selector(|selector| selector.collection.clear()),
                 Some("work.collection is empty"),
             ),
             (
                 "a long name",
-                which(|which| which.collection = "x".repeat(10_000)),
+                selector(|selector| selector.collection = "x".repeat(10_000)),
                 Some("work.collection has 10000 bytes; at most 255 are allowed"),
             ),
             (
                 "a segment and a shard",
-                which(|which| (which.segment_id, which.shard) = (7, Some(0))),
+                selector(|selector| (selector.segment_id, selector.shard) = (7, Some(0))),
                 Some("work.shard cannot be combined with segment_id; give one of them"),
             ),
             (
                 "an index without a segment",
-                which(|which| which.index_id = 7),
+                selector(|selector| selector.index_id = 7),
                 Some(
                     "work.index_id requires segment_id and cannot be combined with shard or replica_id; an index task has a segment and an index",
                 ),
             ),
             (
                 "an index of a segment",
-                which(|which| (which.segment_id, which.index_id) = (7, 8)),
+                selector(|selector| (selector.segment_id, selector.index_id) = (7, 8)),
                 None,
             ),
-            ("all channels", which(|_| ()), None),
+            ("all channels", selector(|_| ()), None),
         ];
-        for (case, which, want) in cases {
-            let got = which_work("work", which).map_err(|malformed| malformed.to_string());
+        for (case, selector, want) in cases {
+            let got = work_selector("work", selector).map_err(|malformed| malformed.to_string());
             assert_eq!(got.err().as_deref(), want, "{case}");
         }
     }
@@ -346,13 +350,13 @@ mod tests {
             .id;
         let replica = image.load(books).expect("it is loaded").replicas[0].id.0;
         let found = |collection: &str, change: &dyn Fn(&mut v1::WhichWork)| {
-            let mut which = v1::WhichWork {
+            let mut selector = v1::WhichWork {
                 collection: collection.to_owned(),
                 ..Default::default()
             };
-            change(&mut which);
-            let which = which_work("work", Some(which)).expect("well-formed");
-            let items = which.find(&image).map_err(|refusal| refusal.to_string())?;
+            change(&mut selector);
+            let selector = work_selector("work", Some(selector)).expect("well-formed");
+            let items = selector.find(&image).map_err(|refusal| refusal.to_string())?;
             Ok(items.iter().map(Work::kind).collect::<Vec<_>>())
         };
         let all = [
@@ -372,49 +376,51 @@ mod tests {
             ("all channels", found("books", &|_| ()), Ok(all.into())),
             (
                 "a shard",
-                found("books", &|which| which.shard = Some(1)),
+                found("books", &|selector| selector.shard = Some(1)),
                 Ok(vec![DataChannel, QueryChannel, QueryChannel]),
             ),
             (
                 "a replica",
-                found("books", &|which| which.replica_id = replica),
+                found("books", &|selector| selector.replica_id = replica),
                 Ok(vec![QueryChannel, QueryChannel]),
             ),
             (
                 "a segment that no worker has loaded yet, in each replica",
-                found("books", &|which| which.segment_id = books_segment),
+                found("books", &|selector| selector.segment_id = books_segment),
                 Ok(vec![QuerySegment, QuerySegment]),
             ),
             (
                 "a segment of a collection that is not loaded",
-                found("papers", &|which| which.segment_id = papers_segment),
+                found("papers", &|selector| selector.segment_id = papers_segment),
                 Ok(vec![QuerySegment]),
             ),
             (
                 "an index of a segment",
-                found("books", &|which| {
-                    (which.segment_id, which.index_id) = (books_segment, 9)
+                found("books", &|selector| {
+                    (selector.segment_id, selector.index_id) = (books_segment, 9)
                 }),
                 Ok(vec![IndexTask]),
             ),
             (
                 "no shard",
-                found("books", &|which| which.shard = Some(2)),
+                found("books", &|selector| selector.shard = Some(2)),
                 Err(format!("collection {books} has no shard 2")),
             ),
             (
                 "no replica",
-                found("books", &|which| which.replica_id = 999),
+                found("books", &|selector| selector.replica_id = 999),
                 Err("the collection \"books\" has no replica 999; perhaps it was released".to_owned()),
             ),
             (
                 "no segment",
-                found("books", &|which| which.segment_id = 999),
+                found("books", &|selector| selector.segment_id = 999),
                 not_found("there is no segment 999"),
             ),
             (
                 "an index of a missing segment",
-                found("books", &|which| (which.segment_id, which.index_id) = (999, 9)),
+                found("books", &|selector| {
+                    (selector.segment_id, selector.index_id) = (999, 9)
+                }),
                 not_found("there is no segment 999"),
             ),
         ];

@@ -1,15 +1,41 @@
 //! Converts workers and their sessions to and from messages.
 
 use quorate_api::v1;
-use quorate_replica::machine::{LeaseId, Session, Worker, WorkerKind};
+use quorate_replica::machine::{Image, LeaseId, Refusal, Session, Worker, WorkerKind};
 use quorate_types::Epoch;
 use quorate_types::limits::{ADDRESS_BYTES_MAX, WORKER_CAPACITIES_MAX, WORKER_TEXT_BYTES_MAX};
 
-use super::{Malformed, count, text};
+use super::proto::{ProtoEnum, ToProto, enums, messages};
+use super::read::reads;
+use super::{Malformed, count, map_entry, page, text};
+
+enums! {
+    WorkerKind <=> v1::WorkerKind { Proxy, QueryNode, DataNode, IndexNode }
+}
+
+messages! {
+    self;
+
+    Worker => v1::Worker { kind, name, address, zone, resource_group, capacity }
+    Session => v1::Session { epoch, worker, ttl_ms; session_id: self.id, opened_at_ms: self.opened_at }
+}
+
+reads! {
+    self, image;
+
+    ListSessionsRequest -> ListSessionsResponse {
+        check WorkerKind::optional("kind", self.kind);
+        check page::check(self.page.as_ref());
+        // The check has already rejected unknown kinds.
+        let kind = WorkerKind::optional("kind", self.kind).unwrap_or_default();
+        let (sessions, next_token) = page::read(self.page.as_ref(), |page| image.list_sessions(kind, page))?;
+        respond { sessions, next_token }
+    }
+}
 
 /// The first request on a worker's stream.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Opening {
+pub(crate) enum OpenRequest {
     /// Opens a new session.
     New { worker: Worker, ttl_ms: u64 },
     /// Resumes an existing session.
@@ -17,12 +43,12 @@ pub(crate) enum Opening {
 }
 
 /// Validates the first request of a stream.
-pub(crate) fn opening(open: v1::OpenSession) -> Result<Opening, Malformed> {
+pub(crate) fn open_request(open: v1::OpenSession) -> Result<OpenRequest, Malformed> {
     match (open.session_id, open.epoch) {
         (0, 0) => {
             let worker = open.worker.ok_or_else(|| Malformed::missing("worker"))?;
             let worker = self::worker(worker).map_err(|malformed| malformed.under("worker"))?;
-            Ok(Opening::New {
+            Ok(OpenRequest::New {
                 worker,
                 ttl_ms: open.ttl_ms,
             })
@@ -35,7 +61,7 @@ pub(crate) fn opening(open: v1::OpenSession) -> Result<Opening, Malformed> {
             "epoch",
             "is missing but session_id is set; give both or neither",
         )),
-        (session, epoch) => Ok(Opening::Resume {
+        (session, epoch) => Ok(OpenRequest::Resume {
             session: LeaseId(session),
             epoch: Epoch(epoch),
         }),
@@ -43,16 +69,10 @@ pub(crate) fn opening(open: v1::OpenSession) -> Result<Opening, Malformed> {
 }
 
 fn worker(worker: v1::Worker) -> Result<Worker, Malformed> {
-    let kind = worker_kind("kind", worker.kind)?.ok_or_else(|| Malformed::missing("kind"))?;
+    let kind = WorkerKind::required("kind", worker.kind)?;
     count("capacity", worker.capacity.len(), WORKER_CAPACITIES_MAX)?;
     for unit in worker.capacity.keys() {
-        if unit.len() > WORKER_TEXT_BYTES_MAX {
-            let why = format!(
-                "has a unit of {} bytes; at most {WORKER_TEXT_BYTES_MAX} are allowed",
-                unit.len()
-            );
-            return Err(Malformed::new("capacity", why));
-        }
+        map_entry("capacity", "unit", unit.len(), WORKER_TEXT_BYTES_MAX)?;
     }
     Ok(Worker {
         kind,
@@ -64,46 +84,8 @@ fn worker(worker: v1::Worker) -> Result<Worker, Malformed> {
     })
 }
 
-/// Parses a worker kind. Returns `None` if it is unspecified.
-pub(super) fn worker_kind(field: &str, number: i32) -> Result<Option<WorkerKind>, Malformed> {
-    let known = v1::WorkerKind::try_from(number).map_err(|_| Malformed::unknown(field, number))?;
-    Ok(WorkerKind::ALL
-        .iter()
-        .copied()
-        .find(|kind| kind_to_proto(*kind) == known))
-}
-
-pub(super) fn kind_to_proto(kind: WorkerKind) -> v1::WorkerKind {
-    match kind {
-        WorkerKind::Proxy => v1::WorkerKind::Proxy,
-        WorkerKind::QueryNode => v1::WorkerKind::QueryNode,
-        WorkerKind::DataNode => v1::WorkerKind::DataNode,
-        WorkerKind::IndexNode => v1::WorkerKind::IndexNode,
-    }
-}
-
-pub(super) fn to_proto(session: Session) -> v1::Session {
-    let worker = session.worker;
-    v1::Session {
-        session_id: session.id.0,
-        epoch: session.epoch.0,
-        worker: Some(v1::Worker {
-            kind: kind_to_proto(worker.kind).into(),
-            name: worker.name,
-            address: worker.address,
-            zone: worker.zone,
-            resource_group: worker.resource_group,
-            capacity: worker.capacity,
-        }),
-        ttl_ms: session.ttl_ms,
-        opened_at_ms: session.opened_at.0,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use quorate_types::LogTime;
-
     use super::*;
 
     fn example_worker() -> v1::Worker {
@@ -133,12 +115,12 @@ mod tests {
 
     #[test]
     fn open_request_starts_or_resumes_a_session() {
-        let new = opening(open(|_| {})).expect("well-formed");
-        assert!(matches!(new, Opening::New { ttl_ms: 9_000, .. }), "{new:?}");
-        let resumed = opening(open(|open| (open.session_id, open.epoch) = (4, 5)));
+        let new = open_request(open(|_| {})).expect("well-formed");
+        assert!(matches!(new, OpenRequest::New { ttl_ms: 9_000, .. }), "{new:?}");
+        let resumed = open_request(open(|open| (open.session_id, open.epoch) = (4, 5)));
         assert_eq!(
             resumed,
-            Ok(Opening::Resume {
+            Ok(OpenRequest::Resume {
                 session: LeaseId(4),
                 epoch: Epoch(5)
             })
@@ -198,43 +180,10 @@ mod tests {
         ];
         for (case, open, field) in cases {
             assert_eq!(
-                opening(open).map_err(|m| m.field),
+                open_request(open).map_err(|m| m.field),
                 Err(field.to_owned()),
                 "{case}"
             );
-        }
-    }
-
-    #[test]
-    fn session_keeps_every_field() {
-        for kind in WorkerKind::ALL {
-            let declared = v1::Worker {
-                kind: kind_to_proto(*kind).into(),
-                ..example_worker()
-            };
-            let Ok(Opening::New { worker, .. }) = opening(open(|open| open.worker = Some(declared.clone())))
-            else {
-                panic!("a {kind} could not open a session");
-            };
-            let (id, epoch, opened_at) = (LeaseId(7), Epoch(8), LogTime(5));
-            let session = Session {
-                id,
-                epoch,
-                worker,
-                ttl_ms: 9_000,
-                opened_at,
-                work_as: None,
-            };
-            let got = to_proto(session);
-            let worker = Some(declared);
-            let want = v1::Session {
-                session_id: 7,
-                epoch: 8,
-                worker,
-                ttl_ms: 9_000,
-                opened_at_ms: 5,
-            };
-            assert_eq!(got, want);
         }
     }
 }

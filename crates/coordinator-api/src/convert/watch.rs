@@ -6,7 +6,14 @@ use quorate_api::v1;
 use quorate_replica::machine::{ChangeSet, Image, Resource, ResourceKind};
 use quorate_types::Revision;
 
-use super::{Malformed, catalog, count, index, query, session};
+use super::proto::{ProtoEnum, ToProto, enums};
+use super::{Malformed, count};
+
+enums! {
+    ResourceKind <=> v1::ResourceKind {
+        Database, Collection, Partition, Alias, Session, ShardLeadership, Load, Index,
+    }
+}
 
 /// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,12 +52,7 @@ pub(crate) fn watch_options(request: &v1::WatchRequest) -> Result<WatchOptions, 
     count("kinds", request.kinds.len(), ResourceKind::ALL.len())?;
     let mut kinds = BTreeSet::new();
     for (index, number) in request.kinds.iter().enumerate() {
-        let field = format!("kinds[{index}]");
-        let known = v1::ResourceKind::try_from(*number).map_err(|_| Malformed::unknown(&field, *number))?;
-        let kind = ResourceKind::ALL
-            .into_iter()
-            .find(|kind| kind_to_proto(*kind) == known);
-        kinds.insert(kind.ok_or_else(|| Malformed::missing(field))?);
+        kinds.insert(ResourceKind::required(&format!("kinds[{index}]"), *number)?);
     }
     if kinds.is_empty() {
         kinds.extend(ResourceKind::ALL);
@@ -73,7 +75,7 @@ pub(crate) fn events<'a>(
         let kind = change.kind().filter(|kind| options.kinds.contains(kind))?;
         let (before, after) = (change.resource_before(), change.resource_after());
         (before != after).then(|| v1::Event {
-            kind: kind_to_proto(kind).into(),
+            kind: kind.to_proto(),
             revision: set.revision.0,
             after: after.map(resource),
             before: before.map(resource),
@@ -84,7 +86,7 @@ pub(crate) fn events<'a>(
 /// An event for an object that exists in `image`.
 pub(crate) fn existing(existing: Resource, image: &Image) -> v1::Event {
     v1::Event {
-        kind: kind_to_proto(existing.kind()).into(),
+        kind: existing.kind().to_proto(),
         revision: image.revision().0,
         after: Some(resource(existing)),
         before: None,
@@ -94,29 +96,16 @@ pub(crate) fn existing(existing: Resource, image: &Image) -> v1::Event {
 fn resource(resource: Resource) -> v1::Resource {
     use v1::resource::Kind;
     let kind = match resource {
-        Resource::Database(database) => Kind::Database(catalog::database(database)),
-        Resource::Collection(collection) => Kind::Collection(catalog::collection(collection)),
-        Resource::Partition(partition) => Kind::Partition(catalog::partition(partition)),
-        Resource::Alias(alias) => Kind::Alias(catalog::alias(alias)),
-        Resource::Session(session) => Kind::Session(session::to_proto(session)),
-        Resource::ShardLeadership(leadership) => Kind::ShardLeadership(query::leadership(leadership)),
-        Resource::Load(load) => Kind::Load(query::load(load)),
-        Resource::Index(field_index) => Kind::Index(index::to_proto(field_index)),
+        Resource::Database(database) => Kind::Database(database.to_proto()),
+        Resource::Collection(collection) => Kind::Collection(collection.to_proto()),
+        Resource::Partition(partition) => Kind::Partition(partition.to_proto()),
+        Resource::Alias(alias) => Kind::Alias(alias.to_proto()),
+        Resource::Session(session) => Kind::Session(session.to_proto()),
+        Resource::ShardLeadership(leadership) => Kind::ShardLeadership(leadership.to_proto()),
+        Resource::Load(load) => Kind::Load(load.to_proto()),
+        Resource::Index(index) => Kind::Index(index.to_proto()),
     };
     v1::Resource { kind: Some(kind) }
-}
-
-fn kind_to_proto(kind: ResourceKind) -> v1::ResourceKind {
-    match kind {
-        ResourceKind::Database => v1::ResourceKind::Database,
-        ResourceKind::Collection => v1::ResourceKind::Collection,
-        ResourceKind::Partition => v1::ResourceKind::Partition,
-        ResourceKind::Alias => v1::ResourceKind::Alias,
-        ResourceKind::Session => v1::ResourceKind::Session,
-        ResourceKind::ShardLeadership => v1::ResourceKind::ShardLeadership,
-        ResourceKind::Load => v1::ResourceKind::Load,
-        ResourceKind::Index => v1::ResourceKind::Index,
-    }
 }
 
 #[cfg(test)]

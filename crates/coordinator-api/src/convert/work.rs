@@ -7,31 +7,50 @@ use quorate_replica::machine::{
 use quorate_replica::planner::{AssignmentState, Explanation, explain};
 use quorate_types::{Epoch, LogTime};
 
-use super::assignment::{kind, work};
-use super::read::{Read, position};
-use super::selector::WhichWork;
-use super::{Malformed, page, session};
+use super::assignment::work;
+use super::proto::{ToProto, enums, messages};
+use super::read::{position, reads};
+use super::selector::WorkSelector;
+use super::{Malformed, page};
+
+enums! {
+    AssignmentState <=> v1::explanation::Standing {
+        Absent, Held, Moving;
+        Unassigned <=> Free, AwaitingRetry <=> Resting, Assigned <=> Given, Retiring <=> Leaving,
+    }
+}
+
+messages! {
+    self;
+
+    WorkLoad => v1::WorkLoad { kind, count, weight }
+}
+
+reads! {
+    self, image;
+
+    ListWorkersRequest -> ListWorkersResponse {
+        check page::check(self.page.as_ref());
+        let list = |page: &_| image.list_workers(page);
+        let (workers, next_token) = page::read_with(self.page.as_ref(), list, |row| worker(image, row))?;
+        respond { workers, next_token }
+    }
+}
 
 /// Converts a worker and its session. The caller sets `suspect`, which is not part of the replicated state.
-pub(crate) fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
-    let load = |load: &WorkLoad| v1::WorkLoad {
-        kind: kind(load.kind).into(),
-        count: load.count,
-        weight: load.weight,
-    };
-    let session = worker.session.and_then(|session| image.session(session));
+fn worker(image: &Image, worker: WorkerState) -> v1::WorkerInfo {
     v1::WorkerInfo {
         worker_id: worker.id.0,
-        kind: session::kind_to_proto(worker.kind).into(),
-        session: session.map(session::to_proto),
+        kind: worker.kind.to_proto(),
+        session: worker.session.and_then(|id| image.session(id)).to_proto(),
         draining: worker.draining,
-        loads: worker.loads.iter().map(load).collect(),
+        loads: worker.loads.to_proto(),
         suspect: false,
     }
 }
 
 /// Converts an assignment. `epoch` is that of the worker's live session.
-pub(crate) fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
+fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssignment {
     v1::WorkAssignment {
         held: assignment.is_held(epoch),
         release: assignment.release,
@@ -41,23 +60,13 @@ pub(crate) fn assignment(assignment: Assignment, epoch: Epoch) -> v1::WorkAssign
 
 /// Converts the planner's explanation of a work item's placement.
 pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explanation {
-    use v1::explanation::Standing as ProtoStanding;
-    let standing = match explanation.state {
-        AssignmentState::Absent => ProtoStanding::Absent,
-        AssignmentState::Unassigned => ProtoStanding::Free,
-        AssignmentState::AwaitingRetry => ProtoStanding::Resting,
-        AssignmentState::Assigned => ProtoStanding::Given,
-        AssignmentState::Held => ProtoStanding::Held,
-        AssignmentState::Moving => ProtoStanding::Moving,
-        AssignmentState::Retiring => ProtoStanding::Leaving,
-    };
     let name = |worker: Option<WorkerId>| {
         let session = image.worker(worker?)?.session?;
         Some(image.session(session)?.worker.name)
     };
     v1::Explanation {
         work: Some(work(explanation.work)),
-        standing: standing.into(),
+        standing: explanation.state.to_proto(),
         holder: name(explanation.holder).unwrap_or_default(),
         next: name(explanation.next).unwrap_or_default(),
         sentences: explanation.sentences,
@@ -65,14 +74,14 @@ pub(crate) fn explanation(image: &Image, explanation: Explanation) -> v1::Explan
 }
 
 /// Explains the placement of every selected work item.
-pub(crate) fn explained(
+pub(crate) fn explain_response(
     image: &Image,
     now: LogTime,
-    which: &WhichWork,
+    selector: &WorkSelector,
 ) -> Result<v1::ExplainResponse, Refusal> {
-    let items = which.find(image)?;
+    let items = selector.find(image)?;
     let explained = explain(image, now, &items);
-    let whole_collection = items.first().filter(|_| which.is_all());
+    let whole_collection = items.first().filter(|_| selector.is_all());
     let (waiting, first_waiting) =
         whole_collection.map_or((0, None), |work| waiting(image, work.collection()));
     Ok(v1::ExplainResponse {
@@ -95,26 +104,8 @@ fn waiting(image: &Image, collection: CollectionId) -> (u64, Option<Work>) {
     (u64::from(first.is_some()) + in_collection.count() as u64, first)
 }
 
-impl Read for v1::ListWorkersRequest {
-    type Response = v1::ListWorkersResponse;
-
-    fn check(&self) -> Result<(), Malformed> {
-        page::check(self.page.as_ref())
-    }
-
-    fn response(&self, image: &Image) -> Result<Self::Response, Refusal> {
-        let list = |page: &_| image.list_workers(page);
-        let (workers, next_token) = page::read(self.page.as_ref(), list, |row| worker(image, row))?;
-        Ok(v1::ListWorkersResponse {
-            workers,
-            next_token,
-            position: position(image),
-        })
-    }
-}
-
 /// Describes a worker, with one page of its assignments.
-pub(crate) fn described(
+pub(crate) fn describe_response(
     image: &Image,
     id: WorkerId,
     page: Option<&v1::Page>,
@@ -124,7 +115,7 @@ pub(crate) fn described(
     // A worker that is gone holds nothing, so use an epoch that no assignment can match.
     let epoch = session.map_or(Epoch(u64::MAX), |session| session.epoch);
     let list = |page: &_| image.list_assignments(id, page);
-    let (assignments, next_token) = page::read(page, list, |row| assignment(row, epoch))?;
+    let (assignments, next_token) = page::read_with(page, list, |row| assignment(row, epoch))?;
     Ok(v1::DescribeWorkerResponse {
         worker: Some(worker(image, state)),
         assignments,

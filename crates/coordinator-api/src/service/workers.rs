@@ -14,8 +14,8 @@ use tonic::{Request, Response, Status};
 
 use super::handler::RpcResult;
 use crate::context::ServiceContext;
-use crate::convert::selector::{WhichWorker, which_work, which_worker};
-use crate::convert::work::{described, explained, explanation};
+use crate::convert::selector::{WorkerSelector, work_selector, worker_selector};
+use crate::convert::work::{describe_response, explain_response, explanation};
 use crate::convert::write::Proposal;
 use crate::convert::{Malformed, page};
 use crate::session::attachments::Attachments;
@@ -46,9 +46,9 @@ impl v1::workers_server::Workers for Workers {
         let deadline = deadline::of(request.metadata());
         let query = request.into_inner();
         page::check(query.page.as_ref()).map_err(status::malformed)?;
-        let which = which_worker("worker", query.worker).map_err(status::malformed)?;
+        let selector = worker_selector("worker", query.worker).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
-        let response = described(&image, find(&image, &which)?, query.page.as_ref());
+        let response = describe_response(&image, find(&image, &selector)?, query.page.as_ref());
         let mut response = response.map_err(|refusal| status::refused(&refusal))?;
         if let Some(info) = &mut response.worker {
             self.mark_suspect(info);
@@ -75,10 +75,12 @@ impl v1::workers_server::Workers for Workers {
     async fn move_work(&self, request: Request<v1::MoveWorkRequest>) -> RpcResult<v1::MoveWorkResponse> {
         let deadline = deadline::of(request.metadata());
         let query = request.into_inner();
-        let which = which_work("work", query.work).map_err(status::malformed)?;
-        let to = which_worker("to", query.to).map_err(status::malformed)?;
+        let selector = work_selector("work", query.work).map_err(status::malformed)?;
+        let to = worker_selector("to", query.to).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
-        let items = which.find(&image).map_err(|refusal| status::refused(&refusal))?;
+        let items = selector
+            .find(&image)
+            .map_err(|refusal| status::refused(&refusal))?;
         let to = find(&image, &to)?;
         let work = select_item(&image, &items, to).map_err(status::malformed)?;
         let moved = self.try_move(&image, work, to, deadline).await?;
@@ -97,9 +99,9 @@ impl v1::workers_server::Workers for Workers {
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> RpcResult<v1::ExplainResponse> {
         let deadline = deadline::of(request.metadata());
-        let which = which_work("work", request.into_inner().work).map_err(status::malformed)?;
+        let selector = work_selector("work", request.into_inner().work).map_err(status::malformed)?;
         let image = self.context.image(deadline).await?;
-        let response = explained(&image, self.now(&image)?, &which);
+        let response = explain_response(&image, self.now(&image)?, &selector);
         response
             .map(Response::new)
             .map_err(|refusal| status::refused(&refusal))
@@ -126,8 +128,8 @@ impl Workers {
         draining: bool,
         deadline: Instant,
     ) -> Result<u64, Status> {
-        let which = which_worker("worker", worker).map_err(status::malformed)?;
-        let worker = find(&self.context.image(deadline).await?, &which)?;
+        let selector = worker_selector("worker", worker).map_err(status::malformed)?;
+        let worker = find(&self.context.image(deadline).await?, &selector)?;
         self.propose(WorkCommand::Drain { worker, draining }, deadline)
             .await?;
         Ok(worker.0)
@@ -163,8 +165,10 @@ impl Workers {
 }
 
 /// Resolves a worker selector. The worker may have lost its session, but must still be in the state.
-fn find(image: &Image, which: &WhichWorker) -> Result<WorkerId, Status> {
-    let id = which.find(image).map_err(|error| status::no_worker(&error))?;
+fn find(image: &Image, selector: &WorkerSelector) -> Result<WorkerId, Status> {
+    let id = selector
+        .find(image)
+        .map_err(|error| status::worker_lookup(&error))?;
     match image.worker(id) {
         Some(_) => Ok(id),
         None => Err(status::refused(&Refusal::WorkerNotFound { id })),

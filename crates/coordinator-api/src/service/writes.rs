@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::handler::{Messages, RpcResult};
 use crate::context::ServiceContext;
 use crate::convert::Malformed;
-use crate::convert::write::{Streamed, streamed};
+use crate::convert::write::{StreamedWrite, streamed};
 use crate::limits::WRITES_IN_FLIGHT_MAX;
 use crate::status;
 
@@ -139,7 +139,7 @@ async fn propose(
     context: &ServiceContext,
     request: v1::WriteRequest,
 ) -> Result<v1::write_response::Answer, WriteError> {
-    let Streamed {
+    let StreamedWrite {
         proposal,
         to_response,
     } = streamed(request.write.ok_or_else(|| Malformed::missing("write"))?)?;

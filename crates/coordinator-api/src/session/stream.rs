@@ -28,7 +28,7 @@ use tonic::{Status, Streaming};
 use super::attachments::{Attachment, Attachments};
 use super::notifier::Notifier;
 use crate::context::ServiceContext;
-use crate::convert::session::{Opening, opening};
+use crate::convert::session::{OpenRequest, open_request};
 use crate::convert::{Malformed, assignment};
 use crate::status;
 
@@ -161,15 +161,15 @@ impl AttachStream {
             }
         };
         let known_revision = open.takes_work.map(|takes| Revision(takes.revision));
-        let opening = match opening(open) {
-            Ok(opening) => opening,
+        let request = match open_request(open) {
+            Ok(request) => request,
             Err(malformed) => return Next::Fail(status::malformed(malformed.under("open"))),
         };
         if let Err(redirect) = self.context.check_leader() {
             return Next::Fail(redirect);
         }
         tokio::select! {
-            next = self.grant(opening) => match next {
+            next = self.grant(request) => match next {
                 Ok((grant, resumed)) => self.opened(grant, resumed, known_revision),
                 Err(next) => next,
             },
@@ -177,17 +177,17 @@ impl AttachStream {
         }
     }
 
-    async fn grant(&self, opening: Opening) -> Result<(Grant, bool), Next> {
+    async fn grant(&self, request: OpenRequest) -> Result<(Grant, bool), Next> {
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
         let fail = |unavailable: Unavailable| Next::Fail(status::unavailable(&unavailable));
-        match opening {
-            Opening::New { worker, ttl_ms } => {
+        match request {
+            OpenRequest::New { worker, ttl_ms } => {
                 let sessions = self.context.replica().sessions().map_err(fail)?;
                 let granted = sessions.open(worker, ttl_ms, deadline).await.map_err(fail)?;
                 let grant = granted.map_err(|refusal| Next::Fail(status::refused(&refusal)))?;
                 Ok((grant, false))
             }
-            Opening::Resume { session, epoch } => {
+            OpenRequest::Resume { session, epoch } => {
                 let renewed = self
                     .renew(session, epoch, Some(deadline))
                     .await
