@@ -282,7 +282,7 @@ async fn certificates_are_replaced_while_the_cluster_runs() {
     let mut etcd_before = etcd_client(&cluster, &authority.client(None));
     let put = etcd::put("k", "v");
     rpc(etcd_before.put(put)).await;
-    let wanted = Wanted {
+    let wanted = CertificateOptions {
         name: "replica",
         ..CertificateOptions::LOOPBACK
     };
