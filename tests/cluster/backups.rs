@@ -14,22 +14,21 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_client::v1;
 use serde_json::Value;
-use tonic::transport::Endpoint;
 
-use crate::disaster::{json, kill_all, list, text};
-use crate::support::{LONG, Running, create_collection};
+use crate::disaster::{json, kill_all, path_text, replica_list, restore};
+use crate::support::{LONG, TestCluster, channel, create_collection};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_from_each_release_restores_completely() {
     for release in ["0.1.0", "0.2.0"] {
-        restore(release).await;
+        check_release(release).await;
     }
 }
 
-async fn restore(release: &str) {
+async fn check_release(release: &str) {
     let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("cluster/backups/{release}.snap"));
     let recorded: Value = serde_json::from_slice(&fs::read(backup.with_extension("json")).unwrap()).unwrap();
-    let inspected = json(&["snapshot", "inspect", text(&backup)]);
+    let inspected = json(&["snapshot", "inspect", path_text(&backup)]);
     for (key, value) in recorded
         .as_object()
         .unwrap()
@@ -39,20 +38,11 @@ async fn restore(release: &str) {
         assert_eq!(&inspected[key], value, "{key}");
     }
 
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     kill_all(&cluster).await;
-    let replicas = list(cluster.processes());
+    let replicas = replica_list(cluster.processes());
     for process in cluster.processes() {
-        let data_dir = process.data_dir();
-        fs::remove_dir_all(&data_dir).unwrap();
-        let restore = [
-            "snapshot",
-            "restore",
-            text(&backup),
-            "--data-dir",
-            text(&data_dir),
-        ];
-        let restored = json(&[&restore[..], &["--name", process.name(), "--replicas", &replicas]].concat());
+        let restored = restore(&backup, process, &replicas);
         assert_eq!(restored["content_digest"], recorded["content_digest"]);
         process.start().unwrap();
     }
@@ -67,10 +57,9 @@ async fn restore(release: &str) {
     assert_eq!(described.collection.unwrap().name, "books");
     create_collection(&client, "written_by_a_later_build", 1).await;
     client.close().await;
-    cluster.agree().await;
+    cluster.assert_converged().await;
 
-    let address = format!("http://{}", cluster.seeds()[0]);
-    let channel = Endpoint::from_shared(address).unwrap().connect_lazy();
+    let channel = channel(&cluster.seeds()[0]);
     let mut kv = KvClient::new(channel.clone());
     let mut get = async |key: &'static str, revision| {
         let request = RangeRequest {

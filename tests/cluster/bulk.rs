@@ -4,7 +4,7 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 
-use crate::support::{LONG, PAUSE, Running, calm};
+use crate::support::{LONG, STALL, TestCluster, run_with_stable_leader};
 
 const BATCHES: i64 = 40;
 const KEYS_PER_BATCH: i64 = 2_500;
@@ -12,8 +12,8 @@ const KEYS_PER_BATCH: i64 = 2_500;
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn a_large_delete_and_compaction_depose_no_leader() {
-    calm(PAUSE, async |stable| {
-        let cluster = Running::with(3, |plan| plan.argument("--max-txn-ops=2500")).await;
+    run_with_stable_leader(STALL, async |stable| {
+        let cluster = TestCluster::with(3, |plan| plan.argument("--max-txn-ops=2500")).await;
         let address = format!("http://{}", cluster.leader().await.client_address());
         let mut keys = KvClient::connect(address).await.unwrap();
         for batch in 0..BATCHES {
@@ -25,16 +25,15 @@ fn a_large_delete_and_compaction_depose_no_leader() {
                 request: Some(Op::RequestPut(put(number))),
             };
             let success = (0..KEYS_PER_BATCH).map(op).collect();
-            keys.txn(TxnRequest {
+            let txn = TxnRequest {
                 success,
                 ..TxnRequest::default()
-            })
-            .await
-            .unwrap();
+            };
+            keys.txn(txn).await.unwrap();
         }
         let load = cluster.load("beside").await;
         load.progress(100, LONG).await.unwrap();
-        let before = cluster.ready(LONG).await.unwrap();
+        let before = cluster.leader_term().await;
 
         let delete = DeleteRangeRequest {
             key: "p/".into(),
@@ -44,20 +43,13 @@ fn a_large_delete_and_compaction_depose_no_leader() {
         let deleted = keys.delete_range(delete).await.unwrap().into_inner();
         assert_eq!(deleted.deleted, BATCHES * KEYS_PER_BATCH);
         let revision = deleted.header.unwrap().revision;
-        keys.compact(CompactionRequest {
-            revision,
-            physical: true,
-        })
-        .await
-        .unwrap();
+        let physical = true;
+        let compaction = CompactionRequest { revision, physical };
+        keys.compact(compaction).await.unwrap();
 
         load.progress(100, LONG).await.unwrap();
-        let after = cluster.ready(LONG).await.unwrap();
-        stable.unchanged(
-            (before.node, before.term),
-            (after.node, after.term),
-            "during the bulk work",
-        );
+        let after = cluster.leader_term().await;
+        stable.unchanged(before, after, "during the bulk work");
         cluster.check_load_without_failures(load).await;
     });
 }

@@ -2,11 +2,11 @@
 
 use quorate_client::v1;
 
-use crate::support::{LONG, Running, create_collection, ended};
+use crate::support::{LONG, TestCluster, create_collection, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catalog_cache_misses_no_change_when_leaders_are_killed() {
-    let cluster = Running::with(3, |plan| plan.profile("lan")).await;
+    let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
     let client = cluster.client().unwrap().with_deadline(LONG);
     let (root, catalog) = (client.root(), client.catalog());
     catalog.refresh().await.unwrap();
@@ -30,9 +30,8 @@ async fn catalog_cache_misses_no_change_when_leaders_are_killed() {
                 "{name}"
             );
         }
-        ended(leader).await;
-        leader.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        wait_for_exit(leader).await;
+        cluster.restart(leader).await;
     }
     client.close().await;
 }

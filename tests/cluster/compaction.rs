@@ -1,14 +1,11 @@
 //! Automatic compaction of the etcd history, across a leader change.
 
-use std::time::Duration;
-
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{PutRequest, RangeRequest};
-use tokio::time::{sleep, timeout};
 use tonic::Code;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
-use crate::support::{LONG, Running, ended};
+use crate::support::{TestCluster, channel, kill, until};
 
 /// Writes the key and returns the revision.
 async fn write(keys: &mut KvClient<Channel>, value: &str) -> i64 {
@@ -27,15 +24,8 @@ async fn wait_until_compacted(keys: &mut KvClient<Channel>, revision: i64, last:
         revision,
         ..RangeRequest::default()
     };
-    let polling = async {
-        loop {
-            match keys.range(read(revision)).await {
-                Ok(_) => sleep(Duration::from_millis(20)).await,
-                Err(status) => break status,
-            }
-        }
-    };
-    let status = timeout(LONG, polling).await.expect("it is compacted soon");
+    until(async || keys.range(read(revision)).await.is_err()).await;
+    let status = keys.range(read(revision)).await.unwrap_err();
     let text = "etcdserver: mvcc: required revision has been compacted";
     assert_eq!((status.code(), status.message()), (Code::OutOfRange, text));
     let now = keys.range(read(0)).await.unwrap().into_inner();
@@ -44,25 +34,22 @@ async fn wait_until_compacted(keys: &mut KvClient<Channel>, revision: i64, last:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn auto_compaction_continues_under_the_next_leader() {
-    let cluster = Running::with(3, |plan| {
+    let cluster = TestCluster::with(3, |plan| {
         plan.argument("--auto-compaction-mode=periodic")
             .argument("--auto-compaction-retention=1s")
     })
     .await;
     let follower = cluster.followers().await[0].client_address();
-    let endpoint = Endpoint::from_shared(format!("http://{follower}")).unwrap();
-    let mut keys = KvClient::new(endpoint.connect_lazy());
+    let mut keys = KvClient::new(channel(&follower));
     let first = write(&mut keys, "1").await;
     write(&mut keys, "2").await;
     wait_until_compacted(&mut keys, first, "2").await;
 
     let leader = cluster.leader().await;
-    leader.kill().unwrap();
-    ended(leader).await;
+    kill(leader).await;
     let third = write(&mut keys, "3").await;
     write(&mut keys, "4").await;
     wait_until_compacted(&mut keys, third, "4").await;
-    leader.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
-    cluster.agree().await;
+    cluster.restart(leader).await;
+    cluster.assert_converged().await;
 }

@@ -1,24 +1,23 @@
 //! Replicas that crash or hang under load.
 
-use quorate_client::{SessionState, v1};
-use quorate_local::State;
 use std::time::Duration;
 
-use crate::support::{LONG, PAUSE, PAUSE_LAN, Running, calm, ended};
+use quorate_client::{SessionState, v1};
+use quorate_local::State;
+
+use crate::support::{LONG, STALL, STALL_LAN, TestCluster, kill, run_with_stable_leader, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("killed").await;
     load.progress(200, LONG).await.unwrap();
     for _ in 0..3 {
         let leader = cluster.leader().await;
-        leader.kill().unwrap();
-        ended(leader).await;
+        kill(leader).await;
         load.progress(150, LONG).await.unwrap();
         assert_ne!(cluster.leader().await.node(), leader.node());
-        leader.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        cluster.restart(leader).await;
         load.progress(50, LONG).await.unwrap();
     }
     cluster.check_load_without_failures(load).await;
@@ -26,24 +25,18 @@ async fn kill_9_of_the_leader_loses_nothing_and_fails_no_call() {
 
 #[test]
 fn kill_9_of_a_follower_is_not_noticed() {
-    calm(PAUSE, async |stable| {
-        let cluster = Running::start(3).await;
+    run_with_stable_leader(STALL, async |stable| {
+        let cluster = TestCluster::start(3).await;
         let load = cluster.load("follower").await;
         load.progress(100, LONG).await.unwrap();
-        let before = cluster.ready(LONG).await.unwrap();
+        let before = cluster.leader_term().await;
         for follower in cluster.followers().await {
-            follower.kill().unwrap();
-            ended(follower).await;
+            kill(follower).await;
             load.progress(100, LONG).await.unwrap();
-            follower.start().unwrap();
-            cluster.ready(LONG).await.unwrap();
+            cluster.restart(follower).await;
         }
-        let after = cluster.ready(LONG).await.unwrap();
-        stable.unchanged(
-            (before.node, before.term),
-            (after.node, after.term),
-            "after a follower failed",
-        );
+        let after = cluster.leader_term().await;
+        stable.unchanged(before, after, "after a follower failed");
         cluster.check_load_without_failures(load).await;
     });
 }
@@ -51,7 +44,7 @@ fn kill_9_of_a_follower_is_not_noticed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
-    let cluster = Running::start(5).await;
+    let cluster = TestCluster::start(5).await;
     let load = cluster.load("five").await;
     load.progress(100, LONG).await.unwrap();
     let leader = cluster.leader().await;
@@ -60,7 +53,7 @@ async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
     other.kill().unwrap();
     load.progress(150, LONG).await.unwrap();
     for process in [leader, other] {
-        ended(process).await;
+        wait_for_exit(process).await;
         process.start().unwrap();
     }
     cluster.ready(LONG).await.unwrap();
@@ -69,16 +62,14 @@ async fn five_replicas_survive_the_loss_of_the_leader_and_a_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_replica_keeps_what_it_acknowledged() {
-    let cluster = Running::start(1).await;
+async fn single_replica_keeps_acknowledged_writes_across_crashes() {
+    let cluster = TestCluster::start(1).await;
     let load = cluster.load("single").await;
     for _ in 0..3 {
         load.progress(100, LONG).await.unwrap();
         let only = &cluster.processes()[0];
-        only.kill().unwrap();
-        ended(only).await;
-        only.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        kill(only).await;
+        cluster.restart(only).await;
     }
     cluster.check_load_without_failures(load).await;
 }
@@ -86,7 +77,7 @@ async fn one_replica_keeps_what_it_acknowledged() {
 /// Calls that hang at the paused leader must be retried elsewhere, and it must do no harm when it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_leader_is_replaced_and_resumes_harmlessly() {
-    let cluster = Running::with(3, |plan| plan.profile("lan")).await;
+    let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
     let load = cluster.load("paused").await;
     load.progress(100, LONG).await.unwrap();
     for _ in 0..3 {
@@ -104,30 +95,26 @@ async fn paused_leader_is_replaced_and_resumes_harmlessly() {
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn a_follower_that_hangs_is_not_noticed() {
-    calm(PAUSE_LAN, async |stable| {
-        let cluster = Running::with(3, |plan| plan.profile("lan")).await;
+    run_with_stable_leader(STALL_LAN, async |stable| {
+        let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
         let load = cluster.load("hanging").await;
         load.progress(100, LONG).await.unwrap();
-        let before = cluster.ready(LONG).await.unwrap();
+        let before = cluster.leader_term().await;
         let follower = cluster.followers().await[0];
         follower.pause().unwrap();
         load.progress(400, LONG).await.unwrap();
         assert_eq!(follower.state(), State::Paused);
         follower.resume().unwrap();
-        let after = cluster.ready(LONG).await.unwrap();
+        let after = cluster.leader_term().await;
         load.progress(50, LONG).await.unwrap();
-        stable.unchanged(
-            (before.node, before.term),
-            (after.node, after.term),
-            "after a follower failed",
-        );
+        stable.unchanged(before, after, "after a follower failed");
         cluster.check_load_without_failures(load).await;
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_replicas_crash_at_once_and_recover() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("all").await;
     for _ in 0..2 {
         load.progress(150, LONG).await.unwrap();
@@ -135,7 +122,7 @@ async fn all_replicas_crash_at_once_and_recover() {
             process.kill().unwrap();
         }
         for process in cluster.processes() {
-            ended(process).await;
+            wait_for_exit(process).await;
             process.start().unwrap();
         }
         cluster.ready(LONG).await.unwrap();
@@ -146,7 +133,7 @@ async fn all_replicas_crash_at_once_and_recover() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_outlive_the_leader_that_opened_them() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let client = cluster.client().unwrap();
     let mut sessions = Vec::new();
     for number in 0..20 {
@@ -156,13 +143,8 @@ async fn sessions_outlive_the_leader_that_opened_them() {
             ..Default::default()
         };
         worker.set_kind(v1::WorkerKind::QueryNode);
-        sessions.push(
-            client
-                .session(worker, Duration::from_secs(30))
-                .open()
-                .await
-                .unwrap(),
-        );
+        let session = client.session(worker, Duration::from_secs(30));
+        sessions.push(session.open().await.unwrap());
     }
     let known = || async {
         let request = v1::ListSessionsRequest::default();
@@ -190,13 +172,12 @@ async fn sessions_outlive_the_leader_that_opened_them() {
             let settled = states.wait_for(|state| !matches!(state, SessionState::Jeopardy { .. }));
             assert_eq!(*settled.await.unwrap(), SessionState::Ready);
         }
-        ended(leader).await;
-        leader.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        wait_for_exit(leader).await;
+        cluster.restart(leader).await;
         assert_eq!(
             known().await,
             before,
-            "no session was lost, none got another epoch"
+            "no session was lost, and none changed its epoch"
         );
     }
     for session in sessions {

@@ -22,9 +22,10 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_client::{Client, v1};
 use quorate_local::Plan;
-use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{PROGRAM, Running, content_digest, create_collection, ended, test_dir};
+use crate::support::{
+    PROGRAM, TestCluster, channel, content_digest, create_collection, create_index, terminate, test_dir,
+};
 
 const RECORD: &str = "RECORD_DIRECTORIES";
 /// The name of the file in each archive that holds the content digest.
@@ -37,13 +38,8 @@ fn archives() -> PathBuf {
 
 fn tar(arguments: &[&str], archive: &Path, directory: &Path) {
     let mut tar = Command::new("tar");
-    let ran = tar
-        .args(arguments)
-        .arg(archive)
-        .arg("-C")
-        .arg(directory)
-        .arg(".")
-        .status();
+    tar.args(arguments).arg(archive);
+    let ran = tar.arg("-C").arg(directory).arg(".").status();
     assert!(ran.unwrap().success(), "{}", archive.display());
 }
 
@@ -54,15 +50,8 @@ fn frequent_snapshots(plan: Plan) -> Plan {
         .fold(plan, Plan::argument)
 }
 
-fn channel(cluster: &Running) -> Channel {
-    let address = &cluster.seeds()[0];
-    Endpoint::from_shared(format!("http://{address}"))
-        .unwrap()
-        .connect_lazy()
-}
-
 /// Creates some of each kind of persistent state.
-async fn fill(cluster: &Running, client: &Client) {
+async fn fill(cluster: &TestCluster, client: &Client) {
     create_collection(client, "books", 2).await;
     let alias = v1::CreateAliasRequest {
         collection: "books".to_owned(),
@@ -70,18 +59,7 @@ async fn fill(cluster: &Running, client: &Client) {
         ..Default::default()
     };
     client.root().create_alias(alias).await.unwrap();
-    let index = v1::CreateIndexRequest {
-        collection: "books".to_owned(),
-        field: "vector".to_owned(),
-        name: "by_vector".to_owned(),
-        index_type: "HNSW".to_owned(),
-        metric_type: "L2".to_owned(),
-        params: [("M", "16"), ("efConstruction", "200")]
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into(),
-        ..Default::default()
-    };
-    client.indexes().create_index(index).await.unwrap();
+    create_index(client, "books", "by_vector").await;
     let load = v1::LoadCollectionRequest {
         collection: "books".to_owned(),
         ..Default::default()
@@ -89,20 +67,16 @@ async fn fill(cluster: &Running, client: &Client) {
     client.query().load_collection(load).await.unwrap();
     // Only the token counter is kept: a candidate would expire, and change the content.
     let candidate = client.roles().campaign("db", "a").start().await.unwrap();
-    let is_granted = candidate
-        .state()
-        .wait_for(|state| state.grant().is_some())
-        .await
-        .is_ok();
-    assert!(is_granted);
+    let mut states = candidate.state();
+    states.wait_for(|state| state.grant().is_some()).await.unwrap();
     candidate.resign().await.unwrap();
-    let mut leases = LeaseClient::new(channel(cluster));
+    let mut leases = LeaseClient::new(channel(&cluster.seeds()[0]));
     let century = LeaseGrantRequest {
         ttl: 3_000_000_000,
         id: 7,
     };
     leases.lease_grant(century).await.unwrap();
-    let mut keys = KvClient::new(channel(cluster));
+    let mut keys = KvClient::new(channel(&cluster.seeds()[0]));
     for number in 0..KEYS {
         let put = PutRequest {
             key: format!("k{number}").into(),
@@ -116,7 +90,7 @@ async fn fill(cluster: &Running, client: &Client) {
         peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()],
         is_learner: true,
     };
-    ClusterClient::new(channel(cluster))
+    ClusterClient::new(channel(&cluster.seeds()[0]))
         .member_add(unstarted)
         .await
         .unwrap();
@@ -125,7 +99,7 @@ async fn fill(cluster: &Running, client: &Client) {
         member_id: 1,
         alarm: AlarmType::Nospace.into(),
     };
-    MaintenanceClient::new(channel(cluster))
+    MaintenanceClient::new(channel(&cluster.seeds()[0]))
         .alarm(alarm)
         .await
         .unwrap();
@@ -135,15 +109,14 @@ async fn record(name: &str) {
     let directory = test_dir();
     let path = directory.path().to_owned();
     let program = env::var_os("QUORATE_RELEASED_BINARY").unwrap_or(PROGRAM.into());
-    let cluster = Running::within(directory, 3, |_| frequent_snapshots(Plan::new(&program, &path))).await;
+    let cluster = TestCluster::within(directory, 3, |_| frequent_snapshots(Plan::new(&program, &path))).await;
     let client = cluster.client().unwrap();
     fill(&cluster, &client).await;
-    cluster.agree().await;
+    cluster.assert_converged().await;
     let digest = content_digest(&client, &cluster.processes()[0]).await;
     client.close().await;
     for process in cluster.processes() {
-        process.terminate().unwrap();
-        ended(process).await;
+        terminate(process).await;
         fs::remove_file(process.log_path()).unwrap();
     }
     fs::write(path.join(DIGEST), digest).unwrap();
@@ -173,10 +146,10 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
         tar(&["-xzf"], &archive, directory.path());
         let want = fs::read_to_string(directory.path().join(DIGEST)).unwrap();
 
-        let cluster = Running::within(directory, 3, frequent_snapshots).await;
+        let cluster = TestCluster::within(directory, 3, frequent_snapshots).await;
         let client = cluster.client().unwrap();
         client.ready().await.unwrap();
-        cluster.agree().await;
+        cluster.assert_converged().await;
         for process in cluster.processes() {
             assert_eq!(content_digest(&client, process).await, want, "{}", process.name());
         }
@@ -191,10 +164,13 @@ async fn directories_of_earlier_builds_open_with_all_their_data() {
             range_end: "l".into(),
             ..Default::default()
         };
-        let found = KvClient::new(channel(&cluster)).range(all).await.unwrap();
+        let found = KvClient::new(channel(&cluster.seeds()[0]))
+            .range(all)
+            .await
+            .unwrap();
         assert_eq!(found.into_inner().count, KEYS as i64);
         create_collection(&client, "written_by_a_later_build", 1).await;
-        cluster.agree().await;
+        cluster.assert_converged().await;
         client.close().await;
         count += 1;
     }

@@ -10,7 +10,7 @@ use quorate_client::{Client, v1};
 use quorate_local::Process;
 use serde_json::Value;
 
-use crate::support::{LONG, PROGRAM, Running, content_digest, ended};
+use crate::support::{LONG, PROGRAM, TestCluster, content_digest, kill, terminate, until, wait_for_exit};
 
 /// Runs `quorate` to completion.
 fn quorate(arguments: &[&str]) -> Output {
@@ -39,12 +39,18 @@ pub(crate) fn expect_failure(code: i32, arguments: &[&str]) -> String {
     stderr
 }
 
-pub(crate) fn text(path: &Path) -> &str {
+fn assert_no_leader(address: &str) {
+    let show = ["leader", "show", "--seeds", address, "--deadline-ms", "2000"];
+    let stderr = expect_failure(3, &show);
+    assert!(stderr.contains("no leader"), "{stderr}");
+}
+
+pub(crate) fn path_text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
 /// Formats a replica as an entry of `--replicas`.
-fn entry(process: &Process) -> String {
+fn replica_entry(process: &Process) -> String {
     let port = |address: String| address.rsplit_once(':').unwrap().1.to_owned();
     format!(
         "{}=127.0.0.1:{}/{}/{}",
@@ -55,8 +61,17 @@ fn entry(process: &Process) -> String {
     )
 }
 
-pub(crate) fn list(processes: &[Process]) -> String {
-    processes.iter().map(entry).collect::<Vec<_>>().join(",")
+pub(crate) fn replica_list(processes: &[Process]) -> String {
+    processes.iter().map(replica_entry).collect::<Vec<_>>().join(",")
+}
+
+/// Replaces a stopped replica's data with a backup, and returns the command's output.
+pub(crate) fn restore(backup: &Path, process: &Process, replicas: &str) -> Value {
+    let data_dir = process.data_dir();
+    fs::remove_dir_all(&data_dir).unwrap();
+    let command = ["snapshot", "restore", path_text(backup)];
+    let identity = ["--name", process.name(), "--replicas", replicas];
+    json(&[&command[..], &["--data-dir", path_text(&data_dir)], &identity].concat())
 }
 
 pub(crate) async fn create_database(client: &Client, name: &str) {
@@ -74,12 +89,12 @@ pub(crate) async fn has_database(client: &Client, name: &str) -> bool {
     client.root().describe_database(request).await.is_ok()
 }
 
-pub(crate) async fn kill_all(cluster: &Running) {
+pub(crate) async fn kill_all(cluster: &TestCluster) {
     for process in cluster.processes() {
         process.kill().unwrap();
     }
     for process in cluster.processes() {
-        ended(process).await;
+        wait_for_exit(process).await;
     }
 }
 
@@ -87,43 +102,32 @@ pub(crate) async fn kill_all(cluster: &Running) {
 async fn backup_taken_under_load_restores_into_a_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.snap");
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("backup").await;
     load.progress(150, LONG).await.unwrap();
     let client = cluster.client().unwrap();
     create_database(&client, "acknowledged_before").await;
     // Any replica can serve a backup.
     let follower = cluster.followers().await[0].client_address();
-    let saved = json(&["snapshot", "save", text(&file), "--seeds", &follower]);
+    let saved = json(&["snapshot", "save", path_text(&file), "--seeds", &follower]);
     create_database(&client, "acknowledged_after").await;
     load.progress(50, LONG).await.unwrap();
     client.close().await;
     cluster.check_load(load).await;
     drop(cluster);
 
-    let found = json(&["snapshot", "inspect", text(&file)]);
+    let found = json(&["snapshot", "inspect", path_text(&file)]);
     assert_eq!(found, saved);
     assert!(found["index"].as_u64().unwrap() > 150, "{found}");
     assert_eq!(found["members"].as_array().unwrap().len(), 3);
 
     // Reuse another cluster's addresses, with empty data directories.
-    let other = Running::start(3).await;
+    let other = TestCluster::start(3).await;
     kill_all(&other).await;
-    let list = list(other.processes());
+    let list = replica_list(other.processes());
     let mut clusters = Vec::new();
     for process in other.processes() {
-        fs::remove_dir_all(process.data_dir()).unwrap();
-        let restored = json(&[
-            "snapshot",
-            "restore",
-            text(&file),
-            "--data-dir",
-            text(&process.data_dir()),
-            "--name",
-            process.name(),
-            "--replicas",
-            &list,
-        ]);
+        let restored = restore(&file, process, &list);
         assert_eq!(restored["content_digest"], found["content_digest"]);
         clusters.push(restored["cluster_id"].clone());
     }
@@ -133,7 +137,7 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
         process.start().unwrap();
     }
     other.ready(LONG).await.unwrap();
-    other.agree().await;
+    other.assert_converged().await;
     let client = other.client().unwrap();
     for process in other.processes() {
         assert_eq!(
@@ -153,11 +157,9 @@ async fn backup_taken_under_load_restores_into_a_new_cluster() {
     let load = other.load("restored").await;
     load.progress(50, LONG).await.unwrap();
     let leader = other.leader().await;
-    leader.kill().unwrap();
-    ended(leader).await;
+    kill(leader).await;
     load.progress(50, LONG).await.unwrap();
-    leader.start().unwrap();
-    other.ready(LONG).await.unwrap();
+    other.restart(leader).await;
     other.check_load(load).await;
 }
 
@@ -168,16 +170,16 @@ impl SingleReplica {
     fn start(process: &Process, log: &Path) -> Self {
         let parent = std::process::id().to_string();
         let child = Command::new(PROGRAM)
-            .args(["serve", "--name", process.name(), "--replicas", &entry(process)])
-            .args(["--data-dir", text(&process.data_dir())])
             .args([
-                "--bind",
-                "127.0.0.1",
-                "--http",
-                "off",
-                "--stop-with-parent",
-                &parent,
+                "serve",
+                "--name",
+                process.name(),
+                "--replicas",
+                &replica_entry(process),
             ])
+            .args(["--data-dir", path_text(&process.data_dir())])
+            .args(["--bind", "127.0.0.1", "--http", "off"])
+            .args(["--stop-with-parent", &parent])
             .stdin(Stdio::null())
             .stderr(fs::File::create(log).unwrap())
             .spawn()
@@ -194,6 +196,19 @@ impl Drop for SingleReplica {
     }
 }
 
+/// The arguments of `quorate recover`, without `--yes`.
+pub(crate) fn recover<'a>(data_dir: &'a Path, name: &'a str) -> [&'a str; 6] {
+    let data = path_text(data_dir);
+    [
+        "recover",
+        "--force-new-cluster",
+        "--data-dir",
+        data,
+        "--name",
+        name,
+    ]
+}
+
 /// Runs `quorate recover` on copies of `data` and kills it at different points. Each copy must end up either
 /// unchanged or fully recovered.
 fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
@@ -205,14 +220,7 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
         let copy = directory.join(format!("copy-{number}"));
         let copied = Command::new("cp").arg("-a").args([data, &copy]).status().unwrap();
         assert!(copied.success());
-        let recover = [
-            "recover",
-            "--force-new-cluster",
-            "--data-dir",
-            text(&copy),
-            "--name",
-            name,
-        ];
+        let recover = recover(&copy, name);
         let began = Instant::now();
         let mut child = Command::new(PROGRAM)
             .args(recover)
@@ -248,11 +256,9 @@ fn assert_recovery_is_atomic(data: &Path, name: &str, directory: &Path) {
 async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     let directory = tempfile::tempdir().unwrap();
     // Take snapshots, so that the survivor has both a snapshot and a log.
-    let cluster = Running::with(3, |plan| {
-        plan.argument("--snapshot-every")
-            .argument("100")
-            .argument("--snapshot-keep")
-            .argument("10")
+    let cluster = TestCluster::with(3, |plan| {
+        plan.argument("--snapshot-every=100")
+            .argument("--snapshot-keep=10")
     })
     .await;
     let load = cluster.load("recover").await;
@@ -264,14 +270,7 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     let before = content_digest(&client, survivor).await;
     client.close().await;
     let data = survivor.data_dir();
-    let recover = [
-        "recover",
-        "--force-new-cluster",
-        "--data-dir",
-        text(&data),
-        "--name",
-        survivor.name(),
-    ];
+    let recover = recover(&data, survivor.name());
     let stderr = expect_failure(1, &recover);
     assert!(stderr.contains("is in use by process"), "{stderr}");
 
@@ -288,13 +287,8 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     }
     survivor.start().unwrap();
     let address = survivor.client_address();
-    let stderr = expect_failure(
-        3,
-        &["leader", "show", "--seeds", &address, "--deadline-ms", "2000"],
-    );
-    assert!(stderr.contains("no leader"), "{stderr}");
-    survivor.terminate().unwrap();
-    ended(survivor).await;
+    assert_no_leader(&address);
+    terminate(survivor).await;
 
     let identity = fs::read(data.join("IDENTITY")).unwrap();
     let stderr = expect_failure(2, &recover);
@@ -328,27 +322,15 @@ async fn survivor_of_a_lost_quorum_recovers_as_a_new_cluster() {
     assert_eq!(
         content_digest(&client, survivor).await,
         before,
-        "all that was acknowledged"
+        "every acknowledged write is kept"
     );
     create_database(&client, "written_afterwards").await;
 
     // A member of the old cluster returns, and the survivor rejects it as belonging to another cluster.
     fs::rename(&old, old_member.data_dir()).unwrap();
     old_member.start().unwrap();
-    let rejection_logged = async {
-        while !fs::read_to_string(&log).unwrap().contains("another cluster") {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(LONG, rejection_logged)
-        .await
-        .expect("the survivor rejects the old member");
-    let theirs = old_member.client_address();
-    let stderr = expect_failure(
-        3,
-        &["leader", "show", "--seeds", &theirs, "--deadline-ms", "2000"],
-    );
-    assert!(stderr.contains("no leader"), "{stderr}");
+    until(async || fs::read_to_string(&log).unwrap().contains("another cluster")).await;
+    assert_no_leader(&old_member.client_address());
     let status = json(&["status", "--seeds", &address]);
     assert_eq!(status["cluster_id"], recovered["cluster_id"]);
     assert_eq!(status["replicas"].as_array().unwrap().len(), 1, "{status}");

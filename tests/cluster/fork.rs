@@ -7,8 +7,10 @@ use std::path::Path;
 use quorate_client::Client;
 use quorate_local::Process;
 
-use crate::disaster::{create_database, expect_failure, has_database, json, kill_all, list, text};
-use crate::support::{LONG, Running, test_dir, until};
+use crate::disaster::{
+    create_database, expect_failure, has_database, json, kill_all, path_text, replica_list,
+};
+use crate::support::{LONG, TestCluster, test_dir, until};
 
 /// The arguments of `quorate fork`, without `--yes`.
 fn fork<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Path) -> [&'a str; 9] {
@@ -21,7 +23,7 @@ fn fork<'a>(source: &'a str, name: &'a str, replicas: &'a str, data_dir: &'a Pat
         "--replicas",
         replicas,
         "--data-dir",
-        text(data_dir),
+        path_text(data_dir),
     ]
 }
 
@@ -37,21 +39,21 @@ fn occupy(process: &Process) -> [TcpListener; 2] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original() {
     let volumes = test_dir();
-    let original = Running::start(3).await;
+    let original = TestCluster::start(3).await;
     let client = original.client().unwrap();
     create_database(&client, "copied").await;
     client.close().await;
-    original.agree().await;
+    original.assert_converged().await;
     let original_id = json(&["status", "--seeds", &original.seeds().join(",")])["cluster_id"].clone();
     kill_all(&original).await;
-    let original_list = list(original.processes());
+    let original_list = replica_list(original.processes());
     let original_ports: Vec<_> = original.processes().iter().flat_map(occupy).collect();
     for process in original.processes() {
         fs::rename(process.data_dir(), volumes.path().join(process.name())).unwrap();
     }
     drop(original);
 
-    let drill = Running::start(3).await;
+    let drill = TestCluster::start(3).await;
     kill_all(&drill).await;
     for process in drill.processes() {
         fs::remove_dir_all(process.data_dir()).unwrap();
@@ -64,7 +66,7 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
         })
         .await;
     }
-    let (source, replicas) = (drill.processes()[1].name(), list(drill.processes()));
+    let (source, replicas) = (drill.processes()[1].name(), replica_list(drill.processes()));
     let running = drill.processes()[0].data_dir();
     let stderr = expect_failure(1, &fork(source, drill.processes()[0].name(), &replicas, &running));
     assert!(stderr.contains("is in use by process"), "{stderr}");
@@ -109,7 +111,7 @@ async fn copies_wait_until_they_are_forked_and_then_never_contact_the_original()
     let client = Client::builder(drill.seeds()).deadline(LONG).connect().unwrap();
     client.ready().await.unwrap();
     until(async || client.members().iter().filter(|member| member.voter).count() == 3).await;
-    drill.agree().await;
+    drill.assert_converged().await;
     let status = json(&["status", "--seeds", &drill.seeds().join(",")]);
     assert_ne!(status["cluster_id"], original_id);
     assert!(has_database(&client, "copied").await);

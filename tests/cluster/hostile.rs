@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_client::{Error, v1};
-use quorate_local::{Process, State};
+use quorate_local::Process;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::support::{LONG, PAUSE, Running, calm};
+use crate::support::{LONG, STALL, TestCluster, run_with_stable_leader};
 
 /// The number of connections to each port that stay open without completing a message.
 const SLOW: usize = 20;
@@ -78,9 +78,9 @@ async fn send(address: &str, bytes: &[u8]) {
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn garbage_on_every_port_while_the_cluster_serves() {
-    calm(PAUSE, async |stable| {
-        let cluster = Running::start(3).await;
-        let before = cluster.ready(LONG).await.unwrap();
+    run_with_stable_leader(STALL, async |stable| {
+        let cluster = TestCluster::start(3).await;
+        let before = cluster.leader_term().await;
         let load = cluster.load("hostile").await;
         load.progress(100, LONG).await.unwrap();
 
@@ -114,18 +114,10 @@ fn garbage_on_every_port_while_the_cluster_serves() {
             let ended = timeout(LONG, stream.read_to_end(&mut Vec::new())).await;
             assert!(ended.is_ok(), "{port:?} keeps a connection without a handshake");
         }
-        for process in cluster.processes() {
-            assert_eq!(process.state(), State::Running, "{}", process.log_tail());
-            let log = std::fs::read_to_string(process.log_path()).unwrap();
-            assert!(!log.contains("panicked"), "{}", process.log_tail());
-        }
+        cluster.assert_no_crash();
         cluster.check_load_without_failures(load).await;
-        let after = cluster.ready(LONG).await.unwrap();
-        stable.unchanged(
-            (before.node, before.term),
-            (after.node, after.term),
-            "after garbage on the ports",
-        );
+        let after = cluster.leader_term().await;
+        stable.unchanged(before, after, "after garbage on the ports");
     });
 }
 
@@ -137,7 +129,7 @@ fn is_rejected<T>(response: &Result<T, Error>) -> bool {
 /// Invalid values from a careless or newer client: each error names the field, and nothing is executed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_and_oversized_values_name_their_field() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let client = cluster.client().unwrap();
     let field = |data_type| v1::Field {
         name: "f".to_owned(),
@@ -167,7 +159,7 @@ async fn unknown_and_oversized_values_name_their_field() {
             "schema.fields[0].data_type",
         ),
         (
-            "a negative one",
+            "a negative data type",
             with(&|request| request.schema = schema(-1)),
             "schema.fields[0].data_type",
         ),
@@ -188,7 +180,7 @@ async fn unknown_and_oversized_values_name_their_field() {
             "name",
         ),
         (
-            "more than a message may have",
+            "an oversized message",
             with(&|request| request.description = "x".repeat(8 << 20)),
             "request",
         ),
@@ -236,5 +228,5 @@ async fn unknown_and_oversized_values_name_their_field() {
         .unwrap();
     assert_eq!(listed_collections.collections, [], "nothing was executed");
     client.close().await;
-    cluster.agree().await;
+    cluster.assert_converged().await;
 }

@@ -5,16 +5,15 @@ use quorate_api::etcdserverpb::request_op::Request as Op;
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 use quorate_local::{Process, State};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
-use crate::support::{LONG, Running, until};
+use crate::support::{LONG, TestCluster, channel, until};
 
 const KEYS: usize = 12;
 const VALUE_BYTES: usize = 1_500_000;
 
 fn keys_at(process: &Process) -> KvClient<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", process.client_address())).unwrap();
-    KvClient::new(endpoint.connect_lazy()).max_decoding_message_size(usize::MAX)
+    KvClient::new(channel(&process.client_address())).max_decoding_message_size(usize::MAX)
 }
 
 fn put(key: String, bytes: usize) -> PutRequest {
@@ -38,7 +37,7 @@ fn txn(ops: impl IntoIterator<Item = Op>) -> TxnRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_replica() {
-    let cluster = Running::with(3, |plan| plan.argument("--snapshot-every=200")).await;
+    let cluster = TestCluster::with(3, |plan| plan.argument("--snapshot-every=200")).await;
     let followers = cluster.followers().await;
     let (mut keys, mut others) = (keys_at(followers[0]), keys_at(followers[1]));
     for number in 0..KEYS {
@@ -87,5 +86,5 @@ async fn response_larger_than_a_snapshot_record_arrives_whole_and_stops_no_repli
         })
         .await;
     }
-    cluster.agree().await;
+    cluster.assert_converged().await;
 }

@@ -19,9 +19,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
-use crate::support::{LONG, Running, ended};
+use crate::support::{LONG, TestCluster, channel, kill, wait_for_exit};
 
 /// Far longer than any test here waits for a revocation.
 const TTL_S: i64 = 60;
@@ -33,22 +33,16 @@ const BIND_TIME: Duration = Duration::from_secs(2);
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 const GRACE: Duration = Duration::from_secs(1);
 
-async fn cluster() -> Running {
+async fn cluster() -> TestCluster {
     let policy = |plan: Plan| {
         plan.argument("--lease-orphan-grace=1s")
             .argument("--lease-silent-after=3s")
     };
-    Running::with(3, policy).await
+    TestCluster::with(3, policy).await
 }
 
 fn grant(id: i64) -> LeaseGrantRequest {
     LeaseGrantRequest { id, ttl: TTL_S }
-}
-
-fn channel(address: &str) -> Channel {
-    Endpoint::from_shared(format!("http://{address}"))
-        .unwrap()
-        .connect_lazy()
 }
 
 fn lease_client(address: &str) -> LeaseClient<Channel> {
@@ -84,7 +78,7 @@ async fn lease_exists(address: &str, lease: i64) -> bool {
             }
         }
     };
-    timeout(LONG, reading).await.expect("it is answered")
+    timeout(LONG, reading).await.expect("a read succeeds")
 }
 
 /// Waits until the lease's key is gone, which must happen well before the TTL has passed.
@@ -118,8 +112,8 @@ impl Holder {
     async fn renew(&mut self, lease: i64) {
         let request = LeaseKeepAliveRequest { id: lease };
         self.requests.send(request).await.unwrap();
-        let response = timeout(LONG, self.responses.message()).await.expect("an answer");
-        let response = response.unwrap().expect("an answer");
+        let response = timeout(LONG, self.responses.message()).await.expect("a response");
+        let response = response.unwrap().expect("a response");
         assert_eq!((response.id, response.ttl), (lease, TTL_S));
     }
 
@@ -293,23 +287,23 @@ async fn holder_that_renews_once_or_reconnects_in_time_keeps_its_lease() {
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn stopping_or_killing_a_replica_orphans_no_lease() {
     let cluster = cluster().await;
-    for (round, is_orderly) in [true, false].into_iter().enumerate() {
+    for (round, is_graceful) in [true, false].into_iter().enumerate() {
         let leases = 10 * i64::try_from(round + 1).unwrap();
         let followers = cluster.followers().await;
         let (victim, other) = (followers[0], followers[1].client_address());
         let holders = Holder::of(&victim.client_address(), &[leases, leases + 1]).await;
-        match is_orderly {
-            true => victim.terminate().unwrap(),
-            false => victim.kill().unwrap(),
+        if is_graceful {
+            victim.terminate().unwrap()
+        } else {
+            victim.kill().unwrap()
         }
-        ended(victim).await;
+        wait_for_exit(victim).await;
         wait_for_control_revocation(&other, leases + 9).await;
         for lease in [leases, leases + 1] {
             assert!(lease_exists(&other, lease).await, "{lease}");
         }
         drop(holders);
-        victim.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        cluster.restart(victim).await;
     }
 }
 
@@ -345,8 +339,7 @@ async fn new_leader_learns_of_disconnects_and_reconnects_during_the_grace_period
     drop((gone, back));
     let mut back = Holder::open(&at[1]).await;
     back.renew(11).await;
-    leader.kill().unwrap();
-    ended(leader).await;
+    kill(leader).await;
     wait_until_revoked(&at[1], 10).await;
     wait_for_control_revocation(&at[1], 19).await;
     for lease in [11, 12] {

@@ -1,7 +1,5 @@
 //! etcd locks and elections across a leader crash and client disconnects.
 
-use std::time::Duration;
-
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::{LeaseGrantRequest, RangeRequest};
@@ -9,17 +7,12 @@ use quorate_api::v3electionpb::election_client::ElectionClient;
 use quorate_api::v3electionpb::{CampaignRequest, LeaderRequest, ResignRequest};
 use quorate_api::v3lockpb::lock_client::LockClient;
 use quorate_api::v3lockpb::{LockRequest, UnlockRequest};
-use tokio::time::{sleep, timeout};
-use tonic::transport::{Channel, Endpoint};
+use tokio::time::timeout;
+use tonic::transport::Channel;
 
-use crate::support::{LONG, Running, ended};
+use crate::support::{LONG, TestCluster, channel, kill, until};
 
-fn channel(address: &str) -> Channel {
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-    endpoint.connect_lazy()
-}
-
-async fn lease(channel: &Channel, id: i64) {
+async fn grant(channel: &Channel, id: i64) {
     let grant = LeaseGrantRequest { ttl: 600, id };
     let granted = LeaseClient::new(channel.clone()).lease_grant(grant).await;
     granted.unwrap();
@@ -33,39 +26,25 @@ fn lock(lease: i64) -> LockRequest {
 }
 
 /// Waits until there are `count` keys under `prefix`.
-async fn keys(channel: &Channel, prefix: &str, count: i64) {
+async fn wait_for_keys(channel: &Channel, prefix: &str, count: i64) {
     let mut keys = KvClient::new(channel.clone());
-    let polling = async {
-        loop {
-            let all = RangeRequest {
-                key: format!("{prefix}/").into(),
-                range_end: format!("{prefix}0").into(),
-                count_only: true,
-                ..RangeRequest::default()
-            };
-            if keys.range(all).await.unwrap().into_inner().count == count {
-                return;
-            }
-            sleep(Duration::from_millis(10)).await;
-        }
+    let all = RangeRequest {
+        key: format!("{prefix}/").into(),
+        range_end: format!("{prefix}0").into(),
+        count_only: true,
+        ..RangeRequest::default()
     };
-    timeout(LONG, polling)
-        .await
-        .expect("the key count is reached in time");
+    until(async || keys.range(all.clone()).await.unwrap().into_inner().count == count).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_keep_waiting_across_a_leader_change() {
-    let cluster = Running::start(3).await;
-    let followers: Vec<_> = cluster
-        .followers()
-        .await
-        .iter()
-        .map(|one| one.client_address())
-        .collect();
+    let cluster = TestCluster::start(3).await;
+    let followers = cluster.followers().await;
+    let followers = [0, 1].map(|index| followers[index].client_address());
     let (one, two) = (channel(&followers[0]), channel(&followers[1]));
     for id in 1..=4 {
-        lease(&one, id).await;
+        grant(&one, id).await;
     }
     let held = LockClient::new(one.clone())
         .lock(lock(1))
@@ -76,7 +55,7 @@ async fn waiters_keep_waiting_across_a_leader_change() {
         let mut locks = LockClient::new(two.clone());
         async move { locks.lock(lock(2)).await }
     });
-    keys(&one, "l", 2).await;
+    wait_for_keys(&one, "l", 2).await;
     let campaign = |lease| CampaignRequest {
         name: "e".into(),
         lease,
@@ -88,7 +67,7 @@ async fn waiters_keep_waiting_across_a_leader_change() {
         let mut elections = ElectionClient::new(two.clone());
         async move { elections.campaign(campaign(2)).await }
     });
-    keys(&one, "e", 2).await;
+    wait_for_keys(&one, "e", 2).await;
     let name = LeaderRequest { name: "e".into() };
     let mut observed = ElectionClient::new(two.clone())
         .observe(name)
@@ -99,31 +78,20 @@ async fn waiters_keep_waiting_across_a_leader_change() {
     assert_eq!(response.kv.unwrap().value, "1");
 
     let leader = cluster.leader().await;
-    leader.kill().unwrap();
-    ended(leader).await;
+    kill(leader).await;
     // When this returns, a new leader has served a write.
-    lease(&one, 5).await;
+    grant(&one, 5).await;
     assert!(
         !lock_waiter.is_finished() && !candidate.is_finished(),
         "the waiters must still be waiting"
     );
     let unlock = UnlockRequest { key: held.key };
     LockClient::new(one.clone()).unlock(unlock).await.unwrap();
-    let won = timeout(LONG, lock_waiter)
-        .await
-        .unwrap()
-        .unwrap()
-        .unwrap()
-        .into_inner();
-    assert_eq!(won.key, "l/2");
+    let won = timeout(LONG, lock_waiter).await.unwrap().unwrap();
+    assert_eq!(won.unwrap().into_inner().key, "l/2");
     elections.resign(ResignRequest { leader: first }).await.unwrap();
-    let elected = timeout(LONG, candidate)
-        .await
-        .unwrap()
-        .unwrap()
-        .unwrap()
-        .into_inner();
-    assert_eq!(elected.leader.unwrap().key, "e/2");
+    let elected = timeout(LONG, candidate).await.unwrap().unwrap();
+    assert_eq!(elected.unwrap().into_inner().leader.unwrap().key, "e/2");
     let response = timeout(LONG, observed.message()).await.unwrap().unwrap().unwrap();
     assert_eq!(response.kv.unwrap().value, "2");
 
@@ -132,10 +100,9 @@ async fn waiters_keep_waiting_across_a_leader_change() {
         let mut locks = LockClient::new(channel(&followers[1]));
         async move { locks.lock(lock(3)).await }
     });
-    keys(&one, "l", 2).await;
+    wait_for_keys(&one, "l", 2).await;
     lock_waiter.abort();
-    keys(&one, "l", 1).await;
-    leader.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
-    cluster.agree().await;
+    wait_for_keys(&one, "l", 1).await;
+    cluster.restart(leader).await;
+    cluster.assert_converged().await;
 }

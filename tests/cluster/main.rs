@@ -1,7 +1,7 @@
 //! Tests on clusters of real processes on loopback. They kill, pause and restart replicas, send them garbage,
 //! and check what clients saw. They need no privileges. Tests that partition the network are in
 //! `tests/faults`.
-#![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backups;
 mod bulk;
@@ -10,9 +10,11 @@ mod compaction;
 mod crash;
 mod directories;
 mod disaster;
+mod end_to_end;
 mod fork;
 mod hostile;
 mod hostile_etcd;
+mod invalid_startup;
 mod large_responses;
 mod leases;
 mod locks;
@@ -23,12 +25,10 @@ mod proxy;
 mod quota;
 mod restart;
 mod search;
-mod story;
 mod support;
 mod threads;
 mod timestamps;
 mod upgrade;
+mod worker_logs;
 mod worker_process;
-mod worker_words;
 mod workers;
-mod wrong;

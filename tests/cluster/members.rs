@@ -5,12 +5,15 @@ use std::process::Output;
 use quorate_api::etcdserverpb::MemberUpdateRequest;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_client::v1;
-use quorate_local::{Process, State};
+use quorate_local::Process;
 
-use crate::support::{LONG, PROGRAM, Running, ended};
+use crate::disaster::recover;
+use crate::support::{
+    LONG, PROGRAM, TestCluster, assert_exit_code, kill, log, terminate, until, wait_for_exit,
+};
 
 /// Runs `quorate` with the cluster's seeds.
-async fn quorate(cluster: &Running, arguments: &[&str]) -> Output {
+async fn quorate(cluster: &TestCluster, arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::new(PROGRAM);
     command
         .args(arguments)
@@ -22,14 +25,14 @@ async fn quorate(cluster: &Running, arguments: &[&str]) -> Output {
 }
 
 /// Runs a command that must succeed, and returns its output.
-async fn expect_success(cluster: &Running, arguments: &[&str]) -> String {
+async fn expect_success(cluster: &TestCluster, arguments: &[&str]) -> String {
     let output = quorate(cluster, arguments).await;
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
 /// Runs a command that must fail with a one-line error that contains `want`.
-async fn expect_failure(cluster: &Running, arguments: &[&str], want: &str) {
+async fn expect_failure(cluster: &TestCluster, arguments: &[&str], want: &str) {
     let output = quorate(cluster, arguments).await;
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(
@@ -43,7 +46,7 @@ async fn expect_failure(cluster: &Running, arguments: &[&str], want: &str) {
 }
 
 /// Returns the names and node ids of the voters, and those of the learners.
-async fn members(cluster: &Running) -> (Vec<(String, u64)>, Vec<(String, u64)>) {
+async fn members(cluster: &TestCluster) -> (Vec<(String, u64)>, Vec<(String, u64)>) {
     let client = cluster.client().unwrap();
     let leader = client.ready().await.unwrap();
     let status = client.cluster().status(leader.node).await.unwrap();
@@ -67,20 +70,16 @@ fn names(members: &[(String, u64)]) -> String {
 
 /// Checks that a removed replica exits by itself and logs the reason.
 async fn assert_removed(process: &Process) {
-    ended(process).await;
+    wait_for_exit(process).await;
     let tail = process.log_tail();
-    assert_eq!(
-        process.state(),
-        State::Exited("exit status: 4".to_owned()),
-        "{tail}"
-    );
+    assert_exit_code(process, 4);
     assert!(tail.contains("was removed from its cluster"), "{tail}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn cluster_grows_to_five_and_shrinks_to_three() {
-    let mut cluster = Running::start(3).await;
+    let mut cluster = TestCluster::start(3).await;
     let load = cluster.load("grow").await;
     load.progress(100, LONG).await.unwrap();
     cluster.add().unwrap();
@@ -88,10 +87,7 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
     let listed = expect_success(&cluster, &["member", "add", "d", "e"]).await;
     assert!(listed.contains("learner"), "{listed}");
     let (voters, learners) = members(&cluster).await;
-    assert_eq!(
-        (names(&voters), names(&learners)),
-        ("a b c".to_owned(), "d e".to_owned())
-    );
+    assert_eq!([names(&voters), names(&learners)], ["a b c", "d e"]);
     assert!(learners.iter().all(|(_, node)| *node > 3), "{learners:?}");
 
     expect_failure(&cluster, &["member", "promote", "d"], "4 voters").await;
@@ -105,10 +101,7 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
     expect_success(&cluster, &["member", "promote", "d", "e"]).await;
     expect_success(&cluster, &["member", "promote", "d", "e"]).await;
     let (voters, learners) = members(&cluster).await;
-    assert_eq!(
-        (names(&voters), names(&learners)),
-        ("a b c d e".to_owned(), String::new())
-    );
+    assert_eq!([names(&voters), names(&learners)], ["a b c d e", ""]);
     load.progress(100, LONG).await.unwrap();
 
     // Remove two of the original members, including the leader.
@@ -118,16 +111,11 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
     let (voters, _) = members(&cluster).await;
     assert_eq!(voters.len(), 3, "{voters:?}");
     for name in [leader.as_str(), other] {
-        let process = cluster.processes().iter().find(|process| process.name() == name);
-        assert_removed(process.unwrap()).await;
+        assert_removed(cluster.named(name)).await;
     }
     load.progress(100, LONG).await.unwrap();
     // The removal is persistent: a replica that restarts with the same directory exits again.
-    let process = cluster
-        .processes()
-        .iter()
-        .find(|process| process.name() == other)
-        .unwrap();
+    let process = cluster.named(other);
     process.start().unwrap();
     assert_removed(process).await;
     cluster.check_load_without_failures(load).await;
@@ -136,7 +124,7 @@ async fn cluster_grows_to_five_and_shrinks_to_three() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn member_update_changes_the_address_of_every_replica() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("move").await;
     let endpoint = format!("http://{}", cluster.followers().await[0].client_address());
     let mut etcd = ClusterClient::connect(endpoint).await.unwrap();
@@ -159,13 +147,12 @@ async fn member_update_changes_the_address_of_every_replica() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_wiped_replica_rejoins_under_a_new_id() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("wipe").await;
     load.progress(100, LONG).await.unwrap();
     let (before, _) = members(&cluster).await;
     for process in cluster.processes() {
-        process.kill().unwrap();
-        ended(process).await;
+        kill(process).await;
         std::fs::remove_dir_all(process.data_dir()).unwrap();
         process.start().unwrap();
         tokio::time::timeout(LONG, async {
@@ -184,10 +171,7 @@ async fn each_wiped_replica_rejoins_under_a_new_id() {
         load.progress(100, LONG).await.unwrap();
     }
     let (after, learners) = members(&cluster).await;
-    assert_eq!(
-        (names(&after), names(&learners)),
-        ("a b c".to_owned(), String::new())
-    );
+    assert_eq!([names(&after), names(&learners)], ["a b c", ""]);
     assert!(
         after.iter().all(|(_, node)| *node > 3),
         "no id is used again: {after:?}"
@@ -197,7 +181,7 @@ async fn each_wiped_replica_rejoins_under_a_new_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_replace_works_and_removal_never_risks_the_quorum() {
-    let mut cluster = Running::start(3).await;
+    let mut cluster = TestCluster::start(3).await;
     let load = cluster.load("replace").await;
     load.progress(100, LONG).await.unwrap();
     cluster.add().unwrap();
@@ -208,11 +192,7 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
         names(&voters).ends_with(" d") && voters.len() == 3 && learners.is_empty(),
         "{voters:?}"
     );
-    let process = cluster
-        .processes()
-        .iter()
-        .find(|process| process.name() == old)
-        .unwrap();
+    let process = cluster.named(&old);
     assert_removed(process).await;
     load.progress(100, LONG).await.unwrap();
 
@@ -223,33 +203,26 @@ async fn member_replace_works_and_removal_never_risks_the_quorum() {
         .map(|(name, _)| name.as_str())
         .filter(|name| *name != leader)
         .collect();
-    let down = cluster
-        .processes()
-        .iter()
-        .find(|process| process.name() == others[0])
-        .unwrap();
-    down.kill().unwrap();
-    ended(down).await;
+    let down = cluster.named(others[0]);
+    kill(down).await;
     let want = "only 1 of the 2 future voters can be reached";
     expect_failure(&cluster, &["member", "remove", others[1], "--force"], want).await;
     expect_failure(&cluster, &["member", "remove", others[1]], "2 voters").await;
     load.progress(100, LONG).await.unwrap();
-    down.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    cluster.restart(down).await;
     cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; `tests/full cluster` runs it"]
 async fn cluster_without_quorum_is_recovered_and_grows_again() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("before").await;
     load.progress(300, LONG).await.unwrap();
     cluster.check_load_without_failures(load).await;
     let databases = expect_success(&cluster, &["catalog", "database", "list"]).await;
     for process in cluster.processes() {
-        process.kill().unwrap();
-        ended(process).await;
+        kill(process).await;
     }
     let [lost, survivor, also_lost] = cluster.processes() else {
         unreachable!("three replicas")
@@ -262,30 +235,13 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
     for process in cluster.processes() {
         process.start().unwrap();
     }
-    tokio::time::timeout(LONG, async {
-        while !std::fs::read_to_string(lost.log_path())
-            .unwrap()
-            .contains("it has no leader, and")
-        {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    })
-    .await
-    .expect("the empty replica logs why it is waiting");
+    until(async || log(lost).contains("it has no leader, and")).await;
     expect_failure(&cluster, &["leader", "show", "--deadline-ms", "1000"], "").await;
 
-    survivor.terminate().unwrap();
-    ended(survivor).await;
+    terminate(survivor).await;
     let output = tokio::process::Command::new(PROGRAM)
-        .args([
-            "recover",
-            "--force-new-cluster",
-            "--yes",
-            "--name",
-            survivor.name(),
-            "--data-dir",
-        ])
-        .arg(survivor.data_dir())
+        .args(recover(&survivor.data_dir(), survivor.name()))
+        .arg("--yes")
         .output()
         .await
         .unwrap();
@@ -293,10 +249,7 @@ async fn cluster_without_quorum_is_recovered_and_grows_again() {
     survivor.start().unwrap();
     expect_success(&cluster, &["member", "promote", lost.name(), also_lost.name()]).await;
     let (voters, learners) = members(&cluster).await;
-    assert_eq!(
-        (names(&voters), names(&learners)),
-        ("a b c".to_owned(), String::new())
-    );
+    assert_eq!([names(&voters), names(&learners)], ["a b c", ""]);
     assert_eq!(
         expect_success(&cluster, &["catalog", "database", "list"]).await,
         databases

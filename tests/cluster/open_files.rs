@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-use crate::support::{PROGRAM, Running, test_dir, until};
+use crate::support::{PROGRAM, TestCluster, test_dir, until};
 
 const OPEN_FILES: usize = 256;
 /// The HTTP/2 preface and empty settings.
@@ -36,7 +36,7 @@ async fn clients_beyond_the_open_file_limit_are_refused_and_writes_go_on() {
         ))
         .status();
     assert!(written.unwrap().success());
-    let cluster = Running::within(directory, 1, |_| Plan::new(program, data).replicas(1)).await;
+    let cluster = TestCluster::within(directory, 1, |_| Plan::new(program, data).replicas(1)).await;
     let replica = cluster.leader().await;
     let address = replica.client_address();
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();

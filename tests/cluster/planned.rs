@@ -1,45 +1,29 @@
 //! Planned operations, during which no call may fail.
 
-use quorate_local::State;
-
-use crate::support::{LONG, Running, ended};
+use crate::support::{LONG, TestCluster, assert_exit_code, kill, terminate};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sigterm_of_the_leader_fails_no_call() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("term").await;
     load.progress(150, LONG).await.unwrap();
     let leader = cluster.leader().await;
-    leader.terminate().unwrap();
-    ended(leader).await;
-    assert_eq!(
-        leader.state(),
-        State::Exited("exit status: 0".to_owned()),
-        "{}",
-        leader.log_tail()
-    );
+    terminate(leader).await;
+    assert_exit_code(leader, 0);
     load.progress(150, LONG).await.unwrap();
-    leader.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    cluster.restart(leader).await;
     cluster.check_load_without_failures(load).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_fails_no_call() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("rolling").await;
     load.progress(100, LONG).await.unwrap();
     for process in cluster.processes() {
-        process.terminate().unwrap();
-        ended(process).await;
-        assert_eq!(
-            process.state(),
-            State::Exited("exit status: 0".to_owned()),
-            "{}",
-            process.log_tail()
-        );
-        process.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        terminate(process).await;
+        assert_exit_code(process, 0);
+        cluster.restart(process).await;
         load.progress(50, LONG).await.unwrap();
     }
     cluster.check_load_without_failures(load).await;
@@ -47,7 +31,7 @@ async fn a_rolling_restart_fails_no_call() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_reaches_its_target_and_fails_no_call() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("transfer").await;
     load.progress(100, LONG).await.unwrap();
     let client = cluster.client().unwrap();
@@ -64,7 +48,7 @@ async fn leadership_transfer_reaches_its_target_and_fails_no_call() {
     }
     let before = cluster.ready(LONG).await.unwrap();
     let leader = client.cluster().transfer_leadership(None).await.unwrap();
-    assert_ne!(leader.node, before.node, "the leader chose another");
+    assert_ne!(leader.node, before.node, "the leader picks another replica");
     let error = client
         .cluster()
         .transfer_leadership(Some(quorate_types::NodeId(77)))
@@ -77,7 +61,7 @@ async fn leadership_transfer_reaches_its_target_and_fails_no_call() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_picks_another_replica_when_the_target_hangs() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("hung").await;
     load.progress(100, LONG).await.unwrap();
     let followers = cluster.followers().await;
@@ -95,11 +79,9 @@ async fn leadership_transfer_picks_another_replica_when_the_target_hangs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_replica_catches_up_from_a_snapshot() {
-    let cluster = Running::with(3, |plan| {
-        plan.argument("--snapshot-every")
-            .argument("100")
-            .argument("--snapshot-keep")
-            .argument("10")
+    let cluster = TestCluster::with(3, |plan| {
+        plan.argument("--snapshot-every=100")
+            .argument("--snapshot-keep=10")
     })
     .await;
     let load = cluster.load("snapshot").await;
@@ -108,8 +90,7 @@ async fn lagging_replica_catches_up_from_a_snapshot() {
     let away = cluster.followers().await[0];
     let last = client.cluster().status(away.node()).await.unwrap().last_log_index;
     let leader = cluster.leader().await.node();
-    away.kill().unwrap();
-    ended(away).await;
+    kill(away).await;
     loop {
         load.progress(200, LONG).await.unwrap();
         // The margin covers entries that the replica may have received just before it was killed.
@@ -117,8 +98,7 @@ async fn lagging_replica_catches_up_from_a_snapshot() {
             break;
         }
     }
-    away.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    cluster.restart(away).await;
     load.progress(50, LONG).await.unwrap();
     cluster.check_load_without_failures(load).await;
     let status = client.cluster().status(away.node()).await.unwrap();

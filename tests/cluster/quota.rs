@@ -3,10 +3,10 @@
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{AlarmRequest, CompactionRequest, PutRequest, StatusRequest};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::support::{LONG, Running};
+use crate::support::{TestCluster, channel, kill};
 
 const QUOTA_BYTES: i64 = 1_000_000;
 const VALUE_BYTES: usize = 10_000;
@@ -33,17 +33,13 @@ async fn space(channel: &Channel) -> (usize, i64, i64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_over_the_quota_are_rejected_until_a_compaction() {
-    let cluster = Running::with(3, |plan| {
+    let cluster = TestCluster::with(3, |plan| {
         plan.argument(format!("--quota-backend-bytes={QUOTA_BYTES}"))
     })
     .await;
-    let channel = |address: String| {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        endpoint.connect_lazy()
-    };
-    let follower = channel(cluster.followers().await[0].client_address());
+    let follower = channel(&cluster.followers().await[0].client_address());
     let leader = cluster.leader().await;
-    let at_leader = channel(leader.client_address());
+    let at_leader = channel(&leader.client_address());
 
     let mut last = 0;
     let rejection = loop {
@@ -51,7 +47,10 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
             Ok(revision) => last = revision,
             Err(status) => break status,
         }
-        assert!(last <= 2 * QUOTA_BYTES / VALUE_BYTES as i64, "the quota is kept");
+        assert!(
+            last <= 2 * QUOTA_BYTES / VALUE_BYTES as i64,
+            "the quota is enforced"
+        );
     };
     let text = "etcdserver: mvcc: database space exceeded";
     assert_eq!(
@@ -72,10 +71,8 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
     );
 
     // The usage is the same after a restart, which restores it from the log or a snapshot.
-    leader.kill().unwrap();
-    crate::support::ended(leader).await;
-    leader.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    kill(leader).await;
+    cluster.restart(leader).await;
     assert_eq!(space(&at_leader).await, (alarms, used, quota));
 
     let compact = CompactionRequest {
@@ -85,5 +82,5 @@ async fn writes_over_the_quota_are_rejected_until_a_compaction() {
     KvClient::new(follower.clone()).compact(compact).await.unwrap();
     write(&follower).await.unwrap();
     assert_eq!(space(&follower).await.0, 0);
-    cluster.agree().await;
+    cluster.assert_converged().await;
 }

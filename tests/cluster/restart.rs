@@ -6,15 +6,14 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tonic::transport::Endpoint;
 
-use crate::support::{LONG, Running, ended, until};
+use crate::support::{LONG, TestCluster, channel, kill, terminate, until};
 
 const CONNECTIONS: usize = 400;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_replica_with_many_connections_restarts_at_once() {
-    let cluster = Running::start(1).await;
+    let cluster = TestCluster::start(1).await;
     let replica = &cluster.processes()[0];
     let address = replica.client_address();
     let mut connections = Vec::new();
@@ -28,10 +27,8 @@ async fn killed_replica_with_many_connections_restarts_at_once() {
         .unwrap();
     last.read_exact(&mut [0; 9]).await.unwrap();
 
-    replica.kill().unwrap();
-    ended(replica).await;
-    replica.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    kill(replica).await;
+    cluster.restart(replica).await;
     for mut client in connections {
         // Either a reset or an orderly close is fine.
         let _ = timeout(LONG, client.read_to_end(&mut Vec::new()))
@@ -42,23 +39,22 @@ async fn killed_replica_with_many_connections_restarts_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_put_waits_while_the_replica_replays_its_log() {
-    let cluster = Running::start(1).await;
+    let cluster = TestCluster::start(1).await;
     let replica = &cluster.processes()[0];
-    let endpoint = Endpoint::from_shared(format!("http://{}", replica.client_address())).unwrap();
+    let address = replica.client_address();
     let put = PutRequest {
         key: "key".into(),
         ..Default::default()
     };
-    let kv = KvClient::new(endpoint.connect_lazy());
+    let kv = KvClient::new(channel(&address));
     for _ in 0..20 {
         join_all((0..100).map(|_| async { kv.clone().put(put.clone()).await.unwrap() })).await;
     }
 
     // Only an orderly stop saves the commit index, up to which the next start replays.
-    replica.terminate().unwrap();
-    ended(replica).await;
+    terminate(replica).await;
     replica.start().unwrap();
-    until(async || TcpStream::connect(replica.client_address()).await.is_ok()).await;
-    let response = KvClient::new(endpoint.connect_lazy()).put(put).await.unwrap();
+    until(async || TcpStream::connect(&address).await.is_ok()).await;
+    let response = KvClient::new(channel(&address)).put(put).await.unwrap();
     assert_eq!(response.into_inner().header.unwrap().revision, 2_002);
 }

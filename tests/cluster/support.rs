@@ -5,13 +5,14 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use quorate_api::v1;
 use quorate_client::Client;
-use quorate_local::{Cluster, Plan, Process};
+use quorate_local::{Cluster, Plan, Process, State};
 use quorate_testkit::convergence::wait_until_converged;
 use quorate_testkit::load::{Load, LoadOptions, Recorded, schema};
 use quorate_testkit::stable_leader::{LeaderCheck, with_stable_leader};
-use quorate_types::NodeId;
+use quorate_types::{NodeId, Term};
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tonic::transport::{Channel, Endpoint};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// A timeout that only a hanging test reaches.
@@ -32,6 +33,23 @@ pub(crate) async fn create_collection(client: &Client, name: &str, shards: u32) 
     };
     let partitions = client.root().list_partitions(partitions).await.unwrap();
     (created.collection_id, partitions.partitions[0].id)
+}
+
+/// Creates an HNSW index on the vector field of a collection.
+pub(crate) async fn create_index(client: &Client, collection: &str, name: &str) {
+    let params = [("M", "16"), ("efConstruction", "200")];
+    let index = v1::CreateIndexRequest {
+        collection: collection.to_owned(),
+        field: "vector".to_owned(),
+        name: name.to_owned(),
+        index_type: "HNSW".to_owned(),
+        metric_type: "L2".to_owned(),
+        params: params
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+        ..Default::default()
+    };
+    client.indexes().create_index(index).await.unwrap();
 }
 
 /// Allocates `rows` rows in every shard and flushes them, as a proxy does. Returns the total number of rows.
@@ -86,12 +104,12 @@ pub(crate) fn binlogs(segments: &[v1::Segment]) -> Vec<(u64, u64)> {
 static CLUSTER_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// A stall this long may cause an election: the default profile's election timeout is at least 250 ms.
-pub(crate) const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const STALL: Duration = Duration::from_millis(200);
 /// The same for the `lan` profile, whose election timeout is at least 80 ms.
-pub(crate) const PAUSE_LAN: Duration = Duration::from_millis(60);
+pub(crate) const STALL_LAN: Duration = Duration::from_millis(60);
 
 /// Runs a test that expects a stable leader; see [`with_stable_leader`].
-pub(crate) fn calm(pause: Duration, test: impl AsyncFn(&LeaderCheck)) {
+pub(crate) fn run_with_stable_leader(pause: Duration, test: impl AsyncFn(&LeaderCheck)) {
     with_stable_leader(pause, |stable| {
         tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -100,6 +118,18 @@ pub(crate) fn calm(pause: Duration, test: impl AsyncFn(&LeaderCheck)) {
             .unwrap()
             .block_on(test(stable));
     });
+}
+
+/// Makes the replicas close a connection that ignores pings after seconds instead of hours.
+pub(crate) fn short_keepalive(plan: Plan) -> Plan {
+    plan.argument("--grpc-keepalive-interval=2s")
+        .argument("--grpc-keepalive-timeout=2s")
+}
+
+/// Returns a channel with a connection of its own.
+pub(crate) fn channel(address: &str) -> Channel {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"));
+    endpoint.unwrap().connect_lazy()
 }
 
 /// Creates a temporary directory for a cluster.
@@ -118,13 +148,13 @@ pub(crate) async fn content_digest(client: &Client, process: &Process) -> String
 }
 
 /// A running cluster and its directory, which is kept if the test fails.
-pub(crate) struct Running {
+pub(crate) struct TestCluster {
     cluster: Option<Cluster>,
     directory: Option<TempDir>,
     _permit: SemaphorePermit<'static>,
 }
 
-impl std::ops::Deref for Running {
+impl std::ops::Deref for TestCluster {
     type Target = Cluster;
 
     fn deref(&self) -> &Cluster {
@@ -132,13 +162,13 @@ impl std::ops::Deref for Running {
     }
 }
 
-impl std::ops::DerefMut for Running {
+impl std::ops::DerefMut for TestCluster {
     fn deref_mut(&mut self) -> &mut Cluster {
         self.cluster.as_mut().expect("it runs until it is dropped")
     }
 }
 
-impl Running {
+impl TestCluster {
     /// Starts a cluster and waits until it is ready.
     pub(crate) async fn start(replicas: usize) -> Self {
         Self::with(replicas, |plan| plan).await
@@ -167,6 +197,31 @@ impl Running {
     pub(crate) async fn leader(&self) -> &Process {
         let leader = self.ready(LONG).await.unwrap();
         self.process_at(&leader.address).unwrap()
+    }
+
+    /// Returns the leader's node id and its term, once all replicas know them.
+    pub(crate) async fn leader_term(&self) -> (NodeId, Term) {
+        let leader = self.ready(LONG).await.unwrap();
+        (leader.node, leader.term)
+    }
+
+    /// Starts a stopped replica, and waits until all replicas know the leader.
+    pub(crate) async fn restart(&self, process: &Process) {
+        process.start().unwrap();
+        self.ready(LONG).await.unwrap();
+    }
+
+    pub(crate) fn named(&self, name: &str) -> &Process {
+        let mut processes = self.processes().iter();
+        processes.find(|process| process.name() == name).unwrap()
+    }
+
+    /// Checks that every replica is running and has logged no panic.
+    pub(crate) fn assert_no_crash(&self) {
+        for process in self.processes() {
+            assert_eq!(process.state(), State::Running, "{}", process.log_tail());
+            assert!(!log(process).contains("panicked"), "{}", process.log_tail());
+        }
     }
 
     /// Returns all replicas except the leader.
@@ -200,17 +255,10 @@ impl Running {
             recorded.record.failed().len(),
             recorded.record.longest_pause().as_secs_f64() * 1e3
         );
-        assert!(
-            violations.is_empty(),
-            "{} violations, first: {:#?}",
-            violations.len(),
-            &violations[..violations.len().min(5)]
-        );
-        assert!(
-            writes > 100 && reads > 100,
-            "so little was done that nothing was tested"
-        );
-        self.agree().await;
+        let first = &violations[..violations.len().min(5)];
+        assert!(first.is_empty(), "{} violations: {first:#?}", violations.len());
+        assert!(writes > 100 && reads > 100, "too few calls to test anything");
+        self.assert_converged().await;
         recorded
     }
 
@@ -221,7 +269,7 @@ impl Running {
     }
 
     /// Checks that all replicas reach the same state.
-    pub(crate) async fn agree(&self) {
+    pub(crate) async fn assert_converged(&self) {
         let client = self.client().unwrap();
         client.ready().await.unwrap();
         let members = client.members();
@@ -232,7 +280,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         self.cluster = None;
         if std::thread::panicking()
@@ -256,8 +304,29 @@ pub(crate) async fn until(mut condition: impl AsyncFnMut() -> bool) {
 }
 
 /// Waits until the process has ended.
-pub(crate) async fn ended(process: &Process) {
+pub(crate) async fn wait_for_exit(process: &Process) {
     tokio::time::timeout(LONG, process.exited())
         .await
         .expect("the process exits in time");
+}
+
+/// Sends SIGKILL, and waits until the process has ended.
+pub(crate) async fn kill(process: &Process) {
+    process.kill().unwrap();
+    wait_for_exit(process).await;
+}
+
+/// Sends SIGTERM, and waits until the process has ended.
+pub(crate) async fn terminate(process: &Process) {
+    process.terminate().unwrap();
+    wait_for_exit(process).await;
+}
+
+pub(crate) fn assert_exit_code(process: &Process, code: i32) {
+    let exited = State::Exited(format!("exit status: {code}"));
+    assert_eq!(process.state(), exited, "{}", process.log_tail());
+}
+
+pub(crate) fn log(process: &Process) -> String {
+    std::fs::read_to_string(process.log_path()).unwrap()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::Running;
+use crate::support::TestCluster;
 
 /// Returns the nice values of a process's threads, by thread name.
 fn niceness(pid: u32) -> BTreeMap<String, Vec<i32>> {
@@ -20,7 +20,7 @@ fn niceness(pid: u32) -> BTreeMap<String, Vec<i32>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_threads_have_lower_priority_than_consensus_threads() {
-    let cluster = Running::start(1).await;
+    let cluster = TestCluster::start(1).await;
     let threads = niceness(cluster.processes()[0].pid().unwrap());
     let (consensus, clients) = (&threads["consensus"], &threads["clients"]);
     assert!(consensus.len() >= 2 && clients.len() >= 2, "{threads:?}");

@@ -3,11 +3,11 @@
 use quorate_client::Client;
 use quorate_testkit::timestamp_load::TimestampLoad;
 
-use crate::support::{LONG, Running, ended};
+use crate::support::{LONG, TestCluster, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timestamps_increase_across_killed_and_paused_leaders() {
-    let cluster = Running::with(3, |plan| plan.profile("lan")).await;
+    let cluster = TestCluster::with(3, |plan| plan.profile("lan")).await;
     let clients: Vec<Client> = (0..3)
         .map(|_| Client::connect(cluster.seeds()).unwrap().with_deadline(LONG))
         .collect();
@@ -23,7 +23,7 @@ async fn timestamps_increase_across_killed_and_paused_leaders() {
         } else {
             leader.kill().unwrap();
             load.progress(2_000, LONG).await.unwrap();
-            ended(leader).await;
+            wait_for_exit(leader).await;
             leader.start().unwrap();
         }
         cluster.ready(LONG).await.unwrap();

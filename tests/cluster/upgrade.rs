@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{LONG, PROGRAM, Running, ended, test_dir, until};
+use crate::support::{LONG, PROGRAM, TestCluster, assert_exit_code, terminate, test_dir, until};
 
 /// Each release, with its feature level.
 const RELEASES: [(&str, u32); 2] = [("0.1.0", 7), ("0.2.0", 10)];
@@ -47,7 +47,7 @@ async fn roll(leadership: Leadership) {
     let program = directory.path().join("quorate");
     install(&path_from("QUORATE_RELEASED_BINARY"), &program);
     let plan = Plan::new(&program, directory.path());
-    let cluster = Running::within(directory, 3, |_| plan).await;
+    let cluster = TestCluster::within(directory, 3, |_| plan).await;
     let client = cluster.client().unwrap();
     let version = status(&client, &cluster.processes()[0]).await.version;
     let release = RELEASES.into_iter().find(|(released, _)| *released == version);
@@ -64,16 +64,13 @@ async fn roll(leadership: Leadership) {
     install(Path::new(PROGRAM), &program);
     for (index, process) in order.iter().enumerate() {
         assert_eq!(status(&client, process).await.version, version);
-        process.terminate().unwrap();
-        ended(process).await;
-        let exited = State::Exited("exit status: 0".to_owned());
-        assert_eq!(process.state(), exited, "{}", process.log_tail());
+        terminate(process).await;
+        assert_exit_code(process, 0);
         // A stopped member holds the level back too: it may return with the old binary.
         traffic.progress().await;
         assert_level_stays(&client, &cluster, level).await;
 
-        process.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        cluster.restart(process).await;
         assert_eq!(status(&client, process).await.version, env!("CARGO_PKG_VERSION"));
         traffic.progress().await;
         if index < order.len() - 1 {
@@ -110,13 +107,13 @@ async fn status(client: &Client, process: &Process) -> v1::StatusResponse {
     client.cluster().status(process.node()).await.unwrap()
 }
 
-async fn wait_for_level(client: &Client, cluster: &Running, level: u32) {
+async fn wait_for_level(client: &Client, cluster: &TestCluster, level: u32) {
     for process in cluster.processes() {
         until(async || status(client, process).await.feature_level == level).await;
     }
 }
 
-async fn assert_level_stays(client: &Client, cluster: &Running, released_level: u32) {
+async fn assert_level_stays(client: &Client, cluster: &TestCluster, released_level: u32) {
     sleep(TIME_TO_RAISE).await;
     for process in cluster.processes() {
         if process.state() == State::Running {
@@ -138,7 +135,7 @@ struct Traffic {
 }
 
 impl Traffic {
-    async fn start(cluster: &Running) -> Self {
+    async fn start(cluster: &TestCluster) -> Self {
         let options = EtcdLoadOptions {
             prefix: "upgrade".to_owned(),
             clients: 3,
@@ -161,7 +158,7 @@ impl Traffic {
         self.etcd.progress(50, LONG).await.unwrap();
     }
 
-    async fn check(self, cluster: &Running) {
+    async fn check(self, cluster: &TestCluster) {
         self.stop.send_replace(true);
         let outputs = self.etcdctl.await.unwrap();
         let etcd = self.etcd.finish(LONG).await.unwrap();
@@ -195,15 +192,8 @@ impl Traffic {
 async fn put_with_etcdctl(endpoints: String, stopped: watch::Receiver<bool>) -> Vec<String> {
     let mut etcdctl = Command::new(path_from("QUORATE_ETCD_BIN").join("etcdctl"));
     etcdctl.env_clear().kill_on_drop(true);
-    etcdctl.args([
-        "--endpoints",
-        &endpoints,
-        "--command-timeout",
-        "90s",
-        "put",
-        "etcdctl",
-        "value",
-    ]);
+    etcdctl.args(["--endpoints", &endpoints, "--command-timeout", "90s"]);
+    etcdctl.args(["put", "etcdctl", "value"]);
     let mut outputs = Vec::new();
     while !*stopped.borrow() {
         let output = etcdctl.output().await.unwrap();

@@ -1,7 +1,7 @@
 //! Runs a simulated worker, `quorate worker`, as a separate process and reads its events.
 //!
 //! No event is lost when the worker is killed, and the reader panics if it takes an assignment twice.
-//! [`super::worker_words`] checks several workers together.
+//! [`super::worker_logs`] checks several workers together.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::support::{LONG, PROGRAM, Running};
+use crate::support::{LONG, PROGRAM, TestCluster};
 
 /// Reads the monotonic clock that all processes share. Workers stamp their events with it.
 pub(crate) fn now_ns() -> u64 {
@@ -75,15 +75,10 @@ pub(crate) struct Worker {
 
 impl Worker {
     /// Starts `quorate worker` with these arguments.
-    pub(crate) fn start(cluster: &Running, arguments: &[&str]) -> Self {
+    pub(crate) fn start(cluster: &TestCluster, arguments: &[&str]) -> Self {
         let mut process = Command::new(PROGRAM)
-            .args([
-                "worker",
-                "--output",
-                "json",
-                "--seeds",
-                &cluster.seeds().join(","),
-            ])
+            .args(["worker", "--output", "json"])
+            .args(["--seeds", &cluster.seeds().join(",")])
             .args(arguments)
             .stdout(Stdio::piped())
             .spawn()
@@ -92,10 +87,8 @@ impl Worker {
         let (sender, lines) = mpsc::unbounded_channel::<Event>();
         std::thread::spawn(move || {
             for line in output.lines() {
-                if sender
-                    .send(serde_json::from_str(&line.unwrap()).unwrap())
-                    .is_err()
-                {
+                let event = serde_json::from_str(&line.unwrap()).unwrap();
+                if sender.send(event).is_err() {
                     break;
                 }
             }
@@ -109,8 +102,7 @@ impl Worker {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        let pid = Pid::from_child(&self.process);
-        kill_process(pid, signal).unwrap();
+        kill_process(Pid::from_child(&self.process), signal).unwrap();
     }
 
     /// Returns the next event, or `None` if the process has exited.
@@ -146,7 +138,7 @@ impl Worker {
     }
 
     /// Waits until the worker holds exactly `count` assignments, and returns the time at which it did.
-    pub(crate) async fn holds(&mut self, count: usize) -> u64 {
+    pub(crate) async fn wait_until_holding(&mut self, count: usize) -> u64 {
         let mut at_ns = now_ns();
         while self.held.len() != count {
             at_ns = self.next().await.expect("the worker is running").monotonic_ns;
@@ -155,16 +147,16 @@ impl Worker {
     }
 
     /// Waits until the worker exits by itself, and returns its exit code.
-    pub(crate) async fn ends(&mut self) -> Option<i32> {
+    pub(crate) async fn exit_code(&mut self) -> Option<i32> {
         while self.next().await.is_some() {}
         self.process.wait().unwrap().code()
     }
 
     /// Kills the worker with SIGKILL, and returns its log.
-    pub(crate) async fn killed(mut self) -> WorkerLog {
+    pub(crate) async fn kill(mut self) -> WorkerLog {
         let killed_ns = now_ns();
         self.signal(Signal::KILL);
-        self.ends().await;
+        self.exit_code().await;
         let events = std::mem::take(&mut self.received);
         WorkerLog { events, killed_ns }
     }

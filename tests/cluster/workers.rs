@@ -7,29 +7,23 @@ use futures_util::TryStreamExt;
 use quorate_client::{Client, Error, v1};
 use rustix::process::Signal;
 
-use crate::support::{LONG, Running, binlogs, create_collection, ended, insert, segments, until};
+use crate::support::{
+    LONG, TestCluster, binlogs, create_collection, insert, kill, log, segments, short_keepalive, until,
+};
 use crate::worker_process::{Worker, between, now_ns};
 
 /// A session TTL that outlasts every wait here, so that only a broken stream can end a session.
 const LONG_TTL: [&str; 2] = ["--ttl-ms", "600000"];
 
 /// Starts a fast data node.
-fn data_node(cluster: &Running, name: &str, more: &[&str]) -> Worker {
-    let usual = [
-        "--kind",
-        "data",
-        "--name",
-        name,
-        "--speed",
-        "100",
-        "--drain-ms",
-        "100",
-    ];
-    Worker::start(cluster, &[&usual[..], more].concat())
+fn data_node(cluster: &TestCluster, name: &str, more: &[&str]) -> Worker {
+    let identity = ["--kind", "data", "--name", name];
+    let speed = ["--speed", "100", "--drain-ms", "100"];
+    Worker::start(cluster, &[&identity, &speed, more].concat())
 }
 
 /// Creates `count` collections with two shards each.
-async fn collections(cluster: &Running, count: usize) {
+async fn create_collections(cluster: &TestCluster, count: usize) {
     let client = cluster.client().unwrap();
     for number in 0..count {
         create_collection(&client, &format!("c{number}"), 2).await;
@@ -38,17 +32,17 @@ async fn collections(cluster: &Running, count: usize) {
 }
 
 /// Measures the time from killing one of two data nodes until the other holds every channel.
-async fn takeover(cluster: &Running) -> Duration {
-    collections(cluster, 4).await;
+async fn takeover(cluster: &TestCluster) -> Duration {
+    create_collections(cluster, 4).await;
     let mut one = data_node(cluster, "one", &LONG_TTL);
-    one.holds(8).await;
+    one.wait_until_holding(8).await;
     let mut two = data_node(cluster, "two", &LONG_TTL);
     two.wait_for("ready").await;
     let killed_ns = now_ns();
     one.signal(Signal::KILL);
     // The balancer may have moved some channels before the kill.
-    let took = between(killed_ns, two.holds(8).await);
-    println!("kill -9 of a data node: its channels are with another after {took:?}");
+    let took = between(killed_ns, two.wait_until_holding(8).await);
+    println!("kill -9 of a data node: its channels moved after {took:?}");
     two.signal(Signal::TERM);
     two.wait_for("ended").await;
     took
@@ -56,10 +50,10 @@ async fn takeover(cluster: &Running) -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_workers_channels_move_after_the_grace_and_at_once_without_one() {
-    let cluster = Running::with(3, |plan| plan.argument("--session-grace-ms").argument("3000")).await;
+    let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("3000")).await;
     let waited = takeover(&cluster).await;
     drop(cluster);
-    let cluster = Running::with(3, |plan| plan.argument("--session-grace-ms").argument("0")).await;
+    let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("0")).await;
     let at_once = takeover(&cluster).await;
     assert!(
         at_once < waited,
@@ -68,7 +62,7 @@ async fn a_killed_workers_channels_move_after_the_grace_and_at_once_without_one(
 }
 
 /// Waits until a worker consumes each channel, and returns the channels.
-async fn watched(client: &Client) -> Vec<v1::Channel> {
+async fn wait_until_watched(client: &Client) -> Vec<v1::Channel> {
     let mut channels: Vec<v1::Channel> = Vec::new();
     until(async || {
         channels = client.data().list_channels_all(0).try_collect().await.unwrap();
@@ -81,29 +75,29 @@ async fn watched(client: &Client) -> Vec<v1::Channel> {
 
 /// As in a rolling restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_that_is_started_again_within_its_grace_keeps_its_work() {
+async fn worker_that_restarts_within_the_grace_period_keeps_its_assignments() {
     // With this grace period, the worker returns in time even on a slow machine.
-    let cluster = Running::with(3, |plan| plan.argument("--session-grace-ms").argument("60000")).await;
+    let cluster = TestCluster::with(3, |plan| plan.argument("--session-grace-ms").argument("60000")).await;
     let long_ttl = ["--ttl-ms", "60000"];
     let mut one = data_node(&cluster, "one", &long_ttl);
     let mut two = data_node(&cluster, "two", &long_ttl);
     one.wait_for("ready").await;
     two.wait_for("ready").await;
-    collections(&cluster, 4).await;
-    one.holds(4).await;
-    two.holds(4).await;
+    create_collections(&cluster, 4).await;
+    one.wait_until_holding(4).await;
+    two.wait_until_holding(4).await;
     let client = cluster.client().unwrap();
-    let before = watched(&client).await;
+    let before = wait_until_watched(&client).await;
 
-    let killed_ns = one.killed().await.killed_ns;
+    let killed_ns = one.kill().await.killed_ns;
     let mut one = data_node(&cluster, "one", &long_ttl);
-    one.holds(4).await;
-    assert_eq!(watched(&client).await, before, "no channel has moved");
-    let events = two.killed().await.events;
+    one.wait_until_holding(4).await;
+    assert_eq!(wait_until_watched(&client).await, before, "no channel has moved");
+    let events = two.kill().await.events;
     let mut later = events.iter().filter(|entry| entry.monotonic_ns > killed_ns);
     assert!(
         later.all(|entry| entry.work.is_none()),
-        "the other one was disturbed: {events:?}"
+        "the other worker's assignments changed: {events:?}"
     );
     client.close().await;
 }
@@ -167,11 +161,11 @@ async fn assert_reports_are_fenced(client: &Client, session: &v1::Session, segme
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let client = cluster.client().unwrap().with_deadline(LONG);
     let ids = create_collection(&client, "c", 2).await;
     let mut stale = data_node(&cluster, "stale", &["--ttl-ms", "1000"]);
-    stale.holds(2).await;
+    stale.wait_until_holding(2).await;
     let sessions: Vec<v1::Session> = client.sessions().list_all(None).try_collect().await.unwrap();
     stale.signal(Signal::STOP);
     // The paused worker would have to report these rows.
@@ -195,7 +189,7 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     assert_reports_are_fenced(&client, &sessions[0], &existing).await;
     stale.signal(Signal::CONT);
     stale.wait_for("fenced").await;
-    assert_eq!(stale.ends().await, Some(1));
+    assert_eq!(stale.exit_code().await, Some(1));
     assert_reports_are_fenced(&client, &sessions[0], &existing).await;
 
     // No stale report took effect: the other worker has the channels, and only its reports count.
@@ -204,7 +198,7 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
     assert_eq!(wrote.values().sum::<u64>(), rows);
     let listed = binlogs(&segments(&client, ids.0).await);
     assert_eq!(listed.into_iter().collect::<BTreeMap<_, _>>(), wrote);
-    for channel in watched(&client).await {
+    for channel in wait_until_watched(&client).await {
         assert_eq!(
             (channel.worker_name.as_str(), channel.checkpoint),
             ("other-1", None)
@@ -217,38 +211,29 @@ async fn worker_paused_past_its_ttl_is_fenced_and_exits() {
 /// the grace period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn briefly_paused_worker_keeps_its_assignments() {
-    let cluster = Running::with(3, |plan| {
-        plan.argument("--grpc-keepalive-interval=2s")
-            .argument("--grpc-keepalive-timeout=2s")
-    })
-    .await;
-    collections(&cluster, 2).await;
+    let cluster = TestCluster::with(3, short_keepalive).await;
+    create_collections(&cluster, 2).await;
     let mut slow = data_node(&cluster, "slow", &["--ttl-ms", "60000"]);
-    slow.holds(4).await;
+    slow.wait_until_holding(4).await;
     let leader = cluster.leader().await;
     slow.signal(Signal::STOP);
-    until(async || {
-        let log = std::fs::read_to_string(leader.log_path()).unwrap();
-        log.contains("a worker is not responding")
-    })
-    .await;
+    until(async || log(leader).contains("a worker is not responding")).await;
     slow.signal(Signal::CONT);
     let client = cluster.client().unwrap();
     create_collection(&client, "later", 2).await;
     client.close().await;
     // The worker still has its assignments: `next` fails if one is taken twice, and a fenced worker exits.
-    slow.holds(6).await;
+    slow.wait_until_holding(6).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_change_moves_no_assignment() {
-    let cluster = Running::start(3).await;
-    collections(&cluster, 3).await;
+    let cluster = TestCluster::start(3).await;
+    create_collections(&cluster, 3).await;
     let mut worker = data_node(&cluster, "one", &[]);
-    worker.holds(6).await;
+    worker.wait_until_holding(6).await;
     let leader = cluster.leader().await;
-    leader.kill().unwrap();
-    ended(leader).await;
+    kill(leader).await;
     cluster.ready(LONG).await.unwrap();
     // Make the new leader send an update. `next` fails if an assignment is taken twice.
     let client = cluster.client().unwrap();
@@ -257,7 +242,7 @@ async fn leader_change_moves_no_assignment() {
         ..Default::default()
     };
     client.root().drop_collection(drop).await.unwrap();
-    worker.holds(4).await;
+    worker.wait_until_holding(4).await;
     worker.signal(Signal::TERM);
     worker.wait_for("ended").await;
     client.close().await;

@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 
 use crate::Test;
 use crate::device::Device;
-use crate::support::{LONG, Running, on_group, plan};
+use crate::support::{LONG, TestGroup, on_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("a_full_disk_stops_a_follower_alone", full_disk_of_a_follower),
+    ("a_full_disk_stops_only_that_follower", full_disk_of_a_follower),
     (
         "a_full_disk_stops_a_leader_and_another_takes_over",
         full_disk_of_the_leader,
@@ -28,13 +28,13 @@ pub(crate) const ON_DEVICES: &[Test] = &[(
 )];
 
 /// Fills the disk of the host that `choose` returns. The cluster must continue without it, and later with it.
-fn full_disk(choose: impl Fn(&Running, usize) -> usize + Sync) {
+fn full_disk(choose: impl Fn(&TestGroup, usize) -> usize + Sync) {
     let disks = [(); 3].map(|()| Tmpfs::new(64).unwrap());
     let plan = (0..3).fold(plan(), |plan, host| {
         plan.data_dir(host, disks[host].path().join("data"))
     });
     on_group(plan, async |group| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let full = choose(group, leader);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
@@ -65,7 +65,7 @@ fn full_disk(choose: impl Fn(&Running, usize) -> usize + Sync) {
 
         disks[full].free().unwrap();
         group.processes()[full].start().unwrap();
-        group.ready(&group.all()).await;
+        group.leader().await;
         load.progress(100, LONG).await.unwrap();
         group.check_load(load).await;
     });
@@ -82,14 +82,12 @@ fn full_disk_of_the_leader() {
 fn killed_while_its_disk_hangs() {
     let devices = [(); 3].map(|()| Device::new(64).unwrap());
     // Timeouts so long that the leader does not notice its stalled log before it is killed.
-    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"))
-        .argument("--profile")
-        .argument("region");
+    let plan = Plan::new(env!("CARGO_BIN_EXE_quorate-under-test")).argument("--profile=region");
     let plan = (0..3).fold(plan, |plan, host| {
         plan.data_dir(host, devices[host].path().join("data"))
     });
     on_group(plan, async |group| {
-        let old = group.ready(&group.all()).await;
+        let old = group.leader().await;
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
         let process = &group.processes()[old];
@@ -111,13 +109,13 @@ fn killed_while_its_disk_hangs() {
         let change = change.unwrap();
         assert_eq!(change.reason(), v1::LeaderChangeReason::Timeout);
         assert!(change.phases.iter().any(|phase| phase.name == "witnessed"));
-        assert!(waits_for_a_disk(pid), "it has not ended yet");
+        assert!(waits_for_a_disk(pid), "the killed process is still blocked");
         load.progress(100, LONG).await.unwrap();
 
         drop(frozen);
         process.exited(LONG).await.unwrap();
         process.start().unwrap();
-        group.ready(&group.all()).await;
+        group.leader().await;
         group.check_load(load).await;
     });
 }

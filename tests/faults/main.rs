@@ -3,18 +3,17 @@
 //!
 //! Without it, every test is ignored and the reason is printed. `QUORATE_REQUIRE_PRIVILEGED=1` makes them
 //! fail instead. Tests that need no privileges are in `tests/cluster`.
-#![allow(clippy::unwrap_used, reason = "tests end at what they did not expect")]
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod calm;
 #[path = "../../crates/store/tests/support/device.rs"]
 mod device;
 mod disk;
+mod liveness;
 mod partition;
 mod proxy;
 mod stateful_set;
 mod support;
 mod virtual_ip;
-mod witness;
 
 use std::process::ExitCode;
 
@@ -32,7 +31,7 @@ fn main() -> ExitCode {
     let in_networks = [
         partition::TESTS,
         proxy::TESTS,
-        witness::TESTS,
+        liveness::TESTS,
         disk::TESTS,
         stateful_set::TESTS,
         virtual_ip::TESTS,
@@ -41,7 +40,7 @@ fn main() -> ExitCode {
     let mut trials = trials(&in_networks, "root, `ip`, `iptables` and `nsenter`", no_network);
     trials.extend(self::trials(
         disk::ON_DEVICES,
-        "all that, and ext4 on loop devices",
+        "the same, and ext4 on loop devices",
         no_devices,
     ));
     libtest_mimic::run(&arguments, trials).exit_code()

@@ -9,39 +9,41 @@ use tonic::Request;
 use tonic_health::pb::health_check_response::ServingStatus;
 
 use crate::Test;
-use crate::calm::on_stable_group;
-use crate::support::{LONG, Running, on_group, plan};
+use crate::support::{LONG, TestGroup, on_group, on_stable_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
     (
-        "a_leader_in_the_minority_is_replaced_and_serves_nobody",
+        "a_leader_in_the_minority_is_replaced_and_serves_no_call",
         leader_in_the_minority,
     ),
     ("a_leader_in_the_minority_of_five", leader_in_the_minority_of_five),
     (
-        "a_leader_in_the_majority_goes_on_and_is_not_deposed_when_it_heals",
+        "a_leader_in_the_majority_keeps_leading_and_is_not_deposed_when_it_heals",
         leader_in_the_majority,
     ),
     ("a_leader_that_cannot_send_is_replaced", leader_cannot_send),
     ("a_leader_that_cannot_receive_is_replaced", leader_cannot_receive),
-    ("a_follower_that_cannot_send_deposes_nobody", follower_cannot_send),
     (
-        "a_follower_that_cannot_receive_deposes_nobody",
+        "a_follower_that_cannot_send_causes_no_election",
+        follower_cannot_send,
+    ),
+    (
+        "a_follower_that_cannot_receive_causes_no_election",
         follower_cannot_receive,
     ),
-    ("a_leader_with_one_link_left_goes_on", one_link_left),
+    ("a_leader_with_one_link_left_keeps_leading", one_link_left),
     ("partitions_in_a_row", partitions_in_a_row),
 ];
 
 /// Checks that a replica serves no read and acknowledges no write. It is called directly, without redirects
 /// or retries.
-async fn assert_not_serving(group: &Running, host: usize) {
+async fn assert_not_serving(group: &TestGroup, host: usize) {
     let deadline = Duration::from_secs(2);
     let mut root = v1::root_client::RootClient::new(group.channel(host));
     let mut read = Request::new(v1::ListDatabasesRequest::default());
     read.set_timeout(deadline);
     let read = root.list_databases(read).await;
-    assert!(read.is_err(), "a deposed leader answered a read: {read:?}");
+    assert!(read.is_err(), "a deposed leader served a read: {read:?}");
     let name = "written_at_a_deposed_leader".to_owned();
     let mut write = Request::new(v1::CreateDatabaseRequest {
         name,
@@ -54,7 +56,7 @@ async fn assert_not_serving(group: &Running, host: usize) {
 
 fn leader_in_the_minority() {
     on_group(plan(), async |group| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
         load.progress(200, LONG).await.unwrap();
@@ -62,21 +64,17 @@ fn leader_in_the_minority() {
         let cut = Instant::now();
         // The leader must stop serving at once, before it has noticed the partition.
         assert_not_serving(group, leader).await;
-        let next = group.replaced(leader, &rest).await;
-        assert!(rest.contains(&next));
+        assert!(rest.contains(&group.replaced(leader, &rest).await));
         load.progress(200, LONG).await.unwrap();
-        println!("writes go on {:?} after the cut", cut.elapsed());
+        println!("writes resume {:?} after the cut", cut.elapsed());
         assert_not_serving(group, leader).await;
-        group.network().heal().unwrap();
-        group.ready(&group.all()).await;
-        load.progress(100, LONG).await.unwrap();
-        group.check_load(load).await;
+        group.heal_and_check(load).await;
     });
 }
 
 fn leader_in_the_minority_of_five() {
     on_group(plan().replicas(5), async |group| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let companion = group.others(&[leader])[0];
         let rest = group.others(&[leader, companion]);
         let load = group.load().await;
@@ -86,20 +84,16 @@ fn leader_in_the_minority_of_five() {
                 group.network().cut(Host(one), Host(*other)).unwrap();
             }
         }
-        let next = group.replaced(leader, &rest).await;
-        assert!(rest.contains(&next));
+        assert!(rest.contains(&group.replaced(leader, &rest).await));
         load.progress(200, LONG).await.unwrap();
         assert_not_serving(group, leader).await;
-        group.network().heal().unwrap();
-        group.ready(&group.all()).await;
-        load.progress(100, LONG).await.unwrap();
-        group.check_load(load).await;
+        group.heal_and_check(load).await;
     });
 }
 
 fn leader_in_the_majority() {
     on_stable_group(async |group, stable| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let isolated = group.others(&[leader])[0];
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
@@ -117,23 +111,17 @@ fn leader_in_the_majority() {
         group.until_health(isolated, ServingStatus::NotServing).await;
         group.network().heal().unwrap();
         group.until_health(isolated, ServingStatus::Serving).await;
-        group.ready(&group.all()).await;
+        group.leader().await;
         load.progress(100, LONG).await.unwrap();
         group.check_load(load).await;
-        for host in group.all() {
-            stable.unchanged(
-                leader_term,
-                group.leader_term(host).await,
-                &format!("as host {host} sees it"),
-            );
-        }
+        group.expect_leader_term(stable, leader_term).await;
     });
 }
 
 /// Cuts the leader's links in one direction. The leader must be replaced, and rejoin when the links heal.
-fn leader_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
+fn leader_one_way(cut: impl Fn(&TestGroup, usize, usize) + Sync) {
     on_group(plan(), async |group| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
         load.progress(200, LONG).await.unwrap();
@@ -141,14 +129,10 @@ fn leader_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
         for other in &rest {
             cut(group, leader, *other);
         }
-        let next = group.replaced(leader, &rest).await;
-        assert!(rest.contains(&next));
+        assert!(rest.contains(&group.replaced(leader, &rest).await));
         load.progress(200, LONG).await.unwrap();
-        println!("writes go on {:?} after the cut", since.elapsed());
-        group.network().heal().unwrap();
-        group.ready(&group.all()).await;
-        load.progress(100, LONG).await.unwrap();
-        group.check_load(load).await;
+        println!("writes resume {:?} after the cut", since.elapsed());
+        group.heal_and_check(load).await;
     });
 }
 
@@ -161,9 +145,9 @@ fn leader_cannot_receive() {
 }
 
 /// Cuts a follower's links in one direction. The leader must not change, even when the links heal.
-fn follower_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
+fn follower_one_way(cut: impl Fn(&TestGroup, usize, usize) + Sync) {
     on_stable_group(async |group, stable| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let follower = group.others(&[leader])[0];
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
@@ -176,22 +160,10 @@ fn follower_one_way(cut: impl Fn(&Running, usize, usize) + Sync) {
             .until(follower, "the follower has lost its links", has_no_links)
             .await;
         load.progress(400, LONG).await.unwrap();
-        stable.unchanged(
-            leader_term,
-            group.leader_term(leader).await,
-            "while a follower was cut off",
-        );
-        group.network().heal().unwrap();
-        group.ready(&group.all()).await;
-        load.progress(100, LONG).await.unwrap();
-        group.check_load(load).await;
-        for host in group.all() {
-            stable.unchanged(
-                leader_term,
-                group.leader_term(host).await,
-                &format!("as host {host} sees it"),
-            );
-        }
+        let now = group.leader_term(leader).await;
+        stable.unchanged(leader_term, now, "while a follower was cut off");
+        group.heal_and_check(load).await;
+        group.expect_leader_term(stable, leader_term).await;
     });
 }
 
@@ -210,7 +182,7 @@ fn follower_cannot_receive() {
 /// Cuts the link between the leader and one follower. The leader keeps a majority with the other follower.
 fn one_link_left() {
     on_stable_group(async |group, stable| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
@@ -227,15 +199,9 @@ fn one_link_left() {
             .until(rest[0], "the follower has lost its link to the leader", unlinked)
             .await;
         load.progress(400, LONG).await.unwrap();
-        stable.unchanged(
-            leader_term,
-            group.leader_term(leader).await,
-            "while a follower was cut off",
-        );
-        group.network().heal().unwrap();
-        group.ready(&group.all()).await;
-        load.progress(100, LONG).await.unwrap();
-        group.check_load(load).await;
+        let now = group.leader_term(leader).await;
+        stable.unchanged(leader_term, now, "while a follower was cut off");
+        group.heal_and_check(load).await;
     });
 }
 
@@ -244,13 +210,13 @@ fn partitions_in_a_row() {
     on_group(plan(), async |group| {
         let load = group.load().await;
         for _ in 0..4 {
-            let leader = group.ready(&group.all()).await;
+            let leader = group.leader().await;
             group.network().isolate(leader).unwrap();
             group.replaced(leader, &group.others(&[leader])).await;
             load.progress(100, LONG).await.unwrap();
             group.network().heal().unwrap();
         }
-        group.ready(&group.all()).await;
+        group.leader().await;
         load.progress(100, LONG).await.unwrap();
         group.check_load(load).await;
     });

@@ -34,7 +34,7 @@ fn cut_off() {
             proxy.replica(node).await;
             traffic.progress().await;
             group.network().heal().unwrap();
-            group.ready(&group.all()).await;
+            group.leader().await;
             traffic.progress().await;
         }
         traffic.check(&proxy).await;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use quorate_client::v1;
 use quorate_testkit::convergence::wait_until_converged;
 use quorate_testkit::load::{Load, LoadOptions};
-use quorate_testkit::netns::{CLIENT_PORT, Group, Plan};
+use quorate_testkit::netns::{CLIENT_PORT, Group};
 use quorate_types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use crate::Test;
-use crate::support::{LONG, plan};
+use crate::support::{LONG, on_stopped_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_stateful_set_whose_third_pod_comes_late", third_pod_comes_late),
@@ -25,24 +25,20 @@ pub(crate) const TESTS: &[Test] = &[
 
 const DOMAIN: &str = "quorate-peers.default.svc";
 
-fn pods() -> Plan {
-    plan().stateful_set(DOMAIN)
-}
-
 /// Returns a pod's address after it has moved.
-fn elsewhere(host: usize) -> Ipv4Addr {
+fn moved_address(host: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, 100 + u8::try_from(host).unwrap())
 }
 
 /// Waits until all three pods are voters of one cluster with one leader. Returns the cluster id and the
 /// leader's host.
 async fn one_cluster(group: &Group) -> (Vec<u8>, usize) {
-    let whole = group.wait_until_formed(LONG).await.unwrap();
-    (whole.cluster_id, whole.leader)
+    let formed = group.wait_until_formed(LONG).await.unwrap();
+    (formed.cluster_id, formed.leader)
 }
 
 async fn load(group: &Group) -> Load {
-    let moved = (0..3).map(|host| format!("{}:{CLIENT_PORT}", elsewhere(host)));
+    let moved = (0..3).map(|host| format!("{}:{CLIENT_PORT}", moved_address(host)));
     let seeds: Vec<String> = group.seeds().into_iter().chain(moved).collect();
     let options = LoadOptions {
         deadline: LONG,
@@ -63,7 +59,7 @@ async fn check_load(group: &Group, load: Load) {
     assert_eq!(recorded.record.failed(), Vec::<String>::new());
     assert!(
         recorded.record.acknowledged() > 100,
-        "so little was done that nothing was tested"
+        "too few calls to test anything"
     );
     println!(
         "{} writes acknowledged, no call failed",
@@ -80,18 +76,8 @@ async fn check_load(group: &Group, load: Load) {
     client.close().await;
 }
 
-fn on_pods(test: impl AsyncFnOnce(&Group) + Send) {
-    let mut group = Group::new(pods()).unwrap();
-    let run = std::panic::AssertUnwindSafe(|| group.network().inside(async || test(&group).await).unwrap());
-    if let Err(panic) = std::panic::catch_unwind(run) {
-        group.keep_files();
-        eprintln!("logs and data are kept in {}", group.directory().display());
-        std::panic::resume_unwind(panic);
-    }
-}
-
 fn third_pod_comes_late() {
-    on_pods(async |group| {
+    on_stopped_group(plan().stateful_set(DOMAIN), async |group| {
         let [first, second, third] = group.processes() else {
             unreachable!("three pods")
         };
@@ -108,7 +94,7 @@ fn third_pod_comes_late() {
         .await
         .expect("both pods log that they wait for the third");
         for host in 0..2 {
-            let status = group.try_status(host).await.expect("it answers");
+            let status = group.try_status(host).await.expect("the pod responds");
             assert_eq!(status.role(), v1::Role::Forming);
         }
         third.start().unwrap();
@@ -121,12 +107,12 @@ fn third_pod_comes_late() {
 }
 
 fn wiped_moved_and_killed() {
-    on_pods(async |group| {
+    on_stopped_group(plan().stateful_set(DOMAIN), async |group| {
         group.start().unwrap();
         let (formed, leader) = one_cluster(group).await;
         let load = load(group).await;
         load.progress(100, LONG).await.unwrap();
-        let still_one = async || {
+        let same_cluster = async || {
             let (cluster, leader) = one_cluster(group).await;
             assert_eq!(cluster, formed, "another cluster was formed");
             load.progress(50, LONG).await.unwrap();
@@ -140,14 +126,14 @@ fn wiped_moved_and_killed() {
         std::fs::remove_dir_all(data).unwrap();
         load.progress(50, LONG).await.unwrap();
         group.processes()[wiped].start().unwrap();
-        let leader = still_one().await;
+        let leader = same_cluster().await;
 
         // A follower comes back at another address.
         let moved = (leader + 1) % 3;
         group.processes()[moved].kill().unwrap();
-        group.move_to(moved, elsewhere(moved)).unwrap();
+        group.move_to(moved, moved_address(moved)).unwrap();
         group.processes()[moved].start().unwrap();
-        let leader = still_one().await;
+        let leader = same_cluster().await;
 
         // A follower moves, and before it is back the leader dies.
         let away = (leader + 1..leader + 3)
@@ -155,12 +141,12 @@ fn wiped_moved_and_killed() {
             .find(|host| *host != moved)
             .unwrap();
         group.processes()[away].kill().unwrap();
-        group.move_to(away, elsewhere(away)).unwrap();
+        group.move_to(away, moved_address(away)).unwrap();
         group.processes()[leader].kill().unwrap();
         group.processes()[away].start().unwrap();
         load.progress(50, LONG).await.unwrap();
         group.processes()[leader].start().unwrap();
-        still_one().await;
+        same_cluster().await;
 
         // All die at once, and come back at once.
         for process in group.processes() {
@@ -169,7 +155,7 @@ fn wiped_moved_and_killed() {
         for process in group.processes() {
             process.start().unwrap();
         }
-        still_one().await;
+        same_cluster().await;
         check_load(group, load).await;
     });
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorate_client::{Client, v1};
 use quorate_testkit::convergence::wait_until_converged;
-use quorate_testkit::load::{Load, LoadOptions, Recorded};
+use quorate_testkit::load::{Load, LoadOptions};
 use quorate_testkit::netns::{Group, Plan};
+use quorate_testkit::stable_leader::{LeaderCheck, with_stable_leader};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
@@ -15,32 +16,43 @@ use tonic_health::pb::health_client::HealthClient;
 /// A timeout that only a hanging test reaches.
 pub(crate) const LONG: Duration = Duration::from_secs(90);
 
+/// A stall this long may cause an election: the election timeout of the `lan` profile is at least 80 ms.
+const STALL: Duration = Duration::from_millis(60);
+
 /// The default settings of these tests, with short timeouts so that silent failures are detected soon.
 pub(crate) fn plan() -> Plan {
-    Plan::new(env!("CARGO_BIN_EXE_quorate-under-test"))
-        .argument("--profile")
-        .argument("lan")
+    Plan::new(env!("CARGO_BIN_EXE_quorate-under-test")).argument("--profile=lan")
 }
 
 /// A group under test.
-pub(crate) struct Running {
+pub(crate) struct TestGroup {
     group: Group,
 }
 
 /// Runs `test` on a group that is ready, inside its network. Logs and data are kept when the test fails.
-pub(crate) fn on_group(plan: Plan, test: impl AsyncFnOnce(&Running) + Send) {
-    let running = Running {
-        group: Group::new(plan).unwrap(),
-    };
-    let inside = async || {
-        running.group.start().unwrap();
-        running.ready(&running.all()).await;
-        test(&running).await;
-    };
-    running.group.network().inside(inside).unwrap();
+pub(crate) fn on_group(plan: Plan, test: impl AsyncFnOnce(&TestGroup) + Send) {
+    on_stopped_group(plan, async |group| {
+        group.start().unwrap();
+        group.leader().await;
+        test(group).await;
+    });
 }
 
-impl std::ops::Deref for Running {
+/// Like [`on_group`], but leaves starting the replicas to `test`.
+pub(crate) fn on_stopped_group(plan: Plan, test: impl AsyncFnOnce(&TestGroup) + Send) {
+    let group = Group::new(plan).unwrap();
+    let group = TestGroup { group };
+    group.network().inside(async || test(&group).await).unwrap();
+}
+
+/// Runs `test` as [`on_group`] does, and repeats it as [`with_stable_leader`] does.
+pub(crate) fn on_stable_group(test: impl AsyncFn(&TestGroup, &LeaderCheck) + Sync) {
+    with_stable_leader(STALL, |stable| {
+        on_group(plan(), async |group| test(group, stable).await)
+    });
+}
+
+impl std::ops::Deref for TestGroup {
     type Target = Group;
 
     fn deref(&self) -> &Group {
@@ -48,9 +60,10 @@ impl std::ops::Deref for Running {
     }
 }
 
-impl Running {
-    pub(crate) fn all(&self) -> Vec<usize> {
-        self.others(&[])
+impl TestGroup {
+    /// Waits until all replicas know the leader, and returns its host.
+    pub(crate) async fn leader(&self) -> usize {
+        self.ready(&self.others(&[])).await
     }
 
     /// Waits until all of `hosts` know the leader, and returns its host.
@@ -89,6 +102,14 @@ impl Running {
         (topology.term, topology.leader.unwrap_or_default().node_id)
     }
 
+    /// Expects every replica to report this term and leader.
+    pub(crate) async fn expect_leader_term(&self, stable: &LeaderCheck, expected: (u64, u64)) {
+        for host in self.others(&[]) {
+            let actual = self.leader_term(host).await;
+            stable.unchanged(expected, actual, &format!("as host {host} sees it"));
+        }
+    }
+
     /// Waits until the status of the replica on `host` satisfies `wanted`.
     pub(crate) async fn until(&self, host: usize, what: &str, wanted: impl Fn(&v1::StatusResponse) -> bool) {
         let polling = async {
@@ -125,36 +146,33 @@ impl Running {
             .connect_lazy()
     }
 
+    /// Heals the network, waits until the cluster serves again, and checks the workload.
+    pub(crate) async fn heal_and_check(&self, load: Load) {
+        self.network().heal().unwrap();
+        self.leader().await;
+        load.progress(100, LONG).await.unwrap();
+        self.check_load(load).await;
+    }
+
     /// Stops the workload, and checks that nothing was lost, duplicated or stale, that no call failed, and
     /// that all replicas agree.
-    pub(crate) async fn check_load(&self, load: Load) -> Recorded {
+    pub(crate) async fn check_load(&self, load: Load) {
         let recorded = load.finish(LONG).await.unwrap();
         let violations = recorded.violations();
         let (writes, reads) = (recorded.record.acknowledged(), recorded.record.reads.len());
-        println!(
-            "{writes} writes acknowledged, {reads} reads, {} calls failed",
-            recorded.record.failed().len()
-        );
+        println!("{writes} writes acknowledged, {reads} reads");
         let first = &violations[..violations.len().min(5)];
-        assert!(
-            violations.is_empty(),
-            "{} violations, first: {first:#?}",
-            violations.len()
-        );
-        assert!(
-            writes > 100 && reads > 100,
-            "so little was done that nothing was tested"
-        );
+        assert!(first.is_empty(), "{} violations: {first:#?}", violations.len());
+        assert!(writes > 100 && reads > 100, "too few calls to test anything");
         assert_eq!(recorded.record.failed(), Vec::<String>::new());
         let client = Client::connect(self.seeds()).unwrap();
-        let nodes: Vec<_> = self.all().into_iter().map(|host| self.node(host)).collect();
+        let nodes: Vec<_> = self.others(&[]).into_iter().map(|host| self.node(host)).collect();
         wait_until_converged(&client, &nodes, LONG).await.unwrap();
         client.close().await;
-        recorded
     }
 }
 
-impl Drop for Running {
+impl Drop for TestGroup {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.group.keep_files();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Test;
-use crate::support::{LONG, Running, on_group, plan};
+use crate::support::{LONG, TestGroup, on_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
     ("virtual_ips_move_and_are_announced", move_and_announce),
@@ -36,14 +36,14 @@ const PROBE_PORT: u16 = 8080;
 struct Candidate(Child);
 
 impl Candidate {
-    fn start(group: &Running, host: usize) -> Self {
+    fn start(group: &TestGroup, host: usize) -> Self {
         let [v4, v6] = VIPS;
         let flags =
             format!("--role vip --vip {v4}/24 --vip {v6}/64 --interface eth0 --probe [::]:{PROBE_PORT}");
         Self::with(group, host, &flags, &[])
     }
 
-    fn with(group: &Running, host: usize, flags: &str, more: &[&str]) -> Self {
+    fn with(group: &TestGroup, host: usize, flags: &str, more: &[&str]) -> Self {
         let arguments = format!(
             "run --name host{host} --seeds {} {flags}",
             group.seeds().join(",")
@@ -71,7 +71,7 @@ impl Drop for Candidate {
 }
 
 /// Runs its arguments in the network namespace of a host.
-fn on_host(group: &Running, host: usize) -> Command {
+fn on_host(group: &TestGroup, host: usize) -> Command {
     let pid = group.processes()[host].pid().unwrap();
     let mut command = Command::new("nsenter");
     command
@@ -86,7 +86,7 @@ fn output(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn ip(group: &Running, host: usize, arguments: &str) -> String {
+fn ip(group: &TestGroup, host: usize, arguments: &str) -> String {
     output(on_host(group, host).arg("ip").args(arguments.split(' ')))
 }
 
@@ -94,7 +94,7 @@ fn client_ip(arguments: &str) -> String {
     output(Command::new("ip").args(arguments.split(' ')))
 }
 
-fn vip_count(group: &Running, host: usize) -> usize {
+fn vip_count(group: &TestGroup, host: usize) -> usize {
     let addresses = ip(group, host, "address show dev eth0");
     VIPS.iter()
         .filter(|vip| addresses.contains(&format!(" {vip}/")))
@@ -110,7 +110,7 @@ fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 /// Waits until `to` has the addresses, and checks that `from` never has one at the same time.
-fn wait_for_move(group: &Running, from: usize, to: usize) {
+fn wait_for_move(group: &TestGroup, from: usize, to: usize) {
     wait_until("the addresses have moved", || {
         let count = vip_count(group, to);
         assert!(
@@ -135,7 +135,7 @@ fn wait_until_served() {
 }
 
 /// Gives the client and both hosts an IPv6 address, and starts the holder on host 0 and a standby on host 1.
-fn pair(group: &Running) -> [Candidate; 2] {
+fn pair(group: &TestGroup) -> [Candidate; 2] {
     client_ip("address add fd77::ff/64 dev br0 nodad");
     for host in 0..2 {
         ip(
@@ -252,12 +252,12 @@ fn start_up() {
 }
 
 /// Adds `eth1`, which has a carrier while `wire` is up, and does not lead to the replicas.
-fn add_second_interface(group: &Running, host: usize) {
+fn add_second_interface(group: &TestGroup, host: usize) {
     ip(group, host, "link add eth1 up type veth peer name wire");
     ip(group, host, "link set wire up");
 }
 
-fn has(group: &Running, host: usize, address: &str) -> bool {
+fn has(group: &TestGroup, host: usize, address: &str) -> bool {
     ip(group, host, "address show dev eth1").contains(&format!(" {address}/"))
 }
 

@@ -12,15 +12,15 @@ use quorate_types::sabotage::BUG;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::books::{audit, check_all_assigned};
 use super::clock;
-use super::faults::{Ended, Faults, Victim, Victims};
-use super::load::{self, CLIENTS, ClientContext, MACHINES, READERS};
+use super::config::RunConfig;
+use super::faults::{ExitReason, FaultInjector, Target, Targets};
+use super::invariants::{audit, check_all_assigned};
+use super::load::{self, CLIENTS, ClientContext, READERS, WORKER_HOSTS};
 use super::network::{Rules, SimNetwork, listed};
 use super::oracle::{Oracle, Results};
-use super::phases;
+use super::phases::{self, now};
 use super::report::{self, Stats};
-use super::shape::Shape;
 use super::wall_clock::{EPOCH, SimClock};
 
 const NAMES: [&str; 5] = ["r0", "r1", "r2", "r3", "r4"];
@@ -41,37 +41,37 @@ pub(crate) struct Report {
     pub(crate) violations: Vec<String>,
 }
 
-fn now() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
-}
-
 /// Everything needed to start or restart one replica.
 #[derive(Clone)]
 struct Host {
     name: &'static str,
-    shape: Shape,
+    config: RunConfig,
     disk: MemoryDisk,
     rules: Rules,
     oracle: Oracle,
     stop: watch::Receiver<bool>,
     clock_ahead_ms: Arc<AtomicI64>,
-    ended: Arc<Mutex<Option<Ended>>>,
+    exit_reason: Arc<Mutex<Option<ExitReason>>>,
 }
 
 impl Host {
     async fn run(self) -> turmoil::Result {
-        let store = MemoryStore::open(&self.disk, self.shape.disk)?;
+        let store = MemoryStore::open(&self.disk, self.config.disk)?;
         let started = Coordinator::builder()
             .name(self.name)
-            .replicas(NAMES[..self.shape.replicas].iter().map(|host| listed(host, host)))
+            .replicas(
+                NAMES[..self.config.replicas]
+                    .iter()
+                    .map(|host| listed(host, host)),
+            )
             .store(Arc::new(store))
             .network(Arc::new(SimNetwork {
                 host: self.name.to_owned(),
                 rules: self.rules.clone(),
             }))
             .clock(Arc::new(SimClock(Arc::clone(&self.clock_ahead_ms))))
-            .profile(self.shape.profile)
-            .snapshot(self.shape.snapshot)
+            .profile(self.config.profile)
+            .snapshot(self.config.snapshot)
             .drain_timeout(Duration::from_secs(1))
             .start()
             .await;
@@ -84,26 +84,26 @@ impl Host {
                 } else {
                     self.oracle.violation(what);
                 }
-                return self.end(Ended::DiskFailed).await;
+                return self.end(ExitReason::DiskFailed).await;
             }
         };
         let mut stop = self.stop.clone();
         tokio::select! {
             () = self.watch(&coordinator) => {}
-            () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.shape.is_bulky => {}
+            () = load::large_values(self.name, coordinator.replica(), &self.oracle), if self.config.has_large_values => {}
             fault = coordinator.fault() => {
                 let what = format!("{} stopped by a fault: {}", self.name, chain(&*fault));
-                let ended = match &*fault {
+                let exit_reason = match &*fault {
                     // Any part of the replica may be the first to hit the disk error.
-                    _ if self.disk.fails_writes() => Ended::DiskFailed,
-                    Fault::Removed { .. } if self.shape.changes_members => Ended::Removed,
+                    _ if self.disk.fails_writes() => ExitReason::DiskFailed,
+                    Fault::Removed { .. } if self.config.changes_members => ExitReason::Removed,
                     _ => {
                         self.oracle.violation(what);
                         return std::future::pending().await;
                     }
                 };
                 self.oracle.note(now(), &what);
-                return self.end(ended).await;
+                return self.end(exit_reason).await;
             }
             _ = stop.wait_for(|stop| *stop) => {}
         }
@@ -125,15 +125,14 @@ impl Host {
         };
         if let Some(change) = change.filter(is_needless) {
             let (term, reason) = (change.term, change.reason.name());
-            self.oracle.violation(format!(
-                "a leader that lived was deposed in term {term}: {reason}"
-            ));
+            self.oracle
+                .violation(format!("a live leader was deposed in term {term}: {reason}"));
         }
     }
 
     /// Records that the replica has exited by itself, and waits for the fault injector to handle that.
-    async fn end(&self, ended: Ended) -> turmoil::Result {
-        *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(ended);
+    async fn end(&self, exit_reason: ExitReason) -> turmoil::Result {
+        *self.exit_reason.lock().unwrap_or_else(PoisonError::into_inner) = Some(exit_reason);
         std::future::pending().await
     }
 
@@ -153,7 +152,7 @@ impl Host {
                 let leader = seen
                     .leader
                     .as_ref()
-                    .map_or("nobody".to_owned(), |leader| leader.node.to_string());
+                    .map_or("none".to_owned(), |leader| leader.node.to_string());
                 let what = format!(
                     "{}: term {}, leader {leader}, serving {}",
                     self.name, seen.term, seen.serving
@@ -168,7 +167,7 @@ impl Host {
                     self.oracle.note(now(), ELECTED_ON_SUSPICION);
                 }
                 // Only the leader knows for certain why it was elected.
-                if self.shape.spares_leaders && seen.serving {
+                if self.config.breaks_only_liveness && seen.serving {
                     self.check_election_was_needed(coordinator);
                 }
                 known = Some(seen);
@@ -177,9 +176,7 @@ impl Host {
                 && let Some(index) = state.image.position()
             {
                 self.oracle.applied(self.name, index.0, state.image.digest());
-                let mut violations = self
-                    .oracle
-                    .invariants(|invariants| invariants.check_state(&state.image));
+                let mut violations = self.oracle.invariants(|all| all.check_state(&state.image));
                 if now() >= audited + AUDIT_EVERY || (audited < load_until && now() >= load_until) {
                     audited = now();
                     violations.extend(audit(&state.image));
@@ -187,8 +184,8 @@ impl Host {
                         violations.extend(check_all_assigned(&state.image));
                     }
                 }
-                for violations in violations {
-                    self.oracle.violation(format!("{}: {violations}", self.name));
+                for violation in violations {
+                    self.oracle.violation(format!("{}: {violation}", self.name));
                 }
             }
             sleep(POLL_INTERVAL).await;
@@ -207,10 +204,10 @@ fn followed_a_suspicion(change: &LeaderChange) -> bool {
 pub(crate) fn run(seed: u64) -> Report {
     entropy::seed(seed);
     clock::set(EPOCH);
-    let shape = Shape::draw(seed);
+    let config = RunConfig::from_seed(seed);
     let oracle = Oracle::default();
     print_on_panic(&oracle);
-    oracle.note(Duration::ZERO, &format!("seed {seed}: {shape:?}"));
+    oracle.note(Duration::ZERO, &format!("seed {seed}: {config:?}"));
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)
         .epoch(SystemTime::UNIX_EPOCH + EPOCH)
@@ -218,24 +215,24 @@ pub(crate) fn run(seed: u64) -> Report {
         .simulation_duration(phases::hangs())
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_micros(100))
-        .max_message_latency(shape.latency_max)
+        .max_message_latency(config.latency_max)
         .tcp_capacity(65_536)
         .build();
-    let victims = start(&mut sim, shape, &oracle);
-    let mut faults = Faults::new(seed, victims, !shape.changes_members);
-    let ended = drive(&mut sim, &mut faults, &oracle);
-    let replicas = NAMES[..shape.replicas]
+    let targets = start(&mut sim, config, &oracle);
+    let mut faults = FaultInjector::new(seed, targets, !config.changes_members);
+    let result = drive(&mut sim, &mut faults, &oracle);
+    let replicas = NAMES[..config.replicas]
         .iter()
         .filter(|host| sim.is_host_running(**host))
         .count();
     drop(sim);
-    if let Err(error) = ended {
+    if let Err(error) = result {
         oracle.violation(error);
     }
-    if replicas < shape.replicas {
+    if replicas < config.replicas {
         oracle.violation(format!("only {replicas} replicas run at the end"));
     }
-    build_report(oracle.finish(), &faults.injected, shape)
+    build_report(oracle.finish(), &faults.injected, config)
 }
 
 /// Prints the trace on a panic, which ends the run.
@@ -247,29 +244,29 @@ fn print_on_panic(oracle: &Oracle) {
     }));
 }
 
-fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
+fn start(sim: &mut turmoil::Sim<'_>, config: RunConfig, oracle: &Oracle) -> Targets {
     let rules = Rules::default();
     let mut hosts = Vec::new();
-    for name in &NAMES[..shape.replicas] {
+    for name in &NAMES[..config.replicas] {
         let (stop, stopped) = watch::channel(false);
         let disk = MemoryDisk::new();
-        let (clock_ahead_ms, ended) = (Arc::default(), Arc::default());
-        hosts.push(Victim {
+        let (clock_ahead_ms, exit_reason) = (Arc::default(), Arc::default());
+        hosts.push(Target {
             name,
             disk: disk.clone(),
             stop,
             clock_ahead_ms: Arc::clone(&clock_ahead_ms),
-            ended: Arc::clone(&ended),
+            exit_reason: Arc::clone(&exit_reason),
         });
         let host = Host {
             name,
-            shape,
+            config,
             disk,
             rules: rules.clone(),
             oracle: oracle.clone(),
             stop: stopped,
             clock_ahead_ms,
-            ended,
+            exit_reason,
         };
         sim.host(*name, move || host.clone().run());
     }
@@ -283,11 +280,11 @@ fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
         oracle: oracle.clone(),
     };
     let mut clients = vec!["owner".to_owned(), "keys".to_owned()];
-    sim.client("keys", load::keys(context("keys"), shape.compacts));
-    sim.client("owner", load::owner(context("owner"), shape.changes_members));
-    for number in 0..MACHINES {
+    sim.client("keys", load::etcd(context("keys"), config.compacts));
+    sim.client("owner", load::owner(context("owner"), config.changes_members));
+    for number in 0..WORKER_HOSTS {
         let name = format!("machine{number}");
-        sim.client(name.as_str(), load::machine(number, context(&name)));
+        sim.client(name.as_str(), load::worker_host(number, context(&name)));
         clients.push(name);
     }
     for number in 0..CLIENTS + READERS {
@@ -295,20 +292,20 @@ fn start(sim: &mut turmoil::Sim<'_>, shape: Shape, oracle: &Oracle) -> Victims {
         sim.client(name.as_str(), load::client(number, context(&name)));
         clients.push(name);
     }
-    Victims {
+    Targets {
         hosts,
         clients,
         rules,
         oracle: oracle.clone(),
-        latency_max: shape.latency_max,
-        network_is_safe: shape.network_is_safe,
-        spares_leaders: shape.spares_leaders,
-        is_bulky: shape.is_bulky,
-        has_slow_period: shape.has_slow_period,
+        latency_max: config.latency_max,
+        has_reliable_network: config.has_reliable_network,
+        breaks_only_liveness: config.breaks_only_liveness,
+        has_large_values: config.has_large_values,
+        has_slow_period: config.has_slow_period,
     }
 }
 
-fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut Faults, oracle: &Oracle) -> Result<(), String> {
+fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut FaultInjector, oracle: &Oracle) -> Result<(), String> {
     let is_sabotaged = std::env::var_os(BUG).is_some();
     let mut next_mark = Duration::ZERO;
     let mut written = None;
@@ -317,10 +314,7 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut Faults, oracle: &Oracle) -> Re
         clock::set(sim.since_epoch());
         let is_finished = sim.step().map_err(|error| error.to_string())?;
         for disk in faults.disks() {
-            let violations = oracle.invariants(|invariants| invariants.check_log(disk));
-            violations
-                .into_iter()
-                .for_each(|violations| oracle.violation(violations));
+            oracle.violations(oracle.invariants(|all| all.check_log(disk)));
         }
         if sim.elapsed() >= next_mark {
             // Logging a random draw exposes any earlier difference in the number of draws between two runs.
@@ -352,7 +346,7 @@ fn drive(sim: &mut turmoil::Sim<'_>, faults: &mut Faults, oracle: &Oracle) -> Re
     Ok(())
 }
 
-fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, shape: Shape) -> Report {
+fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, config: RunConfig) -> Report {
     let Results {
         trace,
         acknowledged,
@@ -368,7 +362,7 @@ fn build_report(results: Results, faults: &BTreeMap<&'static str, u64>, shape: S
         ));
     }
     let mut stats = Stats::default();
-    let runs = match shape.replicas {
+    let runs = match config.replicas {
         3 => report::RUNS_OF_3,
         _ => report::RUNS_OF_5,
     };

@@ -15,7 +15,7 @@
 //!
 //! - No acknowledged write is lost or duplicated, and no read is stale ([`oracle`]).
 //! - etcd clients see correct keys, transactions, watches and leases (`quorate_testkit::etcd_load`).
-//! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold ([`books`],
+//! - The invariants of stored logs, ids, timestamps, exclusive assignments, rows and watches hold ([`invariants`],
 //!   `quorate_testkit::invariant`), as do those of [`sessions`] and of a role's [`grants`].
 //! - Each term has one leader, which is not deposed while only liveness links are broken.
 //! - An index always has the same digest on every replica, and each state is consistent.
@@ -34,11 +34,12 @@
 //! replica's own clock keeps running.
 #![allow(missing_docs)]
 
-mod books;
 mod clock;
 mod cluster;
+mod config;
 mod faults;
 mod grants;
+mod invariants;
 mod load;
 mod network;
 mod oracle;
@@ -46,7 +47,6 @@ mod phases;
 mod report;
 mod sabotage;
 mod sessions;
-mod shape;
 mod wall_clock;
 
 use std::ops::Range;
@@ -82,7 +82,7 @@ const TESTS: [(&str, fn() -> bool); 2] = [("simulation", simulation), ("sabotage
 fn main() -> ExitCode {
     if !phases::is_setting_valid() {
         eprintln!(
-            "{} is no length for a run; give 30 to 3600 seconds",
+            "{} is not a valid length; give 30 to 3600 seconds",
             phases::SECONDS
         );
         return ExitCode::from(2);
@@ -114,13 +114,13 @@ fn main() -> ExitCode {
 /// Runs the checkers' self-tests and then the seeds. Returns whether all passed.
 fn simulation() -> bool {
     let mut missed = oracle::self_test_failures();
-    missed.extend((!report::passes_self_test()).then_some("what a run did"));
+    missed.extend((!report::passes_self_test()).then_some("a run's statistics"));
     if !missed.is_empty() {
         eprintln!("the checkers' self-tests failed for: {}", missed.join("; "));
         return false;
     }
     let Some(seeds) = seeds() else {
-        eprintln!("{SEEDS} is no range of numbers; give first..end, for example 1..21");
+        eprintln!("{SEEDS} is not a range of numbers; give first..end, for example 1..21");
         return false;
     };
     run_all(seeds)
@@ -139,11 +139,7 @@ struct SimTime;
 
 impl FormatTime for SimTime {
     fn format_time(&self, w: &mut Writer<'_>) -> std::fmt::Result {
-        write!(
-            w,
-            "{:>9.3}",
-            turmoil::sim_elapsed().unwrap_or_default().as_secs_f64()
-        )
+        write!(w, "{:>9.3}", phases::now().as_secs_f64())
     }
 }
 
@@ -172,7 +168,7 @@ fn run_one(seed: u64) -> ExitCode {
 
 fn summary(stats: &Stats) -> String {
     format!(
-        "{} faults, {} terms ({} after a suspicion), {} writes acknowledged, {} calls without an answer, {} reads and {} of etcd's calls checked",
+        "{} faults, {} terms ({} after a suspicion), {} writes acknowledged, {} calls without a response, {} reads and {} etcd calls checked",
         stats.total_faults(),
         stats.of(report::TERMS),
         stats.of(report::SUSPICIONS),
@@ -191,26 +187,11 @@ const TWICE: (u64, [u64; 2]) = (40, [1, 20]);
 fn run_all(seeds: Range<u64>) -> bool {
     let began = Instant::now();
     let count = seeds.end.saturating_sub(seeds.start);
-    let queue = Mutex::new(seeds.clone());
-    let failed = Mutex::new(Vec::new());
-    let all = Mutex::new(Stats::default());
-    std::thread::scope(|scope| {
-        for _ in 0..THREADS {
-            scope.spawn(|| {
-                loop {
-                    // A separate statement, so that the lock is released before the seed runs.
-                    let next = queue.lock().expect("no panic holds it").next();
-                    let Some(seed) = next else { return };
-                    let (is_good, stats) = run_seed(seed);
-                    all.lock().expect("no panic holds it").add(&stats);
-                    if !is_good {
-                        failed.lock().expect("no panic holds it").push(seed);
-                    }
-                }
-            });
-        }
-    });
-    let mut failed = failed.into_inner().expect("no panic holds it");
+    let (mut failed, mut stats) = (Vec::new(), Stats::default());
+    for (seed, (passed, of_seed)) in in_parallel(seeds.clone(), |seed| (seed, run_seed(seed))) {
+        stats.add(&of_seed);
+        failed.extend((!passed).then_some(seed));
+    }
     failed.sort_unstable();
     eprintln!(
         "{count} seeds, {} failed, {:.0} s",
@@ -219,7 +200,7 @@ fn run_all(seeds: Range<u64>) -> bool {
     );
     for seed in &failed {
         eprintln!(
-            "to see it again: {}{SEED}={seed} cargo test -p {} --test simulation",
+            "to reproduce: {}{SEED}={seed} cargo test -p {} --test simulation",
             phases::env_prefix(),
             env!("CARGO_PKG_NAME")
         );
@@ -227,7 +208,6 @@ fn run_all(seeds: Range<u64>) -> bool {
     let Some(path) = std::env::var_os(REPORT) else {
         return failed.is_empty();
     };
-    let stats = all.into_inner().expect("no panic holds it");
     let command = format!(
         "{}{SEEDS}={}..{} cargo test --release -p {} --test simulation simulation",
         phases::env_prefix(),
@@ -240,6 +220,18 @@ fn run_all(seeds: Range<u64>) -> bool {
         eprintln!("{}: {error}", path.display());
     }
     failed.is_empty() && written.is_ok()
+}
+
+/// Runs `job` for each input on [`THREADS`] threads, and returns the results in any order.
+fn in_parallel<I, T: Send>(inputs: impl Iterator<Item = I> + Send, job: impl Fn(I) -> T + Sync) -> Vec<T> {
+    let queue = Mutex::new(inputs);
+    let next = || queue.lock().expect("not poisoned").next();
+    let work = || Vec::from_iter(std::iter::from_fn(next).map(&job));
+    std::thread::scope(|scope| {
+        let threads = [(); THREADS].map(|()| scope.spawn(work));
+        let results = threads.map(|thread| thread.join().expect("no job panics"));
+        results.into_iter().flatten().collect()
+    })
 }
 
 /// Returns whether the seed passed, and its statistics.

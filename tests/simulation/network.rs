@@ -34,7 +34,7 @@ const REFUSAL_LATENCY: Duration = Duration::from_millis(1);
 /// The replica `name` on `host`.
 pub(crate) fn listed(name: &str, host: &str) -> MemberConfig {
     MemberConfig {
-        name: MemberName::new(name).expect("a good name"),
+        name: MemberName::new(name).expect("a valid name"),
         client_address: format!("{host}:2379"),
         peer_address: format!("{host}:{PEER_PORT}"),
         liveness_address: format!("{host}:{LIVENESS_PORT}"),
@@ -183,7 +183,12 @@ impl SimNetwork {
 }
 
 fn split(address: &str) -> io::Result<(&str, u16)> {
-    let malformed = || io::Error::new(io::ErrorKind::InvalidInput, format!("{address} is no address"));
+    let malformed = || {
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!("{address} is not an address"),
+        )
+    };
     let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
     Ok((host, port.parse().map_err(|_| malformed())?))
 }
@@ -257,7 +262,7 @@ struct FaultyStream {
 
 impl FaultyStream {
     /// Returns pending or an error while a rule applies, and `None` if bytes may pass.
-    fn held(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Error>> {
+    fn blocked(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Error>> {
         if self.to.port() != LIVENESS_PORT {
             return None;
         }
@@ -304,7 +309,7 @@ impl AsyncRead for FaultyStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match self.held(cx) {
+        match self.blocked(cx) {
             Some(Poll::Ready(error)) => Poll::Ready(Err(error)),
             Some(Poll::Pending) => Poll::Pending,
             None => Pin::new(&mut self.inner).poll_read(cx, buffer),
@@ -314,7 +319,7 @@ impl AsyncRead for FaultyStream {
 
 impl AsyncWrite for FaultyStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.held(cx) {
+        match self.blocked(cx) {
             Some(Poll::Ready(error)) => Poll::Ready(Err(error)),
             // Accept the bytes and drop them.
             Some(Poll::Pending) => Poll::Ready(Ok(bytes.len())),

@@ -13,7 +13,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::books::Invariants;
+use super::invariants::Invariants;
 use super::{grants, sessions};
 
 /// What is known about a name.
@@ -57,9 +57,9 @@ struct State {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Oracle(Arc<Mutex<State>>);
 
-/// What must be visible to a read that begins now.
+/// The writes that were acknowledged when a read began, all of which it must see.
 #[derive(Debug, Default)]
-pub(crate) struct Floor {
+pub(crate) struct ReadStart {
     sequence: u64,
     counters: BTreeMap<String, u64>,
 }
@@ -100,6 +100,10 @@ impl Oracle {
         state.violations.push(what);
     }
 
+    pub(crate) fn violations(&self, all: Vec<String>) {
+        all.into_iter().for_each(|what| self.violation(what));
+    }
+
     /// Gives access to the invariant checkers.
     pub(crate) fn invariants<T>(&self, access: impl FnOnce(&mut Invariants) -> T) -> T {
         access(&mut self.lock().invariants)
@@ -111,7 +115,6 @@ impl Oracle {
         }
     }
 
-    /// Returns whether any violation has been recorded.
     pub(crate) fn has_violations(&self) -> bool {
         !self.lock().violations.is_empty()
     }
@@ -155,7 +158,7 @@ impl Oracle {
         }
         if !existed {
             self.violation(format!(
-                "lost or doubled: {name} was acknowledged and not there to be dropped"
+                "lost or duplicated: {name} was created, but its drop did not find it"
             ));
         }
     }
@@ -183,13 +186,13 @@ impl Oracle {
         self.check(result);
     }
 
-    pub(crate) fn floor(&self) -> Floor {
+    pub(crate) fn begin_read(&self) -> ReadStart {
         let state = self.lock();
         let counters = state
             .counters
             .iter()
             .map(|(key, (acknowledged, _))| (key.clone(), *acknowledged));
-        Floor {
+        ReadStart {
             sequence: state.sequence,
             counters: counters.collect(),
         }
@@ -202,38 +205,38 @@ impl Oracle {
         state.names.keys().nth(choice).cloned()
     }
 
-    /// Checks a read that began at `floor` and reported whether `name` exists.
-    pub(crate) fn saw_name(&self, floor: &Floor, name: &str, exists: bool) {
+    /// Checks a read that began at `start` and reported whether `name` exists.
+    pub(crate) fn check_name(&self, start: &ReadStart, name: &str, exists: bool) {
         let known = {
             let mut state = self.lock();
             state.reads += 1;
             state.names.get(name).copied()
         };
         match known {
-            Some((Name::Present, since)) if since <= floor.sequence && !exists => {
+            Some((Name::Present, since)) if since <= start.sequence && !exists => {
                 self.violation(format!(
-                    "stale or lost: {name} was acknowledged before the read and is not there"
+                    "stale or lost: {name} was created before the read, but is missing"
                 ));
             }
-            Some((Name::Gone, since)) if since <= floor.sequence && exists => {
+            Some((Name::Gone, since)) if since <= start.sequence && exists => {
                 self.violation(format!(
-                    "stale or doubled: {name} was dropped before the read and is there"
+                    "stale or duplicated: {name} was dropped before the read, but exists"
                 ));
             }
-            None if exists => self.violation(format!("{name} is there and nobody asked for it")),
+            None if exists => self.violation(format!("{name} exists, but no client created it")),
             _ => {}
         }
     }
 
-    /// Checks a read of all counters that began at `floor`.
-    pub(crate) fn saw_counters(&self, floor: &Floor, values: &BTreeMap<String, String>) {
+    /// Checks a read of all counters that began at `start`.
+    pub(crate) fn check_counters(&self, start: &ReadStart, values: &BTreeMap<String, String>) {
         let mut violations = Vec::new();
         {
             let mut state = self.lock();
             state.reads += 1;
             for (key, (_, requested)) in &state.counters {
                 let value = values.get(key).and_then(|value| value.parse().ok()).unwrap_or(0);
-                let at_least = floor.counters.get(key).copied().unwrap_or(0);
+                let at_least = start.counters.get(key).copied().unwrap_or(0);
                 if value < at_least || value > *requested {
                     violations.push(format!(
                         "stale or lost: {key} reads {value}, outside {at_least}..={requested}"
@@ -241,13 +244,11 @@ impl Oracle {
                 }
             }
         }
-        for what in violations {
-            self.violation(what);
-        }
+        self.violations(violations);
     }
 
-    /// Checks a listing of all names that began at `floor`.
-    pub(crate) fn saw_all(&self, floor: &Floor, names: &[String]) {
+    /// Checks a listing of all names that began at `start`.
+    pub(crate) fn check_listing(&self, start: &ReadStart, names: &[String]) {
         let set: BTreeSet<&String> = names.iter().collect();
         if set.len() != names.len() {
             self.violation("a name is listed twice");
@@ -257,7 +258,7 @@ impl Oracle {
             .iter()
             .chain(set.iter().copied().filter(|name| !known.contains(*name)))
         {
-            self.saw_name(floor, name, set.contains(name));
+            self.check_name(start, name, set.contains(name));
         }
     }
 
@@ -322,18 +323,18 @@ impl Oracle {
 /// Tests the checkers themselves, on correct histories and on one example of each violation. Returns the
 /// cases that they get wrong.
 pub(crate) fn self_test_failures() -> Vec<&'static str> {
-    type Plant = fn(&Oracle);
-    let plants: [(&str, bool, Plant); 13] = [
+    type History = fn(&Oracle);
+    let histories: [(&str, bool, History); 13] = [
         ("a correct history", false, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
-            oracle.saw_name(&oracle.floor(), "a", true);
+            oracle.check_name(&oracle.begin_read(), "a", true);
             oracle.begin_create("b");
-            oracle.saw_name(&oracle.floor(), "b", false);
+            oracle.check_name(&oracle.begin_read(), "b", false);
             oracle.begin_drop("a");
-            oracle.saw_name(&oracle.floor(), "a", false);
+            oracle.check_name(&oracle.begin_read(), "a", false);
             oracle.dropped("a", true);
-            oracle.saw_all(&oracle.floor(), &["b".to_owned()]);
+            oracle.check_listing(&oracle.begin_read(), &["b".to_owned()]);
             oracle.allocated(1..3);
             oracle.allocated(3..4);
             oracle.serves("r0", 1);
@@ -345,37 +346,37 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
         ("a name dropped during a read", false, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
-            let floor = oracle.floor();
+            let start = oracle.begin_read();
             oracle.begin_drop("a");
             oracle.dropped("a", true);
-            oracle.saw_name(&floor, "a", false);
+            oracle.check_name(&start, "a", false);
         }),
         ("a stale read", true, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
-            oracle.saw_name(&oracle.floor(), "a", false);
+            oracle.check_name(&oracle.begin_read(), "a", false);
         }),
         ("a stale read of a drop", true, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
             oracle.begin_drop("a");
             oracle.dropped("a", true);
-            oracle.saw_name(&oracle.floor(), "a", true);
+            oracle.check_name(&oracle.begin_read(), "a", true);
         }),
         ("a name out of nowhere", true, |oracle| {
-            oracle.saw_name(&oracle.floor(), "a", true)
+            oracle.check_name(&oracle.begin_read(), "a", true)
         }),
         ("a lost name", true, |oracle| {
             oracle.begin_create("a");
             oracle.created("a");
-            oracle.saw_all(&oracle.floor(), &[]);
+            oracle.check_listing(&oracle.begin_read(), &[]);
         }),
         ("a lost name at its drop", true, |oracle| {
             oracle.dropped("a", false)
         }),
         ("a name twice", true, |oracle| {
             oracle.begin_create("a");
-            oracle.saw_all(&oracle.floor(), &["a".to_owned(), "a".to_owned()]);
+            oracle.check_listing(&oracle.begin_read(), &["a".to_owned(), "a".to_owned()]);
         }),
         ("an id twice", true, |oracle| {
             oracle.allocated(1..3);
@@ -392,21 +393,21 @@ pub(crate) fn self_test_failures() -> Vec<&'static str> {
         ("a stale counter", true, |oracle| {
             let value = oracle.begin_increment("c");
             oracle.counted("c", value);
-            oracle.saw_counters(&oracle.floor(), &BTreeMap::new());
+            oracle.check_counters(&oracle.begin_read(), &BTreeMap::new());
         }),
         ("a counter from the future", true, |oracle| {
             oracle.begin_increment("c");
-            oracle.saw_counters(
-                &oracle.floor(),
+            oracle.check_counters(
+                &oracle.begin_read(),
                 &BTreeMap::from([("c".to_owned(), "2".to_owned())]),
             );
         }),
     ];
     let sessions = (!sessions::passes_self_test()).then_some("the end of a session");
     let grants = (!grants::passes_self_test()).then_some("the holders of a role");
-    let failures = plants.into_iter().filter(|(_, is_wrong, plant)| {
+    let failures = histories.into_iter().filter(|(_, is_wrong, history)| {
         let oracle = Oracle::default();
-        plant(&oracle);
+        history(&oracle);
         oracle.finish().violations.is_empty() == *is_wrong
     });
     failures

@@ -1,4 +1,4 @@
-//! The phases of a run: faults, then a calm period, then the end.
+//! The phases of a run: faults, then a period without faults, then the end.
 //!
 //! A run lasts 30 simulated seconds unless [`SECONDS`] sets more. Extra time extends only the fault phase.
 
@@ -29,6 +29,11 @@ pub(crate) fn env_prefix() -> String {
     configured_seconds().map_or_else(String::new, |seconds| format!("{SECONDS}={seconds} "))
 }
 
+/// The simulated time since the run began.
+pub(crate) fn now() -> Duration {
+    turmoil::sim_elapsed().unwrap_or_default()
+}
+
 /// The length of the run.
 pub(crate) fn ends() -> Duration {
     Duration::from_secs(*DURATION_S)
@@ -40,7 +45,7 @@ pub(crate) fn hangs() -> Duration {
 }
 
 /// Faults end here; the rest of the run shows that everything heals.
-pub(crate) fn calm_from() -> Duration {
+pub(crate) fn faults_end() -> Duration {
     Duration::from_secs(*DURATION_S - 8)
 }
 

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// The prefix of a run's statistics line.
-const STATS_PREFIX: &str = "did: ";
+const STATS_PREFIX: &str = "stats: ";
 /// The prefix of the names of fault counters.
 const FAULT_PREFIX: &str = "fault: ";
 
@@ -20,8 +20,8 @@ pub(crate) const TERMS: &str = "terms with a leader";
 pub(crate) const SUSPICIONS: &str = "leaders replaced by the failure detector";
 pub(crate) const WRITES: &str = "writes acknowledged";
 pub(crate) const READS: &str = "reads checked";
-pub(crate) const CALLS: &str = "calls through etcd's API judged";
-pub(crate) const UNKNOWN: &str = "calls without an answer";
+pub(crate) const CALLS: &str = "etcd calls checked";
+pub(crate) const UNKNOWN: &str = "calls without a response";
 pub(crate) const TWICE: &str = "seeds that ran twice and left the same trace";
 
 /// The order of the report's rows.
@@ -87,8 +87,8 @@ impl Stats {
     /// Formats the report as Markdown.
     pub(crate) fn page(&self, seeds: &Range<u64>, failed: &[u64], took: Duration, command: &str) -> String {
         let summary = match failed {
-            [] => "No seed found anything.".to_owned(),
-            failed => format!("**These seeds found something: {failed:?}.**"),
+            [] => "Every seed passed.".to_owned(),
+            failed => format!("**These seeds failed: {failed:?}.**"),
         };
         let hours = self.of(SECONDS) as f64 / 3_600.0;
         let mut page = format!("# {hours:.1} simulated hours\n\n{summary}\n\n| | |\n|---|---:|\n");

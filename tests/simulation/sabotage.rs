@@ -5,12 +5,11 @@
 //! `tests/full planted-bugs` runs it.
 
 use std::fmt::Write as _;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use quorate_types::sabotage::{BUG, Bug, IS_BUILT_IN};
 
-use super::{SEED, THREADS, spawn};
+use super::{SEED, in_parallel, spawn};
 
 /// A bug counts as missed after this many seeds.
 const SEEDS_MAX: u64 = 40;
@@ -18,9 +17,8 @@ const SEEDS_MAX: u64 = 40;
 const MESSAGE_CHARS_MAX: usize = 120;
 
 /// The result of searching for one bug.
-struct Found {
+struct Search {
     bug: Bug,
-    by: &'static str,
     seeds: u64,
     took: Duration,
     /// The violation that revealed the bug, or `None` if it was not found.
@@ -64,10 +62,7 @@ fn symptoms(bug: Bug) -> &'static [&'static str] {
             "must GE last_leader_log_ids",
         ],
         Bug::ApplyTwice => &["diverged"],
-        Bug::StaleLeaderExpires => &[
-            "before its TTL had passed",
-            "although it lived and could be heard",
-        ],
+        Bug::StaleLeaderExpires => &["before its TTL had passed", "although it was alive and reachable"],
         Bug::WatchGap => &["a watcher received"],
         Bug::SnapshotForgets => &["diverged"],
         Bug::EpochNotChecked => &["a report under"],
@@ -91,22 +86,7 @@ pub(crate) fn run() -> bool {
     let is_wanted = |bug: &Bug| only.as_deref().is_none_or(|only| only == bug.name());
     let simulated = Bug::ALL.iter().copied();
     let simulated = simulated.filter(|bug| directed_test(*bug).is_none() && is_wanted(bug));
-    let queue = Mutex::new(simulated);
-    let found = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for _ in 0..THREADS {
-            scope.spawn(|| {
-                loop {
-                    let next = queue.lock().expect("no panic holds it").next();
-                    let Some(bug) = next else { return };
-                    let one = look_for(bug);
-                    eprintln!("{}: {} seeds, {:?}", bug.name(), one.seeds, one.message);
-                    found.lock().expect("no panic holds it").push(one);
-                }
-            });
-        }
-    });
-    let found = found.into_inner().expect("no panic holds it");
+    let found = in_parallel(simulated, look_for);
     let missed: Vec<&str> = found
         .iter()
         .filter(|one| one.message.is_none())
@@ -123,11 +103,10 @@ pub(crate) fn run() -> bool {
     false
 }
 
-fn look_for(bug: Bug) -> Found {
+fn look_for(bug: Bug) -> Search {
     let began = Instant::now();
-    let mut found = Found {
+    let mut found = Search {
         bug,
-        by: "simulation",
         seeds: 0,
         took: Duration::ZERO,
         message: None,
@@ -139,16 +118,18 @@ fn look_for(bug: Bug) -> Found {
             continue;
         }
         let message = String::from_utf8_lossy(&run.stderr);
-        match symptoms(bug).iter().any(|symptom| message.contains(symptom)) {
-            true => found.message = Some(first_symptom(&message, symptoms(bug))),
-            false => eprintln!(
+        if symptoms(bug).iter().any(|symptom| message.contains(symptom)) {
+            found.message = Some(first_symptom(&message, symptoms(bug)))
+        } else {
+            eprintln!(
                 "{}: seed {} found something else: {message}",
                 bug.name(),
                 found.seeds
-            ),
+            )
         }
     }
     found.took = began.elapsed();
+    eprintln!("{}: {} seeds, {:?}", bug.name(), found.seeds, found.message);
     found
 }
 
@@ -164,9 +145,9 @@ fn first_symptom(message: &str, symptoms: &[&str]) -> String {
 }
 
 /// Formats the results as a Markdown table, in the order of `Bug::ALL`.
-fn table(found: &[Found]) -> String {
+fn table(found: &[Search]) -> String {
     let mut table =
-        "| bug | what is wrong | found by | seeds | seconds | what was said |\n|---|---|---|---|---|---|\n"
+        "| bug | what is wrong | found by | seeds | seconds | violation |\n|---|---|---|---|---|---|\n"
             .to_owned();
     for bug in Bug::ALL {
         let (name, description) = (bug.name(), bug.description());
@@ -175,10 +156,10 @@ fn table(found: &[Found]) -> String {
         }
         for one in found.iter().filter(|one| one.bug == *bug) {
             let message = one.message.as_deref().unwrap_or("**nothing**").replace('|', "/");
-            let (by, seeds, took) = (one.by, one.seeds, one.took.as_secs_f64());
+            let (seeds, took) = (one.seeds, one.took.as_secs_f64());
             _ = writeln!(
                 table,
-                "| `{name}` | {description} | {by} | {seeds} | {took:.0} | {message} |"
+                "| `{name}` | {description} | simulation | {seeds} | {took:.0} | {message} |"
             );
         }
     }

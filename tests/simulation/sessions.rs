@@ -13,7 +13,6 @@ const EXPIRY_WINDOW: Duration = Duration::from_secs(6);
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     broken_at: Option<Duration>,
-    pub(crate) fenced: u32,
 }
 
 impl Sessions {
@@ -23,12 +22,11 @@ impl Sessions {
     }
 
     /// Checks a live worker's report that its session has ended.
-    pub(crate) fn fenced(&mut self, worker: &str, now: Duration) -> Result<(), String> {
-        self.fenced += 1;
+    pub(crate) fn fenced(&self, worker: &str, now: Duration) -> Result<(), String> {
         match self.broken_at {
             Some(broken_at) if now <= broken_at + EXPIRY_WINDOW => Ok(()),
             _ => Err(format!(
-                "the session of {worker} ended although it lived and could be heard"
+                "the session of {worker} ended although it was alive and reachable"
             )),
         }
     }

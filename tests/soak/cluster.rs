@@ -1,4 +1,4 @@
-//! A cluster that can suffer every fault in [`Kind`]. Each replica has its own network namespace, disk and
+//! A cluster that can suffer every fault in [`FaultKind`]. Each replica has its own network namespace, disk and
 //! clock.
 //!
 //! [`Cluster::heal`] ends all faults and restarts every replica. It reports a replica that exited without
@@ -16,12 +16,12 @@ use tempfile::TempDir;
 
 use crate::LONG;
 use crate::device::Device;
-use crate::schedule::{Fault, Kind, Victim};
+use crate::schedule::{FaultKind, ScheduledFault, Target};
 
 /// The size of each replica's disk.
 const DISK_MIB: u64 = 192;
 /// The minimum bandwidth of a slow link, which is less than a replica needs.
-const NARROW_KBIT_PER_S: u32 = 200;
+const SLOW_KBIT_PER_S: u32 = 200;
 /// The largest jump of a wall clock.
 const JUMP_S_MAX: u32 = 600;
 
@@ -43,10 +43,10 @@ pub(crate) struct Cluster<'a> {
 }
 
 /// Returns why bandwidth cannot be limited on this machine, or `None` if it can.
-pub(crate) fn no_narrow_links() -> Option<String> {
+pub(crate) fn bandwidth_limit_unavailable() -> Option<String> {
     let network = Network::new(1);
-    let narrow = network.and_then(|network| network.limit_bandwidth(0, NARROW_KBIT_PER_S));
-    narrow.err().map(|error| error.to_string())
+    let limited = network.and_then(|network| network.limit_bandwidth(0, SLOW_KBIT_PER_S));
+    limited.err().map(|error| error.to_string())
 }
 
 /// Finds the library that shifts a program's clock, from Debian's `libfaketime`.
@@ -59,18 +59,11 @@ pub(crate) fn clock_library() -> Option<PathBuf> {
 impl Environment {
     /// Creates the disks and clocks, and the plan of a group that uses them.
     pub(crate) fn new(program: &Path, replicas: usize) -> Result<(Self, Plan), KitError> {
-        let mut plan = Plan::new(program).replicas(replicas);
+        let mut plan = Plan::new(program).replicas(replicas).argument("--profile=lan");
         // Make the replicas take, send and install snapshots constantly.
-        for argument in [
-            "--profile",
-            "lan",
-            "--snapshot-every",
-            "1000",
-            "--snapshot-keep",
-            "200",
-        ] {
-            plan = plan.argument(argument);
-        }
+        plan = plan
+            .argument("--snapshot-every=1000")
+            .argument("--snapshot-keep=200");
         let directory = tempfile::tempdir().map_err(|error| setup_error(error.to_string()))?;
         let (mut disks, mut clocks) = (Vec::new(), Vec::new());
         for host in 0..replicas {
@@ -110,8 +103,8 @@ impl<'a> Cluster<'a> {
         self.group.others(&[])
     }
 
-    /// Resolves a fault's victim to a host. If there is no leader, any host will do.
-    async fn host_of(&self, victim: Victim) -> usize {
+    /// Resolves a fault's target to a host. If there is no leader, any host will do.
+    async fn host_of(&self, target: Target) -> usize {
         let mut newest = (0, 0);
         for host in self.all() {
             if let Some(topology) = self
@@ -128,9 +121,9 @@ impl<'a> Cluster<'a> {
             }
         }
         let leader = newest.1;
-        match victim {
-            Victim::Leader => leader,
-            Victim::Follower(number) => {
+        match target {
+            Target::Leader => leader,
+            Target::Follower(number) => {
                 let others = self.group.others(&[leader]);
                 others[number % others.len()]
             }
@@ -138,17 +131,17 @@ impl<'a> Cluster<'a> {
     }
 
     /// Injects a fault and returns the affected host. A restart or a replacement completes within this call.
-    pub(crate) async fn begin(&mut self, fault: &Fault) -> Result<usize, KitError> {
-        let host = self.host_of(fault.victim).await;
+    pub(crate) async fn begin(&mut self, fault: &ScheduledFault) -> Result<usize, KitError> {
+        let host = self.host_of(fault.target).await;
         let network = self.group.network();
         let process = &self.group.processes()[host];
         match fault.kind {
-            Kind::Kill => self.kill(host)?,
+            FaultKind::Kill => self.kill(host)?,
             // Another fault of this step may have killed it.
-            Kind::Pause if process.state() != ProcessState::Running => {}
-            Kind::Pause => process.pause()?,
-            Kind::Partition => network.isolate(host)?,
-            Kind::OneWay => {
+            FaultKind::Pause if process.state() != ProcessState::Running => {}
+            FaultKind::Pause => process.pause()?,
+            FaultKind::Partition => network.isolate(host)?,
+            FaultKind::OneWay => {
                 for other in self.group.others(&[host]) {
                     match fault.roll % 2 {
                         0 => network.cut_one_way(Host(host), Host(other))?,
@@ -156,34 +149,34 @@ impl<'a> Cluster<'a> {
                     }
                 }
             }
-            Kind::Reset => self.between(host, |from, to| Rule::refuse(from, to, Ports::All))?,
-            Kind::Loss => {
+            FaultKind::Reset => self.between(host, |from, to| Rule::refuse(from, to, Ports::All))?,
+            FaultKind::Loss => {
                 let percent = u8::try_from(5 + fault.roll % 31).unwrap_or(5);
                 self.between(host, |from, to| Rule::lose_some(from, to, percent))?;
             }
-            Kind::Slow => network.limit_bandwidth(host, NARROW_KBIT_PER_S + fault.roll)?,
-            Kind::Clock => {
+            FaultKind::Slow => network.limit_bandwidth(host, SLOW_KBIT_PER_S + fault.roll)?,
+            FaultKind::Clock => {
                 if let Some(file) = self.environment.clocks.get(host) {
                     let sign = if fault.roll.is_multiple_of(2) { '+' } else { '-' };
                     set_clock(file, &format!("{sign}{}", 1 + fault.roll % JUMP_S_MAX))?;
                 }
             }
-            Kind::FullDisk => {
+            FaultKind::FullDisk => {
                 self.disk_faults.insert(host);
                 fill(&self.environment.disks[host].path().join("filler"))?;
             }
-            Kind::DiskError => {
+            FaultKind::DiskError => {
                 self.lose_disk(host, Device::shut_down, "Input/output error")
                     .await?
             }
-            Kind::ReadOnly => {
+            FaultKind::ReadOnly => {
                 self.lose_disk(host, Device::turn_read_only, "Read-only file system")
                     .await?;
             }
-            Kind::PowerCut => self.cut_power(&[host])?,
-            Kind::Blackout => self.cut_power(&self.all())?,
-            Kind::Restart => self.restart_in_turn().await?,
-            Kind::Replace => self.replace(host).await?,
+            FaultKind::PowerCut => self.cut_power(&[host])?,
+            FaultKind::Blackout => self.cut_power(&self.all())?,
+            FaultKind::Restart => self.rolling_restart().await?,
+            FaultKind::Replace => self.replace(host).await?,
         }
         Ok(host)
     }
@@ -272,12 +265,13 @@ impl<'a> Cluster<'a> {
         let mut lines = log.lines().rev().take_while(|line| *line != "--- start");
         let is_clear = |line: &str| line.starts_with("quorate: ") && line.contains(why);
         // Exit code 1 means that the replica was still starting.
-        match [Some(4), Some(1)].contains(&code) && lines.any(is_clear) {
-            true => Ok(()),
-            false => Err(KitError::Process {
+        if [Some(4), Some(1)].contains(&code) && lines.any(is_clear) {
+            Ok(())
+        } else {
+            Err(KitError::Process {
                 name: process.name().to_owned(),
-                why: format!("its disk failed; it ended with code {code:?} and did not say {why:?}"),
-            }),
+                why: format!("its disk failed; it ended with code {code:?} and did not log {why:?}"),
+            })
         }
     }
 
@@ -300,7 +294,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Restarts each replica gracefully, waiting for the whole cluster before the next.
-    async fn restart_in_turn(&self) -> Result<(), KitError> {
+    async fn rolling_restart(&self) -> Result<(), KitError> {
         for process in self.group.processes() {
             self.group.wait_until_formed(LONG).await?;
             process.terminate()?;
@@ -308,7 +302,7 @@ impl<'a> Cluster<'a> {
             if code != Some(0) {
                 return Err(KitError::Process {
                     name: process.name().to_owned(),
-                    why: format!("it was told to stop in order, and ended with code {code:?}"),
+                    why: format!("after SIGTERM it exited with code {code:?}"),
                 });
             }
             process.start()?;

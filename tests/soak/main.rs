@@ -31,7 +31,7 @@ use clap::Parser;
 use libtest_mimic::{Failed, Trial};
 
 use run::Options;
-use schedule::Kind;
+use schedule::FaultKind;
 
 /// A timeout that only a bug can reach.
 const LONG: Duration = Duration::from_secs(120);
@@ -40,26 +40,26 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-under-test");
 /// The first argument that the `cargo soak` alias passes.
 const SOAK: &str = "soak";
 
-/// Breaks clusters of real processes for as long as you like, and judges what their clients saw.
+/// Injects faults into clusters of real processes, and checks every response that their clients get.
 #[derive(Debug, Parser)]
 #[command(name = "cargo soak")]
 struct Arguments {
-    /// How long, minutes; the last stretch of faults is brought to its end
+    /// Duration in minutes; the last round of faults is completed
     #[arg(long, default_value_t = 60)]
     minutes: u64,
-    /// Decides which faults come when, and what clients call
+    /// Random seed of the faults and the calls
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Replicas of the clusters, in turns
+    /// Cluster sizes, used round-robin
     #[arg(long, value_delimiter = ',', default_value = "3,5", value_parser = ["3", "5"])]
     replicas: Vec<String>,
-    /// Only these faults, with commas: kill, pause, slow and so on; any other word lists them
+    /// Inject only these faults (comma-separated): kill, pause, slow and so on; an unknown name lists all
     #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
-    only: Vec<Kind>,
+    only: Vec<FaultKind>,
     /// Put the etcd clients behind `quorate proxy`, keep a majority running, and allow no failed call
     #[arg(long)]
     proxy: bool,
-    /// The binary `quorate` to break, instead of the one that was just built
+    /// The `quorate` binary to test, instead of the one that was just built
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     /// Where to write the report; it is printed, too
@@ -95,7 +95,7 @@ fn soak(arguments: &Arguments) -> ExitCode {
         .iter()
         .filter_map(|size| size.parse().ok())
         .collect();
-    if arguments.proxy && arguments.only.contains(&Kind::Blackout) {
+    if arguments.proxy && arguments.only.contains(&FaultKind::Blackout) {
         eprintln!("--proxy keeps a majority running, so it cannot have the fault blackout");
         return ExitCode::FAILURE;
     }
@@ -105,7 +105,7 @@ fn soak(arguments: &Arguments) -> ExitCode {
         replicas: &replicas,
         duration: Duration::from_secs(arguments.minutes * 60),
         kinds: match arguments.only.as_slice() {
-            [] => &Kind::ALL,
+            [] => &FaultKind::ALL,
             only => only,
         },
         through_proxy: arguments.proxy,
@@ -118,9 +118,10 @@ fn soak(arguments: &Arguments) -> ExitCode {
         eprintln!("the report cannot be written to {}: {error}", path.display());
         return ExitCode::FAILURE;
     }
-    match report.is_good() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if report.passed() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 
@@ -130,16 +131,16 @@ fn test() -> ExitCode {
     let unavailable = unavailable();
     let required = std::env::var_os("QUORATE_REQUIRE_PRIVILEGED").is_some_and(|value| value == "1");
     if let Some(reason) = &unavailable {
-        eprintln!("skipped: chaos needs root, namespaces, a packet filter and mounts; here {reason}");
+        eprintln!("skipped: the soak needs root, namespaces, a packet filter and mounts; here {reason}");
     }
-    let pure = |name: &str, check: fn()| {
+    let unit_trial = |name: &str, check: fn()| {
         Trial::test(name, move || {
             check();
             Ok(())
         })
     };
     let is_ignored = unavailable.is_some() && !required;
-    let chaos = |name: &str, through_proxy: bool| {
+    let soak_trial = |name: &str, through_proxy: bool| {
         let unavailable = unavailable.clone();
         let trial = Trial::test(name, move || match &unavailable {
             Some(reason) => Err(Failed::from(format!(
@@ -150,10 +151,10 @@ fn test() -> ExitCode {
         trial.with_ignored_flag(is_ignored)
     };
     let trials = vec![
-        pure("a_seed_is_a_schedule", schedule::check),
-        pure("a_run_that_did_nothing_fails", report::check),
-        chaos("every_fault_once_and_nothing_is_lost", false),
-        chaos("no_call_through_a_proxy_fails_while_a_majority_runs", true),
+        unit_trial("a_seed_determines_a_fair_schedule", schedule::check),
+        unit_trial("a_run_that_did_nothing_fails", report::check),
+        soak_trial("every_fault_once_and_nothing_is_lost", false),
+        soak_trial("no_call_through_a_proxy_fails_while_a_majority_runs", true),
     ];
     libtest_mimic::run(&arguments, trials).exit_code()
 }
@@ -164,7 +165,7 @@ fn every_fault_once(is_required: bool, through_proxy: bool) -> Result<(), Failed
         seed: 1,
         replicas: &[3],
         duration: Duration::ZERO,
-        kinds: &Kind::ALL,
+        kinds: &FaultKind::ALL,
         through_proxy,
     });
     println!("{}", report.markdown());
@@ -174,8 +175,9 @@ fn every_fault_once(is_required: bool, through_proxy: bool) -> Result<(), Failed
             "required, but not possible here: {missing}"
         )));
     }
-    match report.is_good() {
-        true => Ok(()),
-        false => Err(Failed::from(report.markdown())),
+    if report.passed() {
+        Ok(())
+    } else {
+        Err(Failed::from(report.markdown()))
     }
 }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::schedule::Kind;
+use crate::schedule::FaultKind;
 
-/// The minimum number of successful calls through each API in each stretch of faults.
+/// The minimum number of successful calls through each API in each round of faults.
 const CALLS_MIN: u64 = 200;
 /// One in this many histories may be too complex for the linearizability search.
 const UNDECIDED_ONE_IN: u64 = 100;
@@ -22,10 +22,10 @@ pub(crate) struct Report {
     /// The command that reproduces the run.
     pub(crate) command: String,
     pub(crate) lasted: Duration,
-    pub(crate) stretches: u64,
+    pub(crate) rounds: u64,
     /// The number of clusters of each size.
     pub(crate) clusters: BTreeMap<usize, u64>,
-    pub(crate) faults: BTreeMap<Kind, u64>,
+    pub(crate) faults: BTreeMap<FaultKind, u64>,
     /// The kinds of fault that this machine cannot inject, with the reasons.
     pub(crate) missing: Vec<String>,
     pub(crate) checked: Checked,
@@ -82,34 +82,34 @@ impl Report {
     /// Describes each way in which the run did too little to be meaningful.
     fn shortcomings(&self) -> Vec<String> {
         let mut shortcomings = Vec::new();
-        if self.stretches == 0 {
-            shortcomings.push("no stretch of faults was brought to its end".to_owned());
+        if self.rounds == 0 {
+            shortcomings.push("no round of faults was completed".to_owned());
         }
         for (what, done, floor) in [
-            ("faults", self.faults(), self.stretches * 6),
-            ("writes", self.checked.writes, self.stretches * CALLS_MIN),
-            ("reads", self.checked.reads, self.stretches * CALLS_MIN),
+            ("faults", self.faults(), self.rounds * 6),
+            ("writes", self.checked.writes, self.rounds * CALLS_MIN),
+            ("reads", self.checked.reads, self.rounds * CALLS_MIN),
             (
                 "batches of timestamps",
                 self.checked.timestamps,
-                self.stretches * CALLS_MIN,
+                self.rounds * CALLS_MIN,
             ),
-            ("channels taken", self.checked.acquisitions, self.stretches),
-            ("leases", self.checked.leases, self.stretches),
-            ("calls of etcd's", self.checked.calls, self.stretches * CALLS_MIN),
-            ("events", self.checked.events, self.stretches * CALLS_MIN),
+            ("channels taken", self.checked.acquisitions, self.rounds),
+            ("leases", self.checked.leases, self.rounds),
+            ("etcd calls", self.checked.calls, self.rounds * CALLS_MIN),
+            ("events", self.checked.events, self.rounds * CALLS_MIN),
         ] {
             if done < floor {
                 shortcomings.push(format!(
-                    "{done} {what} in {} stretches; {floor} is the floor",
-                    self.stretches
+                    "{done} {what} in {} rounds; the minimum is {floor}",
+                    self.rounds
                 ));
             }
         }
         let undecided_max = self.checked.searched / UNDECIDED_ONE_IN;
         if self.checked.undecided > undecided_max {
             shortcomings.push(format!(
-                "{} of {} histories are undecided; {undecided_max} may be",
+                "{} of {} histories are undecided; the limit is {undecided_max}",
                 self.checked.undecided, self.checked.searched
             ));
         }
@@ -117,16 +117,16 @@ impl Report {
     }
 
     /// Returns whether the run found nothing and did enough.
-    pub(crate) fn is_good(&self) -> bool {
+    pub(crate) fn passed(&self) -> bool {
         self.findings.is_empty() && self.shortcomings().is_empty()
     }
 
     /// Formats a progress line.
     pub(crate) fn line(&self) -> String {
         format!(
-            "{:>6.0} s: {} stretches, {} faults, {} operations checked, {} undecided, {} findings",
+            "{:>6.0} s: {} rounds, {} faults, {} operations checked, {} undecided, {} findings",
             self.lasted.as_secs_f64(),
-            self.stretches,
+            self.rounds,
             self.faults(),
             self.checked.operations(),
             self.checked.undecided,
@@ -141,20 +141,21 @@ impl Report {
         let clusters: Vec<String> = clusters
             .map(|(size, count)| format!("{count} of {size} replicas"))
             .collect();
-        let summary = match self.is_good() {
-            true => "Nothing was lost, doubled, invented or read stale, and the replicas agree.",
-            false => "**It failed.**",
+        let summary = if self.passed() {
+            "Nothing was lost, duplicated, invented or read stale, and the replicas agree."
+        } else {
+            "**It failed.**"
         };
         let mut page = format!(
-            "# {} minutes of chaos\n\n{summary}\n\n",
+            "# {} minutes of faults\n\n{summary}\n\n",
             self.lasted.as_secs() / 60
         );
         let rows = [
             ("lasted", format!("{} s", self.lasted.as_secs())),
             ("clusters of real processes", clusters.join(", ")),
             (
-                "stretches of faults, each healed and judged",
-                self.stretches.to_string(),
+                "rounds of faults, each healed and checked",
+                self.rounds.to_string(),
             ),
             ("faults", self.faults().to_string()),
             ("operations checked", checked.operations().to_string()),
@@ -172,7 +173,7 @@ impl Report {
                 format!("{}, {}", checked.watches, checked.events),
             ),
             (
-                "leases with a key, none of which ended before its time",
+                "leases with a key, none of which expired early",
                 checked.leases.to_string(),
             ),
             (
@@ -180,7 +181,7 @@ impl Report {
                 checked.unknown.to_string(),
             ),
             (
-                "histories of single keys searched for an order",
+                "single-key histories checked for linearizability",
                 checked.searched.to_string(),
             ),
             ("- of them undecided", checked.undecided.to_string()),
@@ -212,7 +213,7 @@ impl Report {
         }
         let _ = writeln!(
             page,
-            "\nThe same faults again, seed {}: `{}`",
+            "\nTo repeat the faults of seed {}: `{}`",
             self.seed, self.command
         );
         page
@@ -222,8 +223,8 @@ impl Report {
 /// Tests that a run which did too little fails.
 pub(crate) fn check() {
     let good = Report {
-        stretches: 2,
-        faults: BTreeMap::from([(Kind::Kill, 12)]),
+        rounds: 2,
+        faults: BTreeMap::from([(FaultKind::Kill, 12)]),
         checked: Checked {
             writes: 400,
             reads: 400,
@@ -236,11 +237,11 @@ pub(crate) fn check() {
         },
         ..Report::default()
     };
-    assert!(good.is_good(), "{}", good.markdown());
+    assert!(good.passed(), "{}", good.markdown());
     let cases: [(&str, fn(&mut Report)); 8] = [
         ("nothing was done", |report| *report = Report::default()),
         ("a fault too few", |report| {
-            report.faults = BTreeMap::from([(Kind::Kill, 11)])
+            report.faults = BTreeMap::from([(FaultKind::Kill, 11)])
         }),
         ("a write too few", |report| report.checked.writes -= 1),
         ("an event too few", |report| report.checked.events -= 1),
@@ -263,7 +264,7 @@ pub(crate) fn check() {
             ..good
         };
         change(&mut report);
-        assert!(!report.is_good(), "{name}");
+        assert!(!report.passed(), "{name}");
         assert!(report.markdown().contains("**It failed.**"), "{name}");
     }
 }

@@ -1,6 +1,6 @@
-//! A soak run: a series of clusters, each of which goes through several *stretches* of faults under load.
+//! A soak run: a series of clusters, each of which goes through several *rounds* of faults under load.
 //!
-//! After each stretch the cluster must recover and serve, and every response is checked. Each stretch uses
+//! After each round the cluster must recover and serve, and every response is checked. Each round uses
 //! its own keys, so that histories stay small enough to check. Latency is not checked, only that every wait
 //! ends.
 
@@ -23,13 +23,13 @@ use quorate_types::NodeId;
 use tokio::time::sleep;
 
 use crate::LONG;
-use crate::cluster::{Cluster, Environment, clock_library, no_narrow_links};
+use crate::cluster::{Cluster, Environment, bandwidth_limit_unavailable, clock_library};
 use crate::proxy::Proxy;
 use crate::report::{Checked, Report};
-use crate::schedule::{Kind, Schedule, Step};
+use crate::schedule::{FaultKind, Schedule, Step};
 
-/// The number of stretches after which a new cluster is started.
-const STRETCHES_PER_CLUSTER: u64 = 10;
+/// The number of rounds after which a new cluster is started.
+const ROUNDS_PER_CLUSTER: u64 = 10;
 /// The number of responses that each API must give after the faults have healed.
 const RESPONSES_AFTER_HEALING: u64 = 100;
 /// The number of data nodes, and of the channels that they hold.
@@ -46,10 +46,10 @@ pub(crate) struct Options<'a> {
     pub(crate) seed: u64,
     /// The cluster sizes, which are used round-robin.
     pub(crate) replicas: &'a [usize],
-    /// No new stretch begins after this time, once every kind of fault has occurred.
+    /// No new round begins after this time, once every kind of fault has occurred.
     pub(crate) duration: Duration,
     /// The kinds of fault to inject. There must be at least one.
-    pub(crate) kinds: &'a [Kind],
+    pub(crate) kinds: &'a [FaultKind],
     /// The etcd clients use a proxy, only one replica fails at a time, and no call may fail.
     pub(crate) through_proxy: bool,
 }
@@ -59,12 +59,13 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
     let began = Instant::now();
     let mut kinds = options.kinds.to_vec();
     let sizes: Vec<String> = options.replicas.iter().map(ToString::to_string).collect();
-    let only = match kinds == Kind::ALL {
-        true => String::new(),
-        false => format!(
+    let only = if kinds == FaultKind::ALL {
+        String::new()
+    } else {
+        format!(
             " --only {}",
             kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(",")
-        ),
+        )
     };
     let proxy = if options.through_proxy { " --proxy" } else { "" };
     let mut report = Report {
@@ -77,24 +78,23 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
         ),
         ..Report::default()
     };
-    if kinds.contains(&Kind::Clock) && clock_library().is_none() {
-        kinds.retain(|kind| *kind != Kind::Clock);
+    if kinds.contains(&FaultKind::Clock) && clock_library().is_none() {
+        kinds.retain(|kind| *kind != FaultKind::Clock);
         report
             .missing
             .push("clocks that jump: install Debian's package faketime".to_owned());
     }
-    if kinds.contains(&Kind::Slow)
-        && let Some(why) = no_narrow_links()
+    if kinds.contains(&FaultKind::Slow)
+        && let Some(why) = bandwidth_limit_unavailable()
     {
-        kinds.retain(|kind| *kind != Kind::Slow);
+        kinds.retain(|kind| *kind != FaultKind::Slow);
         report.missing.push(format!("a slow network: {why}"));
     }
-    let mut schedule = match options.through_proxy {
-        true => {
-            kinds.retain(|kind| *kind != Kind::Blackout);
-            Schedule::new(options.seed, &kinds).without_pairs()
-        }
-        false => Schedule::new(options.seed, &kinds),
+    let mut schedule = if options.through_proxy {
+        kinds.retain(|kind| *kind != FaultKind::Blackout);
+        Schedule::new(options.seed, &kinds).without_pairs()
+    } else {
+        Schedule::new(options.seed, &kinds)
     };
     let is_over = |report: &Report| {
         let has_all = kinds.iter().all(|kind| report.faults.contains_key(kind));
@@ -108,18 +108,18 @@ pub(crate) fn run(options: &Options<'_>) -> Report {
             *report.clusters.entry(*replicas).or_default() += 1;
             cluster.group().start()?;
             cluster.group().wait_until_formed(LONG).await?;
-            for _ in 0..STRETCHES_PER_CLUSTER {
+            for _ in 0..ROUNDS_PER_CLUSTER {
                 if is_over(&report) {
                     break;
                 }
-                let steps = schedule.stretch();
-                if let Err(error) = stretch(cluster, &steps, options, &mut report).await {
+                let steps = schedule.round();
+                if let Err(error) = round(cluster, &steps, options, &mut report).await {
                     // A replica that exited or panicked explains more than the timeout does.
                     report.findings.extend(cluster.heal().unwrap_or_default());
                     report.findings.extend(cluster.panics());
                     return Err(error);
                 }
-                report.stretches += 1;
+                report.rounds += 1;
                 report.lasted = began.elapsed();
                 eprintln!("{}", report.line());
             }
@@ -154,15 +154,15 @@ fn on_cluster(
     ended.map(drop)
 }
 
-/// Runs one stretch: starts the load, injects and heals the faults, and checks the results.
-async fn stretch(
+/// Runs one round: starts the load, injects and heals the faults, and checks the results.
+async fn round(
     cluster: &mut Cluster<'_>,
     steps: &[Step],
     options: &Options<'_>,
     report: &mut Report,
 ) -> Result<(), KitError> {
     let seeds = cluster.group().seeds();
-    let prefix = format!("s{}", report.stretches);
+    let prefix = format!("s{}", report.rounds);
     let options = LoadOptions {
         prefix: prefix.clone(),
         writers: 3,
@@ -178,11 +178,12 @@ async fn stretch(
         watchers: 4,
         leases: 3,
         pause: Duration::from_millis(10),
-        seed: options.seed.wrapping_add(report.stretches),
+        seed: options.seed.wrapping_add(report.rounds),
     };
-    let proxy = match options.through_proxy {
-        true => Some(Proxy::start(&seeds).await),
-        false => None,
+    let proxy = if options.through_proxy {
+        Some(Proxy::start(&seeds).await)
+    } else {
+        None
     };
     let endpoints = proxy
         .as_ref()
@@ -190,8 +191,7 @@ async fn stretch(
     let etcd = EtcdLoad::start(endpoints, options, LONG).await?;
     let clients = [connect(&seeds)?, connect(&seeds)?];
     let timestamps = TimestampLoad::start(&clients, [1, 100]);
-    let data_nodes =
-        DataNodes::start(&clients, &format!("channels{}", report.stretches), SHARDS, NODES).await?;
+    let data_nodes = DataNodes::start(&clients, &format!("channels{}", report.rounds), SHARDS, NODES).await?;
 
     for step in steps {
         for fault in &step.faults {
@@ -254,7 +254,7 @@ fn connect(seeds: &[String]) -> Result<Client, KitError> {
 /// Saves a record that shows a violation next to the replicas' logs.
 fn save_record(record: &impl std::fmt::Debug, path: &Path) {
     match std::fs::write(path, format!("{record:#?}\n")) {
-        Ok(()) => eprintln!("what clients saw is kept in {}", path.display()),
+        Ok(()) => eprintln!("the record is kept in {}", path.display()),
         Err(error) => eprintln!("{}: {error}", path.display()),
     }
 }
@@ -300,8 +300,8 @@ async fn check_etcd(
     };
     let responses = record.watches.iter().flat_map(|watched| &watched.responses);
     report.checked.add(Checked {
-        calls: count(|told| matches!(told, CallOutcome::Answered(_))),
-        unknown: count(|told| matches!(told, CallOutcome::Unknown(_))),
+        calls: count(|outcome| matches!(outcome, CallOutcome::Answered(_))),
+        unknown: count(|outcome| matches!(outcome, CallOutcome::Unknown(_))),
         watches: record.watches.len() as u64,
         events: responses.map(|response| response.events.len() as u64).sum(),
         leases: recorded.leases.held,

@@ -10,12 +10,12 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-/// The number of steps in one stretch of faults.
+/// The number of steps in one round of faults.
 const STEPS: usize = 6;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum FaultKind {
     Kill,
     Pause,
     Partition,
@@ -33,7 +33,7 @@ pub(crate) enum Kind {
     Replace,
 }
 
-impl Kind {
+impl FaultKind {
     pub(crate) const ALL: [Self; 15] = [
         Self::Kill,
         Self::Pause,
@@ -86,7 +86,7 @@ impl Kind {
             Self::FullDisk => "disk full",
             Self::DiskError => "disk fails under the running process",
             Self::ReadOnly => "file system turns read-only under the running process",
-            Self::PowerCut => "power cut: what was not synced is lost",
+            Self::PowerCut => "power cut: unsynced data is lost",
             Self::Blackout => "power cut of all replicas at once",
             Self::Restart => "rolling restart",
             Self::Replace => "directory lost, member replaced",
@@ -109,27 +109,27 @@ impl Kind {
     }
 }
 
-impl FromStr for Kind {
+impl FromStr for FaultKind {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
-        found.ok_or_else(|| format!("there are {}", Self::ALL.map(Self::name).join(", ")))
+        found.ok_or_else(|| format!("choose from {}", Self::ALL.map(Self::name).join(", ")))
     }
 }
 
 /// The replica that a fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Victim {
+pub(crate) enum Target {
     Leader,
     /// The follower at this index, modulo their number.
     Follower(usize),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Fault {
-    pub(crate) kind: Kind,
-    pub(crate) victim: Victim,
+pub(crate) struct ScheduledFault {
+    pub(crate) kind: FaultKind,
+    pub(crate) target: Target,
     /// A random number for the fault's parameters, such as a direction or a rate.
     pub(crate) roll: u32,
 }
@@ -137,7 +137,7 @@ pub(crate) struct Fault {
 /// Faults that begin and end together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
-    pub(crate) faults: Vec<Fault>,
+    pub(crate) faults: Vec<ScheduledFault>,
     /// How long the faults last.
     pub(crate) hold_ms: u64,
     /// The pause after they are healed.
@@ -147,14 +147,14 @@ pub(crate) struct Step {
 /// A generator of fault steps.
 pub(crate) struct Schedule {
     rng: StdRng,
-    kinds: Vec<Kind>,
-    deck: Vec<Kind>,
+    kinds: Vec<FaultKind>,
+    deck: Vec<FaultKind>,
     has_pairs: bool,
 }
 
 impl Schedule {
     /// Creates a schedule of these kinds. There must be at least one.
-    pub(crate) fn new(seed: u64, kinds: &[Kind]) -> Self {
+    pub(crate) fn new(seed: u64, kinds: &[FaultKind]) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed),
             kinds: kinds.to_vec(),
@@ -168,8 +168,8 @@ impl Schedule {
         self
     }
 
-    /// Generates the next stretch.
-    pub(crate) fn stretch(&mut self) -> Vec<Step> {
+    /// Generates the next round.
+    pub(crate) fn round(&mut self) -> Vec<Step> {
         (0..STEPS).map(|_| self.step()).collect()
     }
 
@@ -180,7 +180,7 @@ impl Schedule {
             && self.rng.random_range(0..3) == 0
             && self.deck.iter().any(|kind| kind.can_combine())
         {
-            faults.push(self.fault(Kind::can_combine));
+            faults.push(self.fault(FaultKind::can_combine));
         }
         Step {
             faults,
@@ -190,7 +190,7 @@ impl Schedule {
     }
 
     /// Draws the next fault whose kind satisfies `is_allowed`.
-    fn fault(&mut self, is_allowed: impl Fn(Kind) -> bool) -> Fault {
+    fn fault(&mut self, is_allowed: impl Fn(FaultKind) -> bool) -> ScheduledFault {
         if self.deck.is_empty() {
             self.deck.clone_from(&self.kinds);
             self.deck.shuffle(&mut self.rng);
@@ -201,13 +201,13 @@ impl Schedule {
             .rposition(|kind| is_allowed(*kind))
             .unwrap_or_default();
         let kind = self.deck.remove(index);
-        let victim = match self.rng.random_range(0..2) {
-            0 => Victim::Leader,
-            _ => Victim::Follower(self.rng.random_range(0..4)),
+        let target = match self.rng.random_range(0..2) {
+            0 => Target::Leader,
+            _ => Target::Follower(self.rng.random_range(0..4)),
         };
-        Fault {
+        ScheduledFault {
             kind,
-            victim,
+            target,
             roll: self.rng.random_range(0..1_000),
         }
     }
@@ -216,25 +216,25 @@ impl Schedule {
 /// Tests that schedules are reproducible and fair, and combine only the allowed kinds.
 pub(crate) fn check() {
     let all = |seed| {
-        let mut schedule = Schedule::new(seed, &Kind::ALL);
-        (0..Kind::ALL.len())
-            .flat_map(|_| schedule.stretch())
+        let mut schedule = Schedule::new(seed, &FaultKind::ALL);
+        (0..FaultKind::ALL.len())
+            .flat_map(|_| schedule.round())
             .collect::<Vec<_>>()
     };
-    assert_eq!(all(7), all(7), "a seed is a schedule");
-    assert_ne!(all(7), all(8), "another seed is another schedule");
-    for kind in Kind::ALL {
-        let faults: Vec<Fault> = all(7).into_iter().flat_map(|step| step.faults).collect();
+    assert_eq!(all(7), all(7), "the seed determines the schedule");
+    assert_ne!(all(7), all(8), "another seed gives another schedule");
+    for kind in FaultKind::ALL {
+        let faults: Vec<ScheduledFault> = all(7).into_iter().flat_map(|step| step.faults).collect();
         let count = faults.iter().filter(|fault| fault.kind == kind).count();
         assert!(
             (6..=9).contains(&count),
-            "{kind:?} comes {count} times of {}",
+            "{kind:?} occurs {count} times in {}",
             faults.len()
         );
     }
     let paired = all(7).into_iter().filter(|step| step.faults.len() > 1);
     let pairs: Vec<Step> = paired.collect();
-    assert!(pairs.len() > 5, "some come together");
+    assert!(pairs.len() > 5, "some faults are paired");
     let is_combinable = |step: &Step| step.faults.iter().all(|fault| fault.kind.can_combine());
     assert!(pairs.iter().all(is_combinable), "{pairs:?}");
 }

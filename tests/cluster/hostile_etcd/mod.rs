@@ -2,11 +2,12 @@
 //! malformed requests. Meanwhile a well-behaved client sees no failure, memory stays bounded, and the leader
 //! does not change.
 
-mod bytes;
-mod neighbour;
+mod observers;
+mod raw;
 
 use futures_util::future::join_all;
 use futures_util::stream;
+use prost_reflect::prost::Message;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
@@ -19,7 +20,7 @@ use quorate_api::etcdserverpb::{
 };
 use quorate_api::v3lockpb::LockRequest;
 use quorate_api::v3lockpb::lock_client::LockClient;
-use quorate_local::{Process, State};
+use quorate_local::Process;
 use quorate_testkit::stable_leader::LeaderCheck;
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinHandle;
@@ -27,9 +28,9 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use self::bytes::{PREFACE, call, connect, frame, length_delimited, max_windows, nested, raw};
-use self::neighbour::{Memory, Neighbour, channel, get, with_timeout};
-use crate::support::{LONG, PAUSE, Running, calm, until};
+use self::observers::{GoodClient, Memory, channel_to, get, with_timeout};
+use self::raw::{PREFACE, call, connect, frame, length_delimited, max_windows, nested, raw_call};
+use crate::support::{LONG, STALL, TestCluster, run_with_stable_leader, short_keepalive, until};
 
 fn put(key: &str, value: Vec<u8>) -> PutRequest {
     PutRequest {
@@ -56,46 +57,34 @@ async fn watch(channel: &Channel, key: &str) -> Streaming<WatchResponse> {
     let created = with_timeout(responses.message())
         .await
         .unwrap()
-        .expect("an answer");
+        .expect("a response");
     assert!(created.created && !created.canceled, "{created:?}");
     responses
 }
 
-/// Runs `attack` against the leader, and checks that no replica crashes and that the leader stays the same.
+/// Runs `misbehave` against the leader, and checks that no replica crashes and that the leader stays the same.
 async fn at_the_leader<T>(
-    cluster: &Running,
+    cluster: &TestCluster,
     stable: &LeaderCheck,
-    attack: impl AsyncFnOnce(&Process) -> T,
+    misbehave: impl AsyncFnOnce(&Process) -> T,
 ) -> T {
-    let before = cluster.ready(LONG).await.unwrap();
+    let before = cluster.leader_term().await;
     let leader = cluster.leader().await;
-    let result = attack(leader).await;
-    for process in cluster.processes() {
-        assert_eq!(process.state(), State::Running, "{}", process.log_tail());
-        let log = std::fs::read_to_string(process.log_path()).unwrap();
-        assert!(!log.contains("panicked"), "{}", process.log_tail());
-    }
-    let after = cluster.ready(LONG).await.unwrap();
-    stable.unchanged(
-        (before.node, before.term),
-        (after.node, after.term),
-        "under hostile clients",
-    );
+    let result = misbehave(leader).await;
+    cluster.assert_no_crash();
+    let after = cluster.leader_term().await;
+    stable.unchanged(before, after, "under hostile clients");
     result
 }
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn idle_connections_are_closed_and_idle_watches_cost_little() {
-    calm(PAUSE, async |stable| {
-        let cluster = Running::with(3, |plan| {
-            plan.argument("--grpc-keepalive-interval=2s")
-                .argument("--grpc-keepalive-timeout=2s")
-        })
-        .await;
+    run_with_stable_leader(STALL, async |stable| {
+        let cluster = TestCluster::with(3, short_keepalive).await;
         at_the_leader(&cluster, stable, async |leader| {
-            let neighbour = Neighbour::start(leader).await;
-            neighbour.assert_served().await;
+            let good_client = GoodClient::start(leader).await;
+            good_client.assert_served().await;
             let memory = Memory::of(leader);
 
             // Connections that send nothing, part of the handshake, or half of a call. None responds to
@@ -115,17 +104,17 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
             for number in 0..700 {
                 held.push(connect(leader, &heads[number % heads.len()]).await);
             }
-            neighbour.assert_served().await;
+            good_client.assert_served().await;
             for mut connection in held {
                 let mut rest = Vec::new();
                 // Reset or closed.
                 let _ = timeout(LONG, connection.read_to_end(&mut rest))
                     .await
-                    .expect("an end");
+                    .expect("the replica closes it");
             }
 
             // Ten thousand watches on an idle key, one stream each. When the key changes, all get the event.
-            let channels: Vec<Channel> = (0..10).map(|_| channel(leader)).collect();
+            let channels: Vec<Channel> = (0..10).map(|_| channel_to(leader)).collect();
             let mut watches = Vec::new();
             for _ in 0..100 {
                 let opening = channels
@@ -134,7 +123,7 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
                 watches.extend(join_all(opening).await);
             }
             assert_eq!(watches.len(), 10_000);
-            neighbour.assert_served().await;
+            good_client.assert_served().await;
             KvClient::new(channels[0].clone())
                 .put(put("idle", b"no more".to_vec()))
                 .await
@@ -143,10 +132,10 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
                 let response = with_timeout(watch.message()).await.unwrap().expect("an event");
                 assert_eq!(response.events.len(), 1, "{response:?}");
             }
-            neighbour.assert_served().await;
-            memory.grew_by_less_than(300);
+            good_client.assert_served().await;
+            memory.assert_growth_below(300);
             drop((watches, channels));
-            neighbour.end().await;
+            good_client.end().await;
         })
         .await;
     });
@@ -155,25 +144,21 @@ fn idle_connections_are_closed_and_idle_watches_cost_little() {
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn watchers_that_never_read_cost_a_bounded_queue() {
-    calm(PAUSE, async |stable| {
+    run_with_stable_leader(STALL, async |stable| {
         const WATCHERS: usize = 100;
         const WRITES: usize = 300;
         const BYTES: usize = 64 << 10;
         // By default, a client that responds to no ping keeps its connection for two hours.
-        let cluster = Running::with(3, |plan| {
-            plan.argument("--grpc-keepalive-interval=2s")
-                .argument("--grpc-keepalive-timeout=2s")
-        })
-        .await;
+        let cluster = TestCluster::with(3, short_keepalive).await;
         at_the_leader(&cluster, stable, async |leader| {
-            let neighbour = Neighbour::start(leader).await;
+            let good_client = GoodClient::start(leader).await;
             let memory = Memory::of(leader);
             // Some watchers never read their stream, and others never read their socket.
             let mut unread_streams = Vec::new();
             for _ in 0..WATCHERS {
-                unread_streams.push((watch(&channel(leader), "loud").await, channel(leader)));
+                unread_streams.push((watch(&channel_to(leader), "loud").await, channel_to(leader)));
             }
-            let message = encode(&watch_request("loud"));
+            let message = watch_request("loud").encode_to_vec();
             let opening = [
                 PREFACE,
                 &max_windows(),
@@ -184,22 +169,22 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
             for _ in 0..WATCHERS {
                 unread_sockets.push(connect(leader, &opening).await);
             }
-            let mut keys = KvClient::new(channel(leader));
+            let mut keys = KvClient::new(channel_to(leader));
             let mut revision = 0;
             for number in 0..WRITES {
                 let value = vec![u8::try_from(number % 251).unwrap(); BYTES];
                 let written = with_timeout(keys.put(put("loud", value))).await.unwrap();
                 revision = written.into_inner().header.unwrap().revision;
             }
-            neighbour.assert_served().await;
+            good_client.assert_served().await;
             // Buffering every event for every watcher would take 3.9 GB. One copy takes 19 MB in the history,
             // plus the log.
-            memory.grew_by_less_than(350);
+            memory.assert_growth_below(350);
             for mut connection in unread_sockets {
                 let mut rest = Vec::new();
                 let _ = timeout(LONG, connection.read_to_end(&mut rest))
                     .await
-                    .expect("an end");
+                    .expect("the replica closes it");
             }
             // A watcher that finally starts reading gets every event.
             let (mut late, _) = unread_streams.swap_remove(0);
@@ -214,7 +199,7 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
                 physical: true,
             };
             with_timeout(keys.compact(compaction)).await.unwrap();
-            neighbour.end().await;
+            good_client.end().await;
             drop(unread_streams);
         })
         .await;
@@ -224,15 +209,15 @@ fn watchers_that_never_read_cost_a_bounded_queue() {
 /// Some clients send their first request only after they have received the response headers.
 #[tokio::test]
 async fn watch_stream_opens_before_the_first_request() {
-    let cluster = Running::start(1).await;
-    let mut watches = WatchClient::new(channel(cluster.leader().await));
+    let cluster = TestCluster::start(1).await;
+    let mut watches = WatchClient::new(channel_to(cluster.leader().await));
     with_timeout(watches.watch(stream::pending())).await.unwrap();
 }
 
 #[tokio::test]
 async fn max_txn_ops_limits_the_size_of_a_transaction() {
-    let cluster = Running::with(1, |plan| plan.argument("--max-txn-ops=1000")).await;
-    let mut keys = KvClient::new(channel(cluster.leader().await));
+    let cluster = TestCluster::with(1, |plan| plan.argument("--max-txn-ops=1000")).await;
+    let mut keys = KvClient::new(channel_to(cluster.leader().await));
     let of = |ops: usize| TxnRequest {
         success: (0..ops)
             .map(|key| RequestOp {
@@ -243,30 +228,25 @@ async fn max_txn_ops_limits_the_size_of_a_transaction() {
     };
     let done = with_timeout(keys.txn(of(1_000))).await.unwrap();
     assert_eq!(done.into_inner().responses.len(), 1_000);
-    let refused = with_timeout(keys.txn(of(1_001))).await.unwrap_err();
+    let rejected = with_timeout(keys.txn(of(1_001))).await.unwrap_err();
     assert_eq!(
-        refused.message(),
+        rejected.message(),
         "etcdserver: too many operations in txn request"
     );
-}
-
-/// Encodes a message as protobuf.
-fn encode(message: &impl prost_reflect::prost::Message) -> Vec<u8> {
-    message.encode_to_vec()
 }
 
 #[test]
 #[ignore = "slow; `tests/full cluster` runs it"]
 fn keepalive_and_lock_floods_do_not_starve_other_clients() {
-    calm(PAUSE, async |stable| {
+    run_with_stable_leader(STALL, async |stable| {
         const STREAMS: i64 = 20;
         const KEEPALIVES: i64 = 20_000;
-        let cluster = Running::start(3).await;
+        let cluster = TestCluster::start(3).await;
         at_the_leader(&cluster, stable, async |leader| {
-            let neighbour = Neighbour::start(leader).await;
+            let good_client = GoodClient::start(leader).await;
             let memory = Memory::of(leader);
             let flood = |from: i64| {
-                let mut leases = LeaseClient::new(channel(leader));
+                let mut leases = LeaseClient::new(channel_to(leader));
                 async move {
                     let ids = (from * KEEPALIVES..(from + 1) * KEEPALIVES).map(|id| id + 1_000_000);
                     let requests = stream::iter(ids.map(|id| LeaseKeepAliveRequest { id }));
@@ -287,21 +267,22 @@ fn keepalive_and_lock_floods_do_not_starve_other_clients() {
             let mut unread_streams = Vec::new();
             for _ in 0..STREAMS {
                 let requests = stream::iter((1_i64..).map(|id| LeaseKeepAliveRequest { id: -id }));
-                let opened = with_timeout(LeaseClient::new(channel(leader)).lease_keep_alive(requests)).await;
+                let opened =
+                    with_timeout(LeaseClient::new(channel_to(leader)).lease_keep_alive(requests)).await;
                 unread_streams.push(opened.unwrap().into_inner());
             }
-            tokio::join!(reading, neighbour.assert_served());
+            tokio::join!(reading, good_client.assert_served());
             drop(unread_streams);
 
             // Many clients wait for one lock and then cancel their calls. None of their keys may remain.
-            let mut leases = LeaseClient::new(channel(leader));
+            let mut leases = LeaseClient::new(channel_to(leader));
             let grant = LeaseGrantRequest { ttl: 600, id: 1 };
             with_timeout(leases.lease_grant(grant)).await.unwrap();
             let lock = |lease| LockRequest {
                 name: "wanted".into(),
                 lease,
             };
-            let waiter_channel = channel(leader);
+            let waiter_channel = channel_to(leader);
             with_timeout(LockClient::new(waiter_channel.clone()).lock(lock(1)))
                 .await
                 .unwrap();
@@ -310,18 +291,18 @@ fn keepalive_and_lock_floods_do_not_starve_other_clients() {
                 let mut client = LockClient::new(waiter_channel.clone());
                 waiting.push(tokio::spawn(async move { client.lock(lock(0)).await }));
             }
-            let mut keys = KvClient::new(channel(leader));
+            let mut keys = KvClient::new(channel_to(leader));
             let all = || RangeRequest {
                 range_end: "wanted0".into(),
                 count_only: true,
                 ..get("wanted/")
             };
             until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 301).await;
-            neighbour.assert_served().await;
+            good_client.assert_served().await;
             waiting.iter().for_each(JoinHandle::abort);
             until(async || with_timeout(keys.range(all())).await.unwrap().into_inner().count == 1).await;
-            memory.grew_by_less_than(300);
-            neighbour.end().await;
+            memory.assert_growth_below(300);
+            good_client.end().await;
         })
         .await;
     });
@@ -329,13 +310,13 @@ fn keepalive_and_lock_floods_do_not_starve_other_clients() {
 
 #[test]
 fn malformed_requests_get_specific_errors() {
-    calm(PAUSE, async |stable| {
-        let cluster = Running::start(3).await;
+    run_with_stable_leader(STALL, async |stable| {
+        let cluster = TestCluster::start(3).await;
         at_the_leader(&cluster, stable, async |leader| {
-            let neighbour = Neighbour::start(leader).await;
-            neighbour.assert_served().await;
+            let good_client = GoodClient::start(leader).await;
+            good_client.assert_served().await;
             let memory = Memory::of(leader);
-            let hostile = channel(leader);
+            let hostile = channel_to(leader);
             let txn = "/etcdserverpb.KV/Txn";
             let internal = (Code::Internal, "grpc: failed to unmarshal the received message");
             let too_deep = (
@@ -344,12 +325,17 @@ fn malformed_requests_get_specific_errors() {
             );
             let group = |bytes: usize| vec![0x0b; bytes];
             let cases: Vec<(&str, &'static str, Vec<u8>, (Code, &str))> = vec![
-                ("a transaction one too deep", txn, nested(32), too_deep),
-                ("one too deep to be read", txn, nested(60), internal),
-                ("one much too deep", txn, nested(3_000), internal),
+                (
+                    "a transaction nested one level too deep",
+                    txn,
+                    nested(32),
+                    too_deep,
+                ),
+                ("a transaction too deep to decode", txn, nested(60), internal),
+                ("a very deep transaction", txn, nested(3_000), internal),
                 ("groups within groups", txn, group(100_000), internal),
                 (
-                    "groups without end in a lock",
+                    "unterminated groups in a lock request",
                     "/v3lockpb.Lock/Lock",
                     group(1 << 20),
                     internal,
@@ -367,7 +353,7 @@ fn malformed_requests_get_specific_errors() {
                     internal,
                 ),
                 (
-                    "a number that does not end",
+                    "an unterminated varint",
                     "/etcdserverpb.KV/Range",
                     vec![0xff; 64],
                     internal,
@@ -385,13 +371,13 @@ fn malformed_requests_get_specific_errors() {
                     internal,
                 ),
                 (
-                    "a call that there is not",
+                    "an unknown method",
                     "/etcdserverpb.KV/Nothing",
                     Vec::new(),
                     (Code::Unimplemented, ""),
                 ),
                 (
-                    "no name of a leader",
+                    "a resignation without a leader",
                     "/v3electionpb.Election/Resign",
                     Vec::new(),
                     (Code::Unknown, "\"leader\" field must be provided"),
@@ -399,7 +385,7 @@ fn malformed_requests_get_specific_errors() {
             ];
             for (case, path, message, (code, text)) in cases {
                 // Send more at once than the replica has threads.
-                let calls = (0..8).map(|_| raw(&hostile, path, message.clone()));
+                let calls = (0..8).map(|_| raw_call(&hostile, path, message.clone()));
                 for response in join_all(calls).await {
                     let status = response.expect_err(case);
                     assert_eq!(status.code(), code, "{case}: {status:?}");
@@ -407,14 +393,14 @@ fn malformed_requests_get_specific_errors() {
                 }
             }
             assert!(
-                raw(&hostile, txn, nested(31)).await.is_ok(),
-                "as deep as it may be"
+                raw_call(&hostile, txn, nested(31)).await.is_ok(),
+                "the deepest valid nesting"
             );
-            neighbour.assert_served().await;
+            good_client.assert_served().await;
             send_invalid_requests(&hostile).await;
-            neighbour.assert_served().await;
-            memory.grew_by_less_than(100);
-            neighbour.end().await;
+            good_client.assert_served().await;
+            memory.assert_growth_below(100);
+            good_client.end().await;
         })
         .await;
     });
@@ -493,22 +479,14 @@ async fn send_invalid_requests(channel: &Channel) {
             revision,
             ..get("o1")
         };
-        assert_eq!(
-            error_of(with_timeout(keys.range(read)).await.expect_err("the future")),
-            future
-        );
+        let status = with_timeout(keys.range(read)).await.unwrap_err();
+        assert_eq!(error_of(status), future);
         let compaction = CompactionRequest {
             revision,
             physical: true,
         };
-        assert_eq!(
-            error_of(
-                with_timeout(keys.compact(compaction))
-                    .await
-                    .expect_err("the future")
-            ),
-            future
-        );
+        let status = with_timeout(keys.compact(compaction)).await.unwrap_err();
+        assert_eq!(error_of(status), future);
     }
     for (limit, revision) in [(i64::MAX, 0), (i64::MIN, 0), (-1, -1), (0, i64::MIN)] {
         let read = RangeRequest {
@@ -519,24 +497,15 @@ async fn send_invalid_requests(channel: &Channel) {
             max_create_revision: i64::MAX,
             ..get("o")
         };
-        assert_eq!(
-            with_timeout(keys.range(read))
-                .await
-                .unwrap()
-                .into_inner()
-                .kvs
-                .len(),
-            128
-        );
+        let read = with_timeout(keys.range(read)).await.unwrap();
+        assert_eq!(read.into_inner().kvs.len(), 128);
     }
     for revision in [-1, i64::MIN] {
         let compaction = CompactionRequest {
             revision,
             physical: false,
         };
-        let status = with_timeout(keys.compact(compaction))
-            .await
-            .expect_err("the past");
+        let status = with_timeout(keys.compact(compaction)).await.unwrap_err();
         assert_eq!(status.code(), Code::OutOfRange, "{status:?}");
         let mut request = watch_request("o1");
         if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union {
@@ -554,7 +523,7 @@ async fn send_invalid_requests(channel: &Channel) {
         let status = with_timeout(LeaseClient::new(channel.clone()).lease_grant(grant)).await;
         let text = "etcdserver: too large lease TTL";
         assert_eq!(
-            error_of(status.expect_err("for ever")),
+            error_of(status.expect_err("an excessive TTL")),
             expected(Code::OutOfRange, text)
         );
     }

@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 
 use super::process::{Proxy, channel, free_address, http};
 use super::{freeze, get, next, put, range, watch, with_headers};
-use crate::support::{LONG, PROGRAM, Running, test_dir};
+use crate::support::{LONG, PROGRAM, TestCluster, test_dir};
 
 const REQUEST_ID: &str = "quorate-request-id";
 
@@ -77,7 +77,7 @@ fn swap(key: &str, value: &str) -> PutRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_id_is_applied_once_at_any_replica_and_clients_cannot_set_one() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     for seed in cluster.seeds() {
         let request = with_headers(put("key"), &[(REQUEST_ID, "abc/1/1")]);
         let response = KvClient::new(channel(&seed)).put(request).await.unwrap();
@@ -103,7 +103,7 @@ async fn a_request_id_is_applied_once_at_any_replica_and_clients_cannot_set_one(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
-    let cluster = Running::start(1).await;
+    let cluster = TestCluster::start(1).await;
     let direct = channel(&cluster.seeds()[0]);
     enable_auth(direct.clone()).await;
     let (root, limited) = (
@@ -142,7 +142,7 @@ async fn a_request_id_reveals_nothing_that_its_user_may_not_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_token_and_its_watch_survive_a_switch() {
     const TOKEN_TTL: Duration = Duration::from_secs(3);
-    let cluster = Running::with(3, |plan| plan.argument("--auth-token-ttl=3")).await;
+    let cluster = TestCluster::with(3, |plan| plan.argument("--auth-token-ttl=3")).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     enable_auth(proxy.channel()).await;
     let mut kv = KvClient::new(proxy.channel());

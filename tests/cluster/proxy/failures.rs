@@ -10,20 +10,21 @@ use tokio::time::{sleep, timeout};
 
 use super::process::{Proxy, channel, free_address, http};
 use super::traffic::Traffic;
-use super::{freeze, get, in_use, next, put, watch, with_headers};
-use crate::support::{LONG, PROGRAM, Running, ended, test_dir, until};
+use super::{freeze, get, next, put, replica_in_use, watch, with_headers};
+use crate::support::{LONG, PROGRAM, TestCluster, kill, terminate, test_dir, until, wait_for_exit};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     // The proxy has to discover the other replicas.
     let proxy = Proxy::start(&cluster.seeds()[..1]).await;
     let traffic = Traffic::start(&proxy).await;
     for fault in ["kill", "freeze", "stop"] {
         for hits_leader in [false, true] {
-            let victim = match hits_leader {
-                true => cluster.leader().await,
-                false => in_use(&cluster, &proxy).await,
+            let victim = if hits_leader {
+                cluster.leader().await
+            } else {
+                replica_in_use(&cluster, &proxy).await
             };
             match fault {
                 "kill" => victim.kill().unwrap(),
@@ -35,7 +36,7 @@ async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
             if fault == "freeze" {
                 victim.resume().unwrap();
             } else {
-                ended(victim).await;
+                wait_for_exit(victim).await;
                 victim.start().unwrap();
             }
             cluster.ready(LONG).await.unwrap();
@@ -47,20 +48,14 @@ async fn no_call_fails_while_replicas_are_killed_frozen_and_stopped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_watch_survives_a_compaction_and_a_switch() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let mut kv = KvClient::new(proxy.channel());
     let mut quiet = watch(proxy.channel(), "quiet", &[]).await;
     let mut revision = 0;
     for _ in 0..5 {
-        revision = kv
-            .put(put("busy"))
-            .await
-            .unwrap()
-            .into_inner()
-            .header
-            .unwrap()
-            .revision;
+        let written = kv.put(put("busy")).await.unwrap();
+        revision = written.into_inner().header.unwrap().revision;
     }
     let physical = false;
     kv.compact(CompactionRequest { revision, physical })
@@ -76,7 +71,7 @@ async fn a_quiet_watch_survives_a_compaction_and_a_switch() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_only_streams_that_require_a_leader_end() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let probes = free_address();
     let proxy = Proxy::spawn(free_address(), &cluster.seeds(), &["--http", &probes])
         .ready()
@@ -84,8 +79,7 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
     let mut plain = watch(proxy.channel(), "key", &[]).await;
     let mut requires_leader = watch(proxy.channel(), "key", &[("hasleader", "true")]).await;
     for process in cluster.processes() {
-        process.kill().unwrap();
-        ended(process).await;
+        kill(process).await;
     }
     let error = timeout(LONG, requires_leader.message())
         .await
@@ -109,18 +103,14 @@ async fn without_a_quorum_only_streams_that_require_a_leader_end() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_member_list_names_only_the_proxy() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let url = format!("http://{}", proxy.address);
     let list = ClusterClient::new(proxy.channel())
         .member_list(MemberListRequest::default())
         .await;
-    let urls = list
-        .unwrap()
-        .into_inner()
-        .members
-        .into_iter()
-        .flat_map(|member| member.client_ur_ls);
+    let members = list.unwrap().into_inner().members;
+    let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
     assert_eq!(Vec::from_iter(urls), [url.as_str(); 3]);
     let list = http(&proxy.address, "POST /v3/cluster/member/list", "{}").await;
     assert_eq!(
@@ -142,14 +132,11 @@ mod upgrade {
         let released = std::env::var_os("QUORATE_RELEASED_BINARY").expect("the released binary");
         std::os::unix::fs::symlink(released, &program).unwrap();
         let plan = Plan::new(&program, directory.path());
-        let cluster = Running::within(directory, 3, |_| plan).await;
+        let cluster = TestCluster::within(directory, 3, |_| plan).await;
         // The proxy supports no earlier release, and later ones have request ids.
-        let status = cluster
-            .client()
-            .unwrap()
-            .cluster()
-            .status(cluster.processes()[0].node())
-            .await;
+        let client = cluster.client().unwrap();
+        let status = client.cluster().status(cluster.processes()[0].node()).await;
+        drop(client);
         if status.unwrap().version != "0.2.0" {
             return;
         }
@@ -161,7 +148,7 @@ mod upgrade {
         kv.put(put("key")).await.unwrap();
 
         // The write waits in the frozen replica's socket, and is applied there or not at all.
-        let frozen = in_use(&cluster, &proxy).await;
+        let frozen = replica_in_use(&cluster, &proxy).await;
         frozen.pause().unwrap();
         let mut writer = kv.clone();
         let write = tokio::spawn(async move { writer.put(put("key")).await });
@@ -170,13 +157,8 @@ mod upgrade {
         assert_eq!(get(&proxy.channel(), "key").await.unwrap().version, 1);
         frozen.resume().unwrap();
         write.await.unwrap().unwrap();
-        assert_eq!(
-            get(&channel(&frozen.client_address()), "key")
-                .await
-                .unwrap()
-                .version,
-            2
-        );
+        let direct = channel(&frozen.client_address());
+        assert_eq!(get(&direct, "key").await.unwrap().version, 2);
         for version in [1, 2] {
             assert_eq!(
                 next(&mut events).await.events[0].kv.as_ref().unwrap().version,
@@ -187,23 +169,19 @@ mod upgrade {
         // The proxy moves to the first upgraded replica. From the second on, it can resend.
         std::fs::remove_file(&program).unwrap();
         std::os::unix::fs::symlink(PROGRAM, &program).unwrap();
-        let old = in_use(&cluster, &proxy).await;
+        let old = replica_in_use(&cluster, &proxy).await;
         for process in cluster
             .processes()
             .iter()
             .filter(|process| process.node() != old.node())
         {
-            process.terminate().unwrap();
-            ended(process).await;
-            process.start().unwrap();
-            cluster.ready(LONG).await.unwrap();
+            terminate(process).await;
+            cluster.restart(process).await;
             until(async || proxy.replica(0).await != old.node().0).await;
         }
         let traffic = Traffic::start(&proxy).await;
-        old.terminate().unwrap();
-        ended(old).await;
-        old.start().unwrap();
-        cluster.ready(LONG).await.unwrap();
+        terminate(old).await;
+        cluster.restart(old).await;
         freeze(&cluster, &proxy).await;
         traffic.progress().await;
         traffic.check(&proxy).await;

@@ -16,9 +16,9 @@ use tonic::transport::Channel;
 
 use super::auth::{enable_auth, login};
 use super::process::{Proxy, channel, free_address};
-use super::program::{HOLDS_AT, runs};
+use super::program::{HOLDS_AT, is_running};
 use super::{freeze, get, next, put, with_headers};
-use crate::support::{Running, test_dir, until};
+use crate::support::{TestCluster, test_dir, until};
 
 /// Long enough that a busy machine does not trip the fence.
 const FENCE_TTL: Duration = Duration::from_secs(6);
@@ -27,7 +27,7 @@ const TTL_S: i64 = 600;
 const KILLED: Option<i32> = Some(128 + 9);
 
 /// Grants a lease and renews it once.
-async fn keep(channel: &Channel, ttl: i64, headers: &[(&'static str, &str)]) -> i64 {
+async fn grant_and_renew(channel: &Channel, ttl: i64, headers: &[(&'static str, &str)]) -> i64 {
     let mut leases = LeaseClient::new(channel.clone());
     let grant = with_headers(LeaseGrantRequest { id: 0, ttl }, headers);
     let granted = leases.lease_grant(grant).await.unwrap().into_inner();
@@ -52,7 +52,7 @@ async fn exists(address: &str, id: i64, headers: &[(&'static str, &str)]) -> boo
 async fn keeps_a_lease_until_it_is_killed() {
     let channel = channel(&std::env::var(HOLDS_AT).unwrap());
     let request = PutRequest {
-        lease: keep(&channel, TTL_S, &[]).await,
+        lease: grant_and_renew(&channel, TTL_S, &[]).await,
         value: std::process::id().to_string().into(),
         ..put("active")
     };
@@ -60,7 +60,7 @@ async fn keeps_a_lease_until_it_is_killed() {
     std::future::pending::<()>().await;
 }
 
-fn fenced(cluster: &Running, address: String, program: &[&str]) -> Proxy {
+fn fenced(cluster: &TestCluster, address: String, program: &[&str]) -> Proxy {
     let flag = format!("--fence-ttl={FENCE_TTL:?}");
     Proxy::spawn(address, &cluster.seeds(), &[&[&flag, "--"], program].concat())
 }
@@ -73,7 +73,7 @@ struct Active {
 }
 
 impl Active {
-    async fn start(cluster: &Running) -> Self {
+    async fn start(cluster: &TestCluster) -> Self {
         let (address, test_program) = (free_address(), std::env::current_exe().unwrap());
         let holds_at = format!("{HOLDS_AT}={address}");
         let test = "proxy::fence::keeps_a_lease_until_it_is_killed";
@@ -105,8 +105,8 @@ impl Active {
 }
 
 /// Starts a cluster whose grace period is far shorter than the fencing TTL.
-async fn cluster(replicas: usize) -> Running {
-    Running::with(replicas, |plan| plan.argument("--lease-orphan-grace=800ms")).await
+async fn cluster(replicas: usize) -> TestCluster {
+    TestCluster::with(replicas, |plan| plan.argument("--lease-orphan-grace=800ms")).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,7 +127,7 @@ async fn the_program_is_dead_when_its_lease_ends_whichever_process_fails() {
         };
         kill_process(pid, signal).unwrap();
         until(async || get(&direct, "active").await.is_none()).await;
-        assert!(!runs(active.program), "{victim} {signal:?}");
+        assert!(!is_running(active.program), "{victim} {signal:?}");
         active.proxy.signal(Signal::CONT);
         let code = KILLED.filter(|_| (victim, signal) != ("proxy", Signal::KILL));
         assert_eq!(active.proxy.exited().await.code(), code, "{victim} {signal:?}");
@@ -140,7 +140,7 @@ async fn the_program_survives_one_failed_replica_but_not_two_even_with_a_frozen_
     let mut active = Active::start(&cluster).await;
     let frozen = freeze(&cluster, &active.proxy).await;
     sleep(FENCE_TTL * 3 / 2).await;
-    assert!(runs(active.program));
+    assert!(is_running(active.program));
     assert!(exists(&active.proxy.address, active.lease, &[]).await);
 
     kill_process(active.watchdog(), Signal::STOP).unwrap();
@@ -151,7 +151,7 @@ async fn the_program_survives_one_failed_replica_but_not_two_even_with_a_frozen_
         .pause()
         .unwrap();
     assert_eq!(active.proxy.exited().await.code(), KILLED);
-    assert!(!runs(active.program));
+    assert!(!is_running(active.program));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,13 +183,13 @@ async fn lease_that_the_program_revokes_or_lets_expire_does_not_kill_it() {
     let chosen = leases.lease_grant(with_headers(LeaseGrantRequest { id: 1, ttl: TTL_S }, &headers));
     assert_eq!(chosen.await.unwrap_err().code(), Code::InvalidArgument);
 
-    let kept = keep(&channel, TTL_S, &headers).await;
-    let id = keep(&channel, TTL_S, &headers).await;
+    let kept = grant_and_renew(&channel, TTL_S, &headers).await;
+    let id = grant_and_renew(&channel, TTL_S, &headers).await;
     leases
         .lease_revoke(with_headers(LeaseRevokeRequest { id }, &headers))
         .await
         .unwrap();
-    let expiring = keep(&channel, 2, &headers).await;
+    let expiring = grant_and_renew(&channel, 2, &headers).await;
     // A change of the users and roles does not end the login that the proxy renews with.
     let role = with_headers(
         AuthRoleAddRequest {

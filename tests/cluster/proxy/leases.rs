@@ -21,15 +21,15 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use super::process::{Proxy, channel};
 use super::{freeze, get, next, put};
-use crate::support::{Running, until};
+use crate::support::{TestCluster, until};
 
 /// Longer than any test waits.
 const TTL_S: i64 = 600;
 /// A lease is bound to its keepalive stream after a second.
 const BIND_TIME: Duration = Duration::from_secs(2);
 
-async fn cluster() -> Running {
-    Running::with(3, |plan| {
+async fn cluster() -> TestCluster {
+    TestCluster::with(3, |plan| {
         plan.argument("--lease-orphan-grace=1s")
             .argument("--lease-silent-after=3s")
     })

@@ -6,7 +6,7 @@ use tonic::Code;
 
 use super::process::Proxy;
 use super::{next, put, range, watch};
-use crate::support::Running;
+use crate::support::TestCluster;
 
 const MIB: usize = 1 << 20;
 /// The number of 1 MiB values, which together exceed the proxy's response buffer.
@@ -23,7 +23,7 @@ fn resident_bytes(proxy: &Proxy) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_watch_costs_little_memory_and_large_messages_pass_or_are_rejected() {
-    let cluster = Running::start(1).await;
+    let cluster = TestCluster::start(1).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let mut kv = KvClient::new(proxy.channel()).max_decoding_message_size(usize::MAX);
     let large = |key: &str, bytes| PutRequest {

@@ -8,11 +8,11 @@ use quorate_api::v3lockpb::{LockRequest, UnlockRequest};
 use super::leases::grant;
 use super::process::Proxy;
 use super::{freeze, get, next};
-use crate::support::{LONG, Running, until};
+use crate::support::{LONG, TestCluster, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_keep_their_order_and_a_replica_that_wakes_up_takes_no_lock_away() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let channel = proxy.channel();
     let mut calls = Vec::new();
@@ -44,7 +44,7 @@ async fn waiters_keep_their_order_and_a_replica_that_wakes_up_takes_no_lock_away
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_observer_sees_each_value_once() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let proxy = Proxy::start(&cluster.seeds()).await;
     let mut elections = ElectionClient::new(proxy.channel());
     let campaign = |value: &'static str| CampaignRequest {

@@ -21,16 +21,16 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
-use crate::support::{LONG, Running};
+use crate::support::{LONG, TestCluster};
 use process::Proxy;
 
-async fn in_use<'a>(cluster: &'a Running, proxy: &Proxy) -> &'a Process {
+async fn replica_in_use<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
     cluster.process_of(NodeId(proxy.replica(0).await)).unwrap()
 }
 
 /// Freezes the replica that the proxy uses, and waits until the proxy has switched. The replica stays frozen.
-async fn freeze<'a>(cluster: &'a Running, proxy: &Proxy) -> &'a Process {
-    let replica = in_use(cluster, proxy).await;
+async fn freeze<'a>(cluster: &'a TestCluster, proxy: &Proxy) -> &'a Process {
+    let replica = replica_in_use(cluster, proxy).await;
     replica.pause().unwrap();
     proxy.replica(replica.node().0).await;
     replica
@@ -64,8 +64,8 @@ fn with_headers<T>(message: T, headers: &[(&'static str, &str)]) -> Request<T> {
 }
 
 async fn next<T>(stream: &mut Streaming<T>) -> T {
-    let message = timeout(LONG, stream.message()).await.expect("a message comes");
-    message.unwrap().expect("the stream goes on")
+    let message = timeout(LONG, stream.message()).await.expect("a message arrives");
+    message.unwrap().expect("the stream stays open")
 }
 
 /// Opens a watch on one key, and waits until it is created.

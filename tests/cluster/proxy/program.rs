@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::leases::{Holder, grant, lease_exists};
 use super::process::{Proxy, free_address};
-use crate::support::{Running, test_dir, until};
+use crate::support::{TestCluster, test_dir, until};
 
 /// Makes this test program hold lease 1 at the address in [`HOLDS_AT`]. `tests/full` skips the test by its
 /// name.
@@ -32,7 +32,7 @@ async fn keeps_a_lease_until_it_is_killed() {
 
 /// Starts a proxy whose program holds lease 1 and has a child. Returns the process ids of the program and the
 /// child.
-async fn with_program(cluster: &Running, directory: &Path) -> (Proxy, Pid, Pid) {
+async fn with_program(cluster: &TestCluster, directory: &Path) -> (Proxy, Pid, Pid) {
     let (address, pids) = (free_address(), directory.join("pids"));
     let script = format!(
         r#"sleep 600 & echo $$ $! > {}; {HOLDS_AT}={address} exec "$@""#,
@@ -53,7 +53,7 @@ async fn with_program(cluster: &Running, directory: &Path) -> (Proxy, Pid, Pid) 
     (proxy, pids.next().unwrap(), pids.next().unwrap())
 }
 
-pub(super) fn runs(pid: Pid) -> bool {
+pub(super) fn is_running(pid: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_pid()));
     stat.is_ok_and(|stat| !stat.contains(") Z "))
 }
@@ -61,7 +61,7 @@ pub(super) fn runs(pid: Pid) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leases_of_a_program_end_with_it_and_no_others() {
     // Without the lease policy, only the proxy can end a lease early.
-    let (cluster, directory) = (Running::start(1).await, test_dir());
+    let (cluster, directory) = (TestCluster::start(1).await, test_dir());
     let direct = &cluster.seeds()[0];
     let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
     let _neighbour = Holder::new(&proxy.address, 3).await;
@@ -69,7 +69,7 @@ async fn the_leases_of_a_program_end_with_it_and_no_others() {
     let killed = Instant::now();
     until(async || !lease_exists(direct, 1).await).await;
     println!("the lease ended {:?} after the kill", killed.elapsed());
-    assert!(!runs(child), "a part of the program outlived its lease");
+    assert!(!is_running(child), "a part of the program outlived its lease");
     assert_eq!(proxy.exited().await.code(), Some(128 + 9));
     assert!(lease_exists(direct, 2).await && lease_exists(direct, 3).await);
 }
@@ -77,11 +77,11 @@ async fn the_leases_of_a_program_end_with_it_and_no_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_signal_goes_to_the_program_and_a_killed_proxy_takes_it_along() {
     for (signal, code) in [(Signal::TERM, Some(128 + 15)), (Signal::KILL, None)] {
-        let (cluster, directory) = (Running::start(1).await, test_dir());
+        let (cluster, directory) = (TestCluster::start(1).await, test_dir());
         let (mut proxy, program, child) = with_program(&cluster, directory.path()).await;
         proxy.signal(signal);
         assert_eq!(proxy.exited().await.code(), code);
-        until(async || !runs(program) && !runs(child)).await;
+        until(async || !is_running(program) && !is_running(child)).await;
         assert_eq!(lease_exists(&cluster.seeds()[0], 1).await, signal == Signal::KILL);
     }
 }

@@ -89,11 +89,8 @@ impl Traffic {
             "{:#?}",
             &violations[..violations.len().min(5)]
         );
-        for (key, check_load) in recorded.verdicts(1_000_000) {
-            assert!(
-                matches!(check_load, Verdict::Linearizable),
-                "{key}: {check_load:?}"
-            );
+        for (key, verdict) in recorded.verdicts(1_000_000) {
+            assert_eq!(verdict, Verdict::Linearizable, "{key}");
         }
         let failed = recorded
             .record

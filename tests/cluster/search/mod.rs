@@ -20,7 +20,7 @@ use quorate_workers::{Name, Simulation};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::support::{LONG, Running, ended};
+use crate::support::{LONG, TestCluster, kill};
 use nodes::Nodes;
 use writer::Writer;
 
@@ -42,15 +42,15 @@ fn counting(nodes: &Arc<Nodes>, client: &Client) -> JoinHandle<()> {
 }
 
 /// Returns a node that leads shard 0 in one of the collection's replicas.
-fn a_leader(nodes: &Nodes) -> String {
-    let world = nodes.world();
-    let first = world.led.keys().find(|(_, _, shard)| *shard == 0);
+fn leader_of_shard_0(nodes: &Nodes) -> String {
+    let states = nodes.states();
+    let first = states.shard_leaders.keys().find(|(_, _, shard)| *shard == 0);
     first.expect("shard 0 has a leader").0.clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn search_always_finds_each_row_exactly_once() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let client = cluster.client().unwrap().with_deadline(LONG);
     let nodes = Arc::new(Nodes::default());
     nodes.is_degraded.store(true, Ordering::SeqCst);
@@ -66,7 +66,7 @@ async fn search_always_finds_each_row_exactly_once() {
     for name in ["q1", "q2", "q3", "q4"] {
         workers.insert(name.to_owned(), nodes.start(&client, name).await);
     }
-    let writer = Writer::begin(&client, &nodes).await;
+    let writer = Writer::new(&client, &nodes).await;
     writer.load().await;
     writer.insert().await;
     nodes.wait_until_recovered(&client, "loaded").await;
@@ -76,11 +76,11 @@ async fn search_always_finds_each_row_exactly_once() {
     for segments in 1..=3 {
         writer.flush().await;
         writer.insert().await;
-        writer.flushed(segments).await;
+        writer.wait_until_flushed(segments).await;
     }
     writer.compact().await;
     writer.flush().await;
-    writer.flushed(2).await;
+    writer.wait_until_flushed(2).await;
     // Compact again, whether or not the replaced segments are loaded everywhere yet.
     writer.compact().await;
     writer.insert().await;
@@ -88,24 +88,23 @@ async fn search_always_finds_each_row_exactly_once() {
     // Move segments to new nodes.
     workers.insert("q5".to_owned(), nodes.start(&client, "q5").await);
     workers.insert("q6".to_owned(), nodes.start(&client, "q6").await);
-    let leader = a_leader(&nodes);
+    let leader = leader_of_shard_0(&nodes);
     writer.drain(&leader, workers.remove(&leader).unwrap()).await;
 
     // Killing the Quorate leader must not affect searches.
     writer.flush().await;
     let replica = cluster.leader().await;
-    replica.kill().unwrap();
-    ended(replica).await;
+    kill(replica).await;
     replica.start().unwrap();
     writer.insert().await;
-    writer.flushed(2).await;
+    writer.wait_until_flushed(2).await;
     writer.compact().await;
     assert!(!proxy.is_finished(), "{:?}", proxy.await);
 
     // Kill a shard leader while it is the only node that has a segment.
     writer.flush().await;
-    writer.flushed(2).await;
-    let leader = a_leader(&nodes);
+    writer.wait_until_flushed(2).await;
+    let leader = leader_of_shard_0(&nodes);
     nodes.kill(&leader, workers.remove(&leader).unwrap());
     nodes
         .wait_until_recovered(&client, "the leader of a shard was killed")
@@ -118,14 +117,14 @@ async fn search_always_finds_each_row_exactly_once() {
         .wait_until_recovered(&client, "another node was killed")
         .await;
     writer.flush().await;
-    writer.flushed(3).await;
+    writer.wait_until_flushed(3).await;
     writer.compact().await;
-    writer.flushed(1).await;
+    writer.wait_until_flushed(1).await;
 
     assert!(!proxy.is_finished(), "{:?}", proxy.await);
     proxy.abort();
     let counted = nodes.counted.load(Ordering::Relaxed);
     println!("{counted} searches of a shard found every row once");
-    assert!(counted > 1_000, "so little was counted that nothing was tested");
+    assert!(counted > 1_000, "too few searches to test anything");
     client.close().await;
 }

@@ -17,7 +17,7 @@ const LOADING: Duration = Duration::from_millis(10);
 /// All query nodes, and the rows that arrived through the channels.
 #[derive(Default)]
 pub(super) struct Nodes {
-    world: Mutex<World>,
+    states: Mutex<NodeStates>,
     /// Whether a node has died and its assignments are not fully restored yet.
     pub(super) is_degraded: AtomicBool,
     /// The number of searches that found every row.
@@ -25,13 +25,13 @@ pub(super) struct Nodes {
 }
 
 #[derive(Default)]
-pub(super) struct World {
+pub(super) struct NodeStates {
     /// The row count of each segment, by shard.
     pub(super) channels: BTreeMap<u32, BTreeMap<u64, u64>>,
     /// The loaded segments, as pairs of node name and segment id.
-    held: BTreeSet<(String, u64)>,
+    loaded: BTreeSet<(String, u64)>,
     /// The shard leaders, with their views.
-    pub(super) led: BTreeMap<LeaderKey, Shard>,
+    pub(super) shard_leaders: BTreeMap<LeaderKey, Shard>,
     /// The nodes that have been killed.
     dead: BTreeSet<String>,
 }
@@ -59,7 +59,7 @@ struct Missed {
     was_degraded: bool,
 }
 
-impl World {
+impl NodeStates {
     /// Searches a shard through its leader's view. The leader has read the whole channel.
     fn search(&self, shard: u32, leader: &Shard) -> (Found, Arc<ShardView>) {
         let view = leader.view();
@@ -75,7 +75,7 @@ impl World {
         for segment in view.segments() {
             match segment.place {
                 Place::Growing | Place::Leader => {}
-                Place::Node(node) if self.held.contains(&(node.name.clone(), segment.id)) => {
+                Place::Node(node) if self.loaded.contains(&(node.name.clone(), segment.id)) => {
                     found.rows += segment.rows;
                 }
                 Place::Node(_) | Place::Nobody => found.missing.push(segment.id),
@@ -86,8 +86,8 @@ impl World {
 }
 
 impl Nodes {
-    pub(super) fn world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap()
+    pub(super) fn states(&self) -> MutexGuard<'_, NodeStates> {
+        self.states.lock().unwrap()
     }
 
     pub(super) async fn start(self: &Arc<Self>, client: &Client, name: &str) -> Worker {
@@ -100,9 +100,9 @@ impl Nodes {
                 async move {
                     sleep(LOADING).await;
                     let segment = assignment.work.unwrap_or_default().segment_id;
-                    let mut world = nodes.world();
-                    if !world.dead.contains(&name) {
-                        world.held.insert((name, segment));
+                    let mut states = nodes.states();
+                    if !states.dead.contains(&name) {
+                        states.loaded.insert((name, segment));
                     }
                     Ok(())
                 }
@@ -112,20 +112,24 @@ impl Nodes {
                 async move {
                     sleep(LOADING).await;
                     let work = shard.assignment().work.unwrap_or_default();
-                    let mut world = nodes.world();
-                    if !world.dead.contains(&name) {
-                        world.led.insert((name, work.replica_id, work.shard), shard);
+                    let mut states = nodes.states();
+                    if !states.dead.contains(&name) {
+                        states
+                            .shard_leaders
+                            .insert((name, work.replica_id, work.shard), shard);
                     }
                     Ok(())
                 }
             })
             .on_revoke(move |assignment| {
                 let work = assignment.work.unwrap_or_default();
-                let mut world = leaving.world();
+                let mut states = leaving.states();
                 if work.kind() == v1::WorkKind::QuerySegment {
-                    world.held.remove(&(leaves.clone(), work.segment_id));
+                    states.loaded.remove(&(leaves.clone(), work.segment_id));
                 } else {
-                    world.led.remove(&(leaves.clone(), work.replica_id, work.shard));
+                    states
+                        .shard_leaders
+                        .remove(&(leaves.clone(), work.replica_id, work.shard));
                 }
                 async {}
             });
@@ -135,11 +139,11 @@ impl Nodes {
     /// Simulates the crash of a node, which loses its memory and its connection.
     pub(super) fn kill(&self, name: &str, worker: Worker) {
         self.is_degraded.store(true, Ordering::SeqCst);
-        let mut world = self.world();
-        world.dead.insert(name.to_owned());
-        world.held.retain(|(node, _)| node != name);
-        world.led.retain(|(node, _, _), _| node != name);
-        drop(world);
+        let mut states = self.states();
+        states.dead.insert(name.to_owned());
+        states.loaded.retain(|(node, _)| node != name);
+        states.shard_leaders.retain(|(node, _, _), _| node != name);
+        drop(states);
         drop(worker);
     }
 
@@ -187,10 +191,10 @@ impl Nodes {
 
     fn search(&self, leader: &LeaderKey) -> Result<(), Missed> {
         let was_degraded = self.is_degraded.load(Ordering::SeqCst);
-        let world = self.world();
+        let states = self.states();
         let mut missed = Missed {
             found: None,
-            expected: world
+            expected: states
                 .channels
                 .get(&leader.2)
                 .into_iter()
@@ -199,8 +203,8 @@ impl Nodes {
             view: None,
             was_degraded,
         };
-        if let Some(shard) = world.led.get(leader) {
-            let (found, view) = world.search(leader.2, shard);
+        if let Some(shard) = states.shard_leaders.get(leader) {
+            let (found, view) = states.search(leader.2, shard);
             assert!(
                 found.rows <= missed.expected,
                 "{leader:?} finds rows twice: {found:?} {missed:?} {view:#?}"

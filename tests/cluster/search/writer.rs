@@ -23,7 +23,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) async fn begin(client: &Client, nodes: &Arc<Nodes>) -> Self {
+    pub(super) async fn new(client: &Client, nodes: &Arc<Nodes>) -> Self {
         let (collection, partition) = create_collection(client, BOOKS, SHARDS).await;
         Self {
             client: client.clone(),
@@ -47,9 +47,9 @@ impl Writer {
             ..Default::default()
         };
         let assigned = self.client.data().assign_segment(request).await.unwrap().assigned;
-        let mut world = self.nodes.world();
+        let mut states = self.nodes.states();
         for assigned in assigned {
-            let channel = world.channels.entry(assigned.wanted).or_default();
+            let channel = states.channels.entry(assigned.wanted).or_default();
             *channel.entry(assigned.segment_id).or_default() += assigned.rows;
         }
     }
@@ -74,7 +74,7 @@ impl Writer {
     }
 
     /// Waits until each shard has exactly `segments` flushed segments.
-    pub(super) async fn flushed(&self, segments: usize) {
+    pub(super) async fn wait_until_flushed(&self, segments: usize) {
         let begun = Instant::now();
         for shard in 0..SHARDS {
             while self.segments(shard, v1::SegmentState::Flushed).await.len() != segments {

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use super::Faults;
+use super::FaultInjector;
 use crate::network::{SimNetwork, listed};
 use crate::wall_clock::SimClock;
 
@@ -46,7 +46,7 @@ impl Copies {
     }
 }
 
-impl Faults {
+impl FaultInjector {
     pub(super) fn step_copies(&mut self, sim: &mut turmoil::Sim<'_>) {
         if sim.elapsed() < self.copies.next {
             return;
@@ -65,8 +65,8 @@ impl Faults {
 
     fn start_copies(&mut self, sim: &mut turmoil::Sim<'_>, disks: Vec<MemoryDisk>) {
         // Only the peers can detect a clone, so clones need a run in which the peers stay up.
-        let is_clone = self.victims.spares_leaders;
-        let originals: Vec<_> = self.victims.hosts.iter().map(|victim| victim.name).collect();
+        let is_clone = self.targets.breaks_only_liveness;
+        let originals: Vec<_> = self.targets.hosts.iter().map(|target| target.name).collect();
         let hosts = if is_clone { &originals[..] } else { &HOSTS[..] };
         let list: Vec<MemberConfig> = originals
             .iter()
@@ -74,8 +74,8 @@ impl Faults {
             .map(|(name, host)| listed(name, host))
             .collect();
         for ((name, host), disk) in originals.iter().copied().zip(HOSTS).zip(disks) {
-            let (list, oracle) = (list.clone(), self.victims.oracle.clone());
-            let rules = self.victims.rules.clone();
+            let (list, oracle) = (list.clone(), self.targets.oracle.clone());
+            let rules = self.targets.rules.clone();
             sim.host(host, move || {
                 let (list, oracle, disk) = (list.clone(), oracle.clone(), disk.clone());
                 let network = SimNetwork {
@@ -108,12 +108,12 @@ impl Faults {
 
     /// Falsifies the source address of liveness links, which peers use as a hint of the sender's address.
     fn give_wrong_hint(&mut self, sim: &turmoil::Sim<'_>) {
-        let index = self.copies.rng.random_range(0..self.victims.hosts.len());
+        let index = self.copies.rng.random_range(0..self.targets.hosts.len());
         let source = match self.copies.rng.random_range(0..4) {
             0 => self.name(index),
             _ => HOSTS[index],
         };
-        self.victims.rules.set_source(sim.lookup(source));
+        self.targets.rules.set_source(sim.lookup(source));
         self.note(sim, &format!("liveness links seem to come from {source}"));
     }
 }

@@ -1,8 +1,8 @@
 //! The fault injector. The seed determines which faults happen and when, and a few may overlap.
 
 mod copies;
-mod cuts;
-mod draw;
+mod inject;
+mod partitions;
 mod power;
 mod slow_disks;
 
@@ -31,14 +31,14 @@ const CONGESTED_BYTES_PER_SECOND: u32 = 300_000;
 /// The maximum skew of a healthy clock, in either direction.
 const SKEW_MS: i64 = 300;
 
-/// The name under which a power loss of all replicas is counted. Each replica gets a [`Broken::PowerLost`].
+/// The name under which a power loss of all replicas is counted. Each replica gets a [`FaultKind::PowerLost`].
 const BLACKOUT: &str = "power cut of all replicas at once";
-/// The name under which a wiped volume is counted. It comes with a [`Broken::Killed`].
+/// The name under which a wiped volume is counted. It comes with a [`FaultKind::Killed`].
 const WIPED: &str = "volume lost";
 
 /// The targets of the faults, and the run's restrictions on them.
-pub(crate) struct Victims {
-    pub(crate) hosts: Vec<Victim>,
+pub(crate) struct Targets {
+    pub(crate) hosts: Vec<Target>,
     /// The client hosts. The last one only reads.
     pub(crate) clients: Vec<String>,
     pub(crate) rules: Rules,
@@ -46,17 +46,17 @@ pub(crate) struct Victims {
     /// The maximum message latency of a healthy network.
     pub(crate) latency_max: Duration,
     /// This run has no network faults.
-    pub(crate) network_is_safe: bool,
+    pub(crate) has_reliable_network: bool,
     /// This run has only liveness link faults.
-    pub(crate) spares_leaders: bool,
+    pub(crate) breaks_only_liveness: bool,
     /// Large values are written in this run, so links can get congested.
-    pub(crate) is_bulky: bool,
+    pub(crate) has_large_values: bool,
     /// The faults begin with a [`SlowPeriod`].
     pub(crate) has_slow_period: bool,
 }
 
 /// One replica.
-pub(crate) struct Victim {
+pub(crate) struct Target {
     pub(crate) name: &'static str,
     pub(crate) disk: MemoryDisk,
     /// Setting this to true asks the replica to shut down gracefully.
@@ -64,12 +64,12 @@ pub(crate) struct Victim {
     /// How far the host's wall clock is ahead.
     pub(crate) clock_ahead_ms: Arc<AtomicI64>,
     /// Why the replica exited by itself, if it has.
-    pub(crate) ended: Arc<Mutex<Option<Ended>>>,
+    pub(crate) exit_reason: Arc<Mutex<Option<ExitReason>>>,
 }
 
 /// Why a replica exited by itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum ExitReason {
     /// Its disk failed.
     DiskFailed,
     /// It was removed from the cluster.
@@ -77,7 +77,7 @@ pub(crate) enum Ended {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Broken {
+enum FaultKind {
     /// The process is dead, and its host refuses connections.
     Killed(usize),
     /// The host is down and does not respond at all.
@@ -109,21 +109,21 @@ enum Broken {
     StallBeforeBlackout,
 }
 
-impl Broken {
+impl FaultKind {
     /// Returns the fault's name in reports.
     fn description(self) -> &'static str {
         match self {
             Self::Killed(_) => "process killed",
-            Self::PowerLost(_) => "power cut: a write is torn, what was not on disk is lost",
-            Self::Stopping(_) => "stopped in order",
-            Self::Cut => "network cut: whole, in part, or in one direction",
+            Self::PowerLost(_) => "power cut: a write is torn, and unsynced data is lost",
+            Self::Stopping(_) => "graceful shutdown",
+            Self::Cut => "partition: full, partial or one-way",
             Self::Held(_) => "messages held",
             Self::Slow => "network slow",
             Self::Congested => "link congested",
-            Self::Links => "liveness links cut, or lied to about a process that lives",
+            Self::Links => "liveness links silent, or refused by a live process",
             Self::Stalled(_) => "disk stalls",
             Self::SlowDisks => "all disks slow",
-            Self::Paused(_) => "process stands still",
+            Self::Paused(_) => "process frozen",
             Self::DiskFails(_) => "disk fails writes",
             Self::Clock(_) => "clock jumps",
             Self::StallBeforeBlackout => "all disks stall, then all lose power",
@@ -137,14 +137,14 @@ impl Broken {
         }
     }
 
-    fn is_of_disk(self) -> bool {
+    fn affects_disks(self) -> bool {
         matches!(
             self,
             Self::Stalled(_) | Self::SlowDisks | Self::Paused(_) | Self::DiskFails(_)
         )
     }
 
-    fn is_of_network(self) -> bool {
+    fn affects_network(self) -> bool {
         matches!(
             self,
             Self::PowerLost(_) | Self::Cut | Self::Held(_) | Self::Slow | Self::Congested | Self::Paused(_)
@@ -153,12 +153,12 @@ impl Broken {
 }
 
 /// Picks, injects and heals faults.
-pub(crate) struct Faults {
-    victims: Victims,
+pub(crate) struct FaultInjector {
+    targets: Targets,
     rng: StdRng,
     next: Duration,
     /// The active faults, each with the time at which it heals.
-    broken: Vec<(Duration, Broken)>,
+    active: Vec<(Duration, FaultKind)>,
     /// The number of injected faults of each kind.
     pub(crate) injected: BTreeMap<&'static str, u64>,
     /// At most one volume is wiped in a run, because a second could lose acknowledged writes.
@@ -167,61 +167,62 @@ pub(crate) struct Faults {
     slow_period: Option<SlowPeriod>,
 }
 
-impl Faults {
+impl FaultInjector {
     /// `may_wipe` must be false if anything else in the run removes members permanently.
-    pub(crate) fn new(seed: u64, victims: Victims, may_wipe: bool) -> Self {
-        victims
+    pub(crate) fn new(seed: u64, targets: Targets, may_wipe: bool) -> Self {
+        targets
             .oracle
-            .invariants(|invariants| invariants.counts_elections = victims.has_slow_period);
+            .invariants(|all| all.counts_elections = targets.has_slow_period);
         let mut faults = Self {
-            victims,
+            targets,
             rng: StdRng::seed_from_u64(seed),
             next: FIRST_AT,
-            broken: Vec::new(),
+            active: Vec::new(),
             injected: BTreeMap::new(),
             may_wipe,
             copies: Copies::new(seed),
             slow_period: None,
         };
-        (0..faults.victims.hosts.len()).for_each(|host| faults.set_clock(host));
+        (0..faults.targets.hosts.len()).for_each(|host| faults.set_clock(host));
         faults
     }
 
     /// Called between the steps of the simulation.
     pub(crate) fn step(&mut self, sim: &mut turmoil::Sim<'_>) {
         let now = sim.elapsed();
-        let is_calm = now >= phases::calm_from();
-        let (expired, keep) = std::mem::take(&mut self.broken)
+        let are_faults_over = now >= phases::faults_end();
+        let (expired, keep) = std::mem::take(&mut self.active)
             .into_iter()
-            .partition(|(until, _)| is_calm || *until <= now);
-        self.broken = keep;
-        for (_, broken) in expired {
-            self.heal(sim, broken);
+            .partition(|(until, _)| are_faults_over || *until <= now);
+        self.active = keep;
+        for (_, fault) in expired {
+            self.heal(sim, fault);
         }
-        for host in 0..self.victims.hosts.len() {
+        for host in 0..self.targets.hosts.len() {
             self.handle_exit(sim, host);
         }
-        if self.broken.iter().any(|(_, broken)| broken.is_of_network()) {
-            self.victims
+        if self.active.iter().any(|(_, fault)| fault.affects_network()) {
+            self.targets
                 .oracle
-                .invariants(|invariants| invariants.sessions.network_is_broken(now));
+                .invariants(|all| all.sessions.network_is_broken(now));
         }
         self.step_copies(sim);
-        if self.step_slow_period(sim) || now < self.next || is_calm {
+        if self.step_slow_period(sim) || now < self.next || are_faults_over {
             return;
         }
-        match self.victims.has_slow_period && self.injected.is_empty() {
-            true => self.begin_slow_period(sim),
-            false => self.break_something(sim, now),
+        if self.targets.has_slow_period && self.injected.is_empty() {
+            self.begin_slow_period(sim)
+        } else {
+            self.inject_random_fault(sim, now)
         }
         // A slow period leaves less time for the other faults.
-        let pause_max_ms = if self.victims.has_slow_period { 900 } else { 1_800 };
+        let pause_max_ms = if self.targets.has_slow_period { 900 } else { 1_800 };
         self.next = now + Duration::from_millis(self.rng.random_range(200..pause_max_ms));
     }
 
     /// Returns all replicas' disks.
     pub(crate) fn disks(&self) -> impl Iterator<Item = &MemoryDisk> {
-        self.victims.hosts.iter().map(|victim| &victim.disk)
+        self.targets.hosts.iter().map(|target| &target.disk)
     }
 
     fn count(&mut self, what: &'static str) {
@@ -229,31 +230,31 @@ impl Faults {
     }
 
     fn note(&self, sim: &turmoil::Sim<'_>, what: &str) {
-        self.victims.oracle.note(sim.elapsed(), &format!("fault: {what}"));
+        self.targets.oracle.note(sim.elapsed(), &format!("fault: {what}"));
     }
 
     fn name(&self, host: usize) -> &'static str {
-        self.victims.hosts[host].name
+        self.targets.hosts[host].name
     }
 
     /// Returns the names of all replicas except `host`, and optionally those of the clients.
     fn others(&self, host: usize, with_clients: bool) -> Vec<String> {
-        let hosts = self.victims.hosts.iter().map(|victim| victim.name.to_owned());
+        let hosts = self.targets.hosts.iter().map(|target| target.name.to_owned());
         let others = hosts.filter(|other| other != self.name(host));
         others
-            .chain(self.victims.clients.iter().filter(|_| with_clients).cloned())
+            .chain(self.targets.clients.iter().filter(|_| with_clients).cloned())
             .collect()
     }
 
     /// Returns the host that most recently served as the leader.
     fn leader(&self) -> Option<usize> {
-        let leader = self.victims.oracle.leader()?;
-        self.victims.hosts.iter().position(|victim| victim.name == leader)
+        let leader = self.targets.oracle.leader()?;
+        self.targets.hosts.iter().position(|target| target.name == leader)
     }
 
     fn pick(&mut self) -> usize {
         let leader = self.leader();
-        let any = self.rng.random_range(0..self.victims.hosts.len());
+        let any = self.rng.random_range(0..self.targets.hosts.len());
         match leader {
             Some(leader) if self.rng.random_range(0..2) == 0 => leader,
             _ => any,
@@ -263,93 +264,88 @@ impl Faults {
     /// Resets a host's clock to a small random skew.
     fn set_clock(&mut self, host: usize) {
         let ahead_ms = self.rng.random_range(-SKEW_MS..SKEW_MS);
-        self.victims.hosts[host]
+        self.targets.hosts[host]
             .clock_ahead_ms
             .store(ahead_ms, Ordering::Relaxed);
     }
 
-    fn heal(&mut self, sim: &mut turmoil::Sim<'_>, broken: Broken) {
-        match broken {
-            Broken::Killed(host) => self.restart(sim, host),
-            Broken::PowerLost(host) => {
+    fn heal(&mut self, sim: &mut turmoil::Sim<'_>, fault: FaultKind) {
+        match fault {
+            FaultKind::Killed(host) => self.restart(sim, host),
+            FaultKind::PowerLost(host) => {
                 for other in self.others(host, true) {
                     // If both hosts are without power, the link between them is repaired when the second one
                     // returns.
-                    let is_down = |name: &str| {
-                        let mut down = self.broken.iter().filter_map(|(_, broken)| match broken {
-                            Broken::PowerLost(host) => Some(self.name(*host)),
-                            _ => None,
-                        });
-                        down.any(|down| down == name)
-                    };
-                    if !is_down(&other) {
+                    let is_without_power =
+                        |fault| matches!(fault, FaultKind::PowerLost(down) if self.name(down) == other);
+                    if !self.active.iter().any(|(_, fault)| is_without_power(*fault)) {
                         self.repair(sim, self.name(host), &other);
                     }
                 }
                 self.restart(sim, host);
             }
-            Broken::Stopping(host) => {
+            FaultKind::Stopping(host) => {
                 if sim.is_host_running(self.name(host)) {
                     self.note(sim, &format!("{} has not stopped and is killed", self.name(host)));
                     self.kill(sim, host);
                 }
                 self.restart(sim, host);
             }
-            Broken::Cut => {
+            FaultKind::Cut => {
                 self.note(sim, "the network heals");
-                for host in 0..self.victims.hosts.len() {
+                for host in 0..self.targets.hosts.len() {
                     for other in self.others(host, true) {
                         self.repair(sim, self.name(host), &other);
                     }
                 }
             }
-            Broken::Held(host) => {
-                self.note(sim, "what was held arrives");
+            FaultKind::Held(host) => {
+                self.note(sim, "the delayed messages arrive");
                 for other in self.others(host, false) {
                     sim.release(self.name(host), other);
                 }
             }
-            Broken::Slow => {
-                self.note(sim, "the network is quick again");
-                sim.set_max_message_latency(self.victims.latency_max);
+            FaultKind::Slow => {
+                self.note(sim, "the network is fast again");
+                sim.set_max_message_latency(self.targets.latency_max);
             }
-            Broken::Congested => {
+            FaultKind::Congested => {
                 self.note(sim, "the link has its bandwidth again");
-                self.victims.rules.clear_limit();
+                self.targets.rules.clear_limit();
             }
-            Broken::Links => {
+            FaultKind::Links => {
                 self.note(sim, "liveness links heal");
-                self.victims.rules.clear_links();
+                self.targets.rules.clear_links();
             }
-            Broken::Stalled(host) => {
-                self.note(sim, &format!("the disk of {} goes on", self.name(host)));
-                self.victims.hosts[host].disk.stall(false);
+            FaultKind::Stalled(host) => {
+                self.note(sim, &format!("the disk of {} resumes", self.name(host)));
+                self.targets.hosts[host].disk.stall(false);
             }
-            Broken::SlowDisks => {
+            FaultKind::SlowDisks => {
                 self.note(sim, "the disks are fast again");
                 self.disks().for_each(|disk| disk.slow_down(Duration::ZERO));
             }
-            Broken::Paused(host) => {
-                self.note(sim, &format!("{} goes on", self.name(host)));
-                self.victims.hosts[host].disk.stall(false);
+            FaultKind::Paused(host) => {
+                self.note(sim, &format!("{} resumes", self.name(host)));
+                self.targets.hosts[host].disk.stall(false);
                 for other in self.others(host, true) {
                     sim.release(self.name(host), other);
                 }
             }
-            Broken::DiskFails(host) => {
+            FaultKind::DiskFails(host) => {
                 self.note(sim, &format!("the disk of {} works again", self.name(host)));
-                self.victims.hosts[host].disk.fail_writes(false);
+                self.targets.hosts[host].disk.fail_writes(false);
             }
-            Broken::Clock(host) => {
+            FaultKind::Clock(host) => {
                 self.note(sim, &format!("the clock of {} is right again", self.name(host)));
                 self.set_clock(host);
             }
-            Broken::StallBeforeBlackout => {
-                if sim.elapsed() < phases::calm_from() {
+            FaultKind::StallBeforeBlackout => {
+                if sim.elapsed() < phases::faults_end() {
                     self.all_lose_power(sim);
                 }
-                for victim in &self.victims.hosts {
-                    victim.disk.stall(false);
+                for target in &self.targets.hosts {
+                    target.disk.stall(false);
                 }
             }
         }

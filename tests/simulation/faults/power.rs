@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{BLACKOUT, Broken, Ended, Faults};
+use super::{BLACKOUT, ExitReason, FaultInjector, FaultKind};
 
-impl Faults {
+impl FaultInjector {
     pub(super) fn restart(&self, sim: &mut turmoil::Sim<'_>, host: usize) {
         self.note(sim, &format!("{} starts again", self.name(host)));
-        let victim = &self.victims.hosts[host];
-        victim.stop.send_replace(false);
-        self.victims.rules.process(sim.lookup(victim.name), true);
-        sim.bounce(victim.name);
+        let target = &self.targets.hosts[host];
+        target.stop.send_replace(false);
+        self.targets.rules.process(sim.lookup(target.name), true);
+        sim.bounce(target.name);
     }
 
     pub(super) fn kill(&self, sim: &mut turmoil::Sim<'_>, host: usize) {
-        let victim = &self.victims.hosts[host];
-        self.victims.rules.process(sim.lookup(victim.name), false);
-        victim.disk.crash_in_flight();
-        sim.crash(victim.name);
+        let target = &self.targets.hosts[host];
+        self.targets.rules.process(sim.lookup(target.name), false);
+        target.disk.crash_in_flight();
+        sim.crash(target.name);
     }
 
     pub(super) fn lose_power(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
@@ -28,40 +28,40 @@ impl Faults {
         for other in self.others(host, true) {
             self.cut(sim, self.name(host), &other);
         }
-        let victim = &self.victims.hosts[host];
-        victim.disk.crash_torn();
-        sim.crash(victim.name);
+        let target = &self.targets.hosts[host];
+        target.disk.crash_torn();
+        sim.crash(target.name);
     }
 
     pub(super) fn all_lose_power(&mut self, sim: &mut turmoil::Sim<'_>) {
-        for host in 0..self.victims.hosts.len() {
+        for host in 0..self.targets.hosts.len() {
             self.lose_power(sim, host);
             let back = sim.elapsed() + Duration::from_millis(self.rng.random_range(100..1_500));
-            self.broken.push((back, Broken::PowerLost(host)));
+            self.active.push((back, FaultKind::PowerLost(host)));
         }
         self.count(BLACKOUT);
-        self.note(sim, "everybody loses power");
+        self.note(sim, "all replicas lose power");
     }
 
     /// Acts as the service manager: restarts a replica that exited by itself, with an empty volume if it was
     /// removed.
     pub(super) fn handle_exit(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
-        let ended = self.victims.hosts[host]
-            .ended
+        let exit_reason = self.targets.hosts[host]
+            .exit_reason
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let Some(ended) = ended else {
+        let Some(exit_reason) = exit_reason else {
             return;
         };
-        if !self.broken.iter().any(|(_, broken)| broken.down() == Some(host)) {
+        if !self.active.iter().any(|(_, fault)| fault.down() == Some(host)) {
             self.kill(sim, host);
             let back = sim.elapsed() + Duration::from_millis(self.rng.random_range(50..500));
-            self.broken.push((back, Broken::Killed(host)));
+            self.active.push((back, FaultKind::Killed(host)));
         }
-        if ended == Ended::Removed {
+        if exit_reason == ExitReason::Removed {
             self.note(sim, &format!("{} gets an empty volume", self.name(host)));
-            self.victims.hosts[host].disk.wipe();
+            self.targets.hosts[host].disk.wipe();
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{Broken, Faults};
+use super::{FaultInjector, FaultKind};
 
 /// Several election timeouts of the `lan` profile.
 const SYNC_MS: Range<u64> = 500..700;
@@ -32,7 +32,7 @@ pub(super) struct SlowPeriod {
     acknowledged: Option<u64>,
 }
 
-impl Faults {
+impl FaultInjector {
     /// Slows every disk down, and returns the line for the trace.
     pub(super) fn slow_down_disks(&self, sync: Duration) -> String {
         self.disks().for_each(|disk| disk.slow_down(sync));
@@ -45,8 +45,8 @@ impl Faults {
         let until = now + sync * SYNCS;
         let what = self.slow_down_disks(sync);
         self.note(sim, &what);
-        self.count(Broken::SlowDisks.description());
-        self.broken.push((until, Broken::SlowDisks));
+        self.count(FaultKind::SlowDisks.description());
+        self.active.push((until, FaultKind::SlowDisks));
         self.slow_period = Some(SlowPeriod {
             sync,
             until,
@@ -62,14 +62,14 @@ impl Faults {
         let Some(mut period) = self.slow_period.take() else {
             return false;
         };
-        let (now, oracle) = (sim.elapsed(), self.victims.oracle.clone());
+        let (now, oracle) = (sim.elapsed(), self.targets.oracle.clone());
         if period.kills_leader_at.take_if(|at| *at <= now).is_some()
             && let Some(leader) = self.leader()
         {
             self.kill(sim, leader);
             self.note(sim, &format!("{} is killed", self.name(leader)));
-            self.count(Broken::Killed(leader).description());
-            self.broken.push((period.until, Broken::Killed(leader)));
+            self.count(FaultKind::Killed(leader).description());
+            self.active.push((period.until, FaultKind::Killed(leader)));
             period.elections_max = ELECTIONS_AFTER_KILL_MAX;
         }
         if now + period.sync * LAST_SYNCS >= period.until {
@@ -79,7 +79,7 @@ impl Faults {
             self.slow_period = Some(period);
             return true;
         }
-        oracle.invariants(|invariants| invariants.counts_elections = false);
+        oracle.invariants(|all| all.counts_elections = false);
         let elections = self.term() - period.term;
         if elections > period.elections_max {
             oracle.violation(format!("{elections} elections while all disks were slow"));

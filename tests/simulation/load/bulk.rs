@@ -18,8 +18,8 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::super::phases;
-use super::{ClientContext, between_ms, now, serves_from};
+use super::{ClientContext, between_ms, must_succeed_from, now};
+use crate::phases;
 
 const KEYS: usize = 100;
 const VALUE_BYTES: usize = 1_500;
@@ -30,22 +30,20 @@ pub(super) async fn run(context: &ClientContext) {
     let (mut number, mut finished) = (0_u8, 0);
     while now() < phases::load_until() {
         number = number.wrapping_add(1);
-        let must_succeed = now() >= serves_from();
+        let must_succeed = now() >= must_succeed_from();
         let outcome = timeout(ROUND_TIMEOUT, round(context, number)).await;
         match outcome.unwrap_or_else(|_| Err(Status::deadline_exceeded("the round timed out"))) {
             Ok(()) => finished += 1,
-            Err(status) if must_succeed => context
-                .oracle
-                .violation(format!("bulk work fails: {}", status.message())),
+            Err(status) if must_succeed => {
+                context.violation(format!("bulk work fails: {}", status.message()))
+            }
             Err(_) => context.oracle.unknown(),
         }
         sleep(between_ms(200, 1_500)).await;
     }
     context.note(&format!("{finished} rounds of bulk work were checked"));
     if finished == 0 {
-        context
-            .oracle
-            .violation("no round of bulk work finished: the run tested too little");
+        context.violation("no round of bulk work finished: the run tested too little");
     }
 }
 
@@ -87,9 +85,7 @@ async fn round(context: &ClientContext, number: u8) -> Result<(), Status> {
     let check = |what: &str, is_right: bool| {
         context.oracle.add_checked_calls(1);
         if !is_right {
-            context
-                .oracle
-                .violation(format!("{what} at revision {revision} is wrong"));
+            context.violation(format!("{what} at revision {revision} is wrong"));
         }
     };
     let is_written = |rows: &[KeyValue]| {

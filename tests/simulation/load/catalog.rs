@@ -9,15 +9,15 @@ use quorate_client::{Client, Error, v1};
 use quorate_host::entropy;
 use tokio::time::sleep;
 
-use super::super::oracle::Oracle;
-use super::super::phases;
-use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now, serves_from};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, must_succeed_from, now, one_line};
+use crate::oracle::Oracle;
+use crate::phases;
 
 pub(crate) const CLIENTS: usize = 3;
 /// The number of read-only clients. They are needed because a client cannot read while it waits for a write.
 pub(crate) const READERS: usize = 2;
 /// The number of responses that each client must get long after the faults have ended.
-const CALM_RESPONSES_MIN: u64 = 10;
+const RESPONSES_AFTER_FAULTS_MIN: u64 = 10;
 const COLLECTION: &str = "things";
 /// A reader abandons a read after this long, and sends a new one.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ pub(super) fn collection(name: String) -> v1::CreateCollectionRequest {
 }
 
 /// Runs one client. Those numbered [`CLIENTS`] or higher only read.
-pub(super) async fn run(number: usize, context: ClientContext) -> turmoil::Result {
+pub(crate) async fn run(number: usize, context: ClientContext) -> turmoil::Result {
     let is_reader = number >= CLIENTS;
     let client = context.client(if is_reader { READ_TIMEOUT } else { CALL_TIMEOUT })?;
     let mut actor = CatalogClient {
@@ -57,7 +57,7 @@ pub(super) async fn run(number: usize, context: ClientContext) -> turmoil::Resul
         serial: 0,
         counter: 0,
         own: Vec::new(),
-        walk: None,
+        renamed: None,
     };
     while let Err(error) = actor
         .client
@@ -65,19 +65,19 @@ pub(super) async fn run(number: usize, context: ClientContext) -> turmoil::Resul
         .create_collection(collection(COLLECTION.to_owned()))
         .await
     {
-        actor.note(&format!("not yet: {}", line(&error)));
+        actor.note(&format!("setup failed: {}", one_line(&error)));
     }
-    let mut calm_responses = 0;
+    let mut responses_after_faults = 0;
     while now() < phases::load_until() {
         let began = now();
         let succeeded = if is_reader {
             actor.read().await
         } else {
-            actor.act().await
+            actor.random_call().await
         };
-        if began >= serves_from() {
+        if began >= must_succeed_from() {
             if succeeded {
-                calm_responses += 1;
+                responses_after_faults += 1;
             } else {
                 actor.oracle.violation(format!(
                     "client {number}: a call failed long after the faults had ended"
@@ -86,9 +86,10 @@ pub(super) async fn run(number: usize, context: ClientContext) -> turmoil::Resul
         }
         sleep(between_ms(5, 45)).await;
     }
-    if calm_responses < CALM_RESPONSES_MIN {
-        let why =
-            format!("client {number} got only {calm_responses} answers long after the faults had ended");
+    if responses_after_faults < RESPONSES_AFTER_FAULTS_MIN {
+        let why = format!(
+            "client {number} got only {responses_after_faults} responses long after the faults had ended"
+        );
         actor.oracle.violation(why);
     }
     if number == 0 {
@@ -110,7 +111,7 @@ struct CatalogClient {
     /// The names that this client knows to exist.
     own: Vec<String>,
     /// The collection that this client renames repeatedly: its number, and how often it has been renamed.
-    walk: Option<(u64, u64)>,
+    renamed: Option<(u64, u64)>,
 }
 
 impl CatalogClient {
@@ -125,13 +126,13 @@ impl CatalogClient {
             Ok(_) => self.note(what),
             Err(error) => {
                 self.oracle.unknown();
-                self.note(&format!("{what} failed: {}", line(error)));
+                self.note(&format!("{what} failed: {}", one_line(error)));
                 // Every request here is valid, so a rejection means that a write was duplicated or lost.
                 if !matches!(error, Error::Unavailable { .. }) {
                     self.oracle.violation(format!(
-                        "client {}: {what} was refused: {}",
+                        "client {}: {what} was rejected: {}",
                         self.number,
-                        line(error)
+                        one_line(error)
                     ));
                 }
             }
@@ -139,17 +140,17 @@ impl CatalogClient {
         outcome.is_ok()
     }
 
-    async fn act(&mut self) -> bool {
+    async fn random_call(&mut self) -> bool {
         match entropy::random_u64() % 100 {
             0..=29 => self.create().await,
             30..=36 => self.drop_one().await,
-            37..=52 => self.count().await,
-            53..=60 => self.step().await,
+            37..=52 => self.increment().await,
+            53..=60 => self.rename().await,
             61..=67 => self.allocate().await,
             68..=75 => self.take_timestamps().await,
             76..=85 => self.read_counters().await,
             86..=98 => self.read_name().await,
-            _ if self.oracle.invariants(|invariants| invariants.counts_elections) => self.read_name().await,
+            _ if self.oracle.invariants(|all| all.counts_elections) => self.read_name().await,
             _ => self.transfer().await,
         }
     }
@@ -198,7 +199,7 @@ impl CatalogClient {
         self.record_outcome(&format!("drop {name}"), &outcome)
     }
 
-    async fn count(&mut self) -> bool {
+    async fn increment(&mut self) -> bool {
         let key = format!("c{}_{}", self.number, self.counter);
         let value = self.oracle.begin_increment(&key);
         let request = v1::AlterCollectionRequest {
@@ -211,33 +212,33 @@ impl CatalogClient {
             Ok(_) => self.oracle.counted(&key, value),
             Err(_) => self.counter += 1,
         }
-        self.record_outcome(&format!("count {key} {value}"), &outcome)
+        self.record_outcome(&format!("increment {key} {value}"), &outcome)
     }
 
     /// Renames this client's collection once more. A duplicated rename would fail to find the old name.
-    async fn step(&mut self) -> bool {
-        let name = |walk: u64, step: u64| format!("w{}_{walk}_{step}", self.number);
-        let Some((walk, step)) = self.walk else {
+    async fn rename(&mut self) -> bool {
+        let name = |serial: u64, step: u64| format!("w{}_{serial}_{step}", self.number);
+        let Some((serial, step)) = self.renamed else {
             self.serial += 1;
-            let walk = self.serial;
+            let serial = self.serial;
             let outcome = self
                 .client
                 .root()
-                .create_collection(collection(name(walk, 0)))
+                .create_collection(collection(name(serial, 0)))
                 .await;
             if outcome.is_ok() {
-                self.walk = Some((walk, 0));
+                self.renamed = Some((serial, 0));
             }
-            return self.record_outcome(&format!("begin walk {walk}"), &outcome);
+            return self.record_outcome(&format!("create renamed collection {serial}"), &outcome);
         };
         let request = v1::RenameCollectionRequest {
-            name: name(walk, step),
-            new_name: name(walk, step + 1),
+            name: name(serial, step),
+            new_name: name(serial, step + 1),
             ..v1::RenameCollectionRequest::default()
         };
         let outcome = self.client.root().rename_collection(request).await;
-        self.walk = outcome.is_ok().then_some((walk, step + 1));
-        self.record_outcome(&format!("step {walk} {}", step + 1), &outcome)
+        self.renamed = outcome.is_ok().then_some((serial, step + 1));
+        self.record_outcome(&format!("rename {serial} to {}", step + 1), &outcome)
     }
 
     async fn allocate(&self) -> bool {
@@ -256,12 +257,12 @@ impl CatalogClient {
 
     async fn take_timestamps(&self) -> bool {
         let count = 1 + u32::try_from(entropy::random_u64() % 1_000).unwrap_or(0);
-        let floor = self.oracle.invariants(|invariants| invariants.timestamps.floor());
+        let floor = self.oracle.invariants(|all| all.timestamps.floor());
         let outcome = self.client.timestamps().take(count).await;
         if let Ok(taken) = &outcome {
             let result = self
                 .oracle
-                .invariants(|invariants| invariants.timestamps.record(floor, taken.clone()));
+                .invariants(|all| all.timestamps.record(floor, taken.clone()));
             self.oracle.check(result);
         }
         let first = outcome.as_ref().ok().map(|taken| taken.start);
@@ -269,7 +270,7 @@ impl CatalogClient {
     }
 
     async fn read_counters(&self) -> bool {
-        let floor = self.oracle.floor();
+        let start = self.oracle.begin_read();
         let request = v1::DescribeCollectionRequest {
             name: COLLECTION.to_owned(),
             ..Default::default()
@@ -277,7 +278,7 @@ impl CatalogClient {
         let outcome = self.client.root().describe_collection(request).await;
         if let Ok(response) = &outcome {
             let properties = response.collection.clone().unwrap_or_default().properties;
-            self.oracle.saw_counters(&floor, &properties);
+            self.oracle.check_counters(&start, &properties);
         }
         let position = outcome.as_ref().ok().and_then(|response| response.position);
         self.record_outcome(
@@ -290,7 +291,7 @@ impl CatalogClient {
     }
 
     async fn read_name(&self) -> bool {
-        let floor = self.oracle.floor();
+        let start = self.oracle.begin_read();
         let name = self
             .oracle
             .some_name(entropy::random_u64())
@@ -302,7 +303,7 @@ impl CatalogClient {
         };
         let outcome = self.client.root().has_partition(request).await;
         if let Ok(response) = &outcome {
-            self.oracle.saw_name(&floor, &name, response.exists);
+            self.oracle.check_name(&start, &name, response.exists);
         }
         self.record_outcome(&format!("read {name}"), &outcome)
     }
@@ -311,25 +312,25 @@ impl CatalogClient {
     async fn transfer(&self) -> bool {
         match self.client.cluster().transfer_leadership(None).await {
             Ok(leader) => self.note(&format!("transferred to {}", leader.node)),
-            Err(error) => self.note(&format!("no transfer: {}", line(&error))),
+            Err(error) => self.note(&format!("no transfer: {}", one_line(&error))),
         }
         true
     }
 
     async fn read_all(&self) {
-        let floor = self.oracle.floor();
+        let start = self.oracle.begin_read();
         let listed = self.client.root().list_partitions_all("", COLLECTION);
         let listed: Result<Vec<v1::Partition>, Error> = listed.try_collect().await;
         match listed {
             Ok(listed) => {
                 let names: Vec<String> = listed.into_iter().map(|partition| partition.name).collect();
                 let names: Vec<String> = names.into_iter().filter(|name| name != "_default").collect();
-                self.oracle.saw_all(&floor, &names);
-                self.note(&format!("{} names are there", names.len()));
+                self.oracle.check_listing(&start, &names);
+                self.note(&format!("{} names exist", names.len()));
             }
             Err(error) => self
                 .oracle
-                .violation(format!("the final listing failed: {}", line(&error))),
+                .violation(format!("the final listing failed: {}", one_line(&error))),
         }
     }
 }

@@ -10,8 +10,8 @@ use quorate_testkit::invariant::rows::ReportedRows;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::super::oracle::Oracle;
-use super::{between_ms, line, now};
+use super::{between_ms, now, one_line};
+use crate::oracle::Oracle;
 
 /// The field id of every binlog file.
 const FIELD: u64 = 100;
@@ -70,7 +70,7 @@ impl Channel {
             if let Err(error) = self.process_segments().await {
                 // The next iteration retries whatever failed.
                 let (collection, shard) = (self.collection, self.shard);
-                let what = format!("channel {collection}/{shard}: {}", line(&error));
+                let what = format!("channel {collection}/{shard}: {}", one_line(&error));
                 self.oracle.note(now(), &what);
             }
         }
@@ -97,7 +97,7 @@ impl Channel {
                 self.save(self.fence, saved).await?;
             }
             if entropy::random_u64().is_multiple_of(8) {
-                self.forge(segment).await?;
+                self.report_with_stale_epoch(segment).await?;
             }
         }
         Ok(())
@@ -117,7 +117,7 @@ impl Channel {
     }
 
     /// Reports a row under an epoch that has ended, or that never belonged to this session.
-    async fn forge(&self, segment: &v1::Segment) -> Result<(), Error> {
+    async fn report_with_stale_epoch(&self, segment: &v1::Segment) -> Result<(), Error> {
         let mut fence = self.fence;
         fence.epoch.0 -= 1;
         let fence = match self.former {
@@ -127,7 +127,10 @@ impl Channel {
         let id = self.client.ids().take(1).await?.start;
         self.rows(|tracker| tracker.forged(id));
         if self.save(fence, saved(segment, Some((id, 1)))).await? {
-            let what = format!("a report under {fence:?} was taken; {:?} lives", self.fence);
+            let what = format!(
+                "a report under {fence:?} was accepted; the live session is {:?}",
+                self.fence
+            );
             self.oracle.violation(what);
         }
         Ok(())
@@ -135,7 +138,7 @@ impl Channel {
 
     fn rows(&self, update: impl FnOnce(&mut ReportedRows)) {
         self.oracle
-            .invariants(|invariants| update(invariants.rows.entry(self.collection).or_default()));
+            .invariants(|all| update(all.rows.entry(self.collection).or_default()));
     }
 
     /// Sends a report, and returns whether the cluster accepted it.

@@ -3,10 +3,10 @@
 mod bulk;
 mod catalog;
 mod channel;
-mod keys;
-mod large;
+mod collection_owner;
+mod etcd;
+mod large_values;
 mod operator;
-mod owner;
 mod roles;
 mod watcher;
 mod workers;
@@ -18,13 +18,13 @@ use quorate_client::{Client, Error};
 use quorate_host::{Network, entropy};
 
 use super::oracle::Oracle;
-use super::phases;
+use super::phases::{self, now};
 
-pub(crate) use catalog::{CLIENTS, READERS};
-pub(crate) use large::large_values;
+pub(crate) use catalog::{CLIENTS, READERS, run as client};
+pub(crate) use large_values::large_values;
 
 /// The number of hosts that run workers.
-pub(crate) const MACHINES: usize = 2;
+pub(crate) const WORKER_HOSTS: usize = 2;
 /// A client abandons a call after this long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -46,20 +46,19 @@ impl ClientContext {
             .connect()
     }
 
+    fn violation(&self, what: impl Into<String>) {
+        self.oracle.violation(what);
+    }
+
     fn note(&self, what: &str) {
         self.oracle.note(now(), what);
     }
 }
 
-/// Runs one catalog client.
-pub(crate) async fn client(number: usize, context: ClientContext) -> turmoil::Result {
-    catalog::run(number, context).await
-}
-
 /// Runs a collection's owner, two watchers, and the operator that manages the membership.
 pub(crate) async fn owner(context: ClientContext, changes_members: bool) -> turmoil::Result {
     let (owned, ..) = tokio::join!(
-        owner::run(&context),
+        collection_owner::run(&context),
         watcher::run("watcher 0", &context),
         watcher::run("watcher 1", &context),
         operator::run(&context, changes_members)
@@ -68,28 +67,25 @@ pub(crate) async fn owner(context: ClientContext, changes_members: bool) -> turm
 }
 
 /// Runs the etcd clients.
-pub(crate) async fn keys(context: ClientContext, compacts: bool) -> turmoil::Result {
-    match compacts {
-        true => bulk::run(&context).await,
-        false => keys::run(&context).await,
+pub(crate) async fn etcd(context: ClientContext, compacts: bool) -> turmoil::Result {
+    if compacts {
+        bulk::run(&context).await
+    } else {
+        etcd::run(&context).await
     }
     Ok(())
 }
 
 /// Runs a host with workers and a candidate for a role.
-pub(crate) async fn machine(number: usize, context: ClientContext) -> turmoil::Result {
+pub(crate) async fn worker_host(number: usize, context: ClientContext) -> turmoil::Result {
     tokio::join!(workers::run(number, &context), roles::run(number, &context));
     Ok(())
 }
 
 /// Returns the time from which every call must succeed: the faults have ended, and TCP has recovered from
 /// them.
-fn serves_from() -> Duration {
-    phases::calm_from() + Duration::from_secs(5)
-}
-
-fn now() -> Duration {
-    turmoil::sim_elapsed().unwrap_or_default()
+fn must_succeed_from() -> Duration {
+    phases::faults_end() + Duration::from_secs(5)
 }
 
 /// Returns a random duration in this range.
@@ -97,6 +93,6 @@ fn between_ms(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + entropy::random_u64() % (most - least))
 }
 
-fn line(error: &Error) -> String {
+fn one_line(error: &Error) -> String {
     error.to_string().replace('\n', " ")
 }

@@ -7,19 +7,19 @@ use quorate_client::v1;
 use quorate_host::entropy;
 use tokio::time::sleep;
 
-use super::super::phases;
-use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
+use crate::phases;
 
 /// No member is removed within this time of the end of the faults, so that all can rejoin before the run
 /// ends.
-const REMOVES_NOT_BEFORE_CALM: Duration = Duration::from_secs(6);
+const REJOIN_TIME: Duration = Duration::from_secs(6);
 
 pub(super) async fn run(context: &ClientContext, changes_members: bool) {
     let client = match context.client(CALL_TIMEOUT) {
         Ok(client) => client,
-        Err(error) => return context.oracle.violation(format!("operator: {}", line(&error))),
+        Err(error) => return context.violation(format!("operator: {}", one_line(&error))),
     };
-    let removes_until = phases::calm_from() - REMOVES_NOT_BEFORE_CALM;
+    let removes_until = phases::faults_end() - REJOIN_TIME;
     while now() < phases::load_until() {
         sleep(between_ms(500, 1_500)).await;
         let members = client.members();
@@ -43,7 +43,7 @@ pub(super) async fn run(context: &ClientContext, changes_members: bool) {
         };
         let what = format!("promote {:?}, remove {:?}", change.promote, change.remove);
         let outcome = client.cluster().change_members(change).await;
-        let outcome = outcome.map_or_else(|error| line(&error), |_| "done".to_owned());
+        let outcome = outcome.map_or_else(|error| one_line(&error), |_| "done".to_owned());
         context.note(&format!("operator: {what}: {outcome}"));
     }
     let members = client.members();
@@ -51,7 +51,7 @@ pub(super) async fn run(context: &ClientContext, changes_members: bool) {
     let all = context.seeds.len();
     if (voters, members.len()) != (all, all) {
         let of = members.len();
-        context.oracle.violation(format!(
+        context.violation(format!(
             "long after the faults {voters} of {of} members vote; there are {all} replicas"
         ));
     }

@@ -6,8 +6,8 @@ use quorate_client::{Candidate, Client, RoleState};
 use quorate_host::entropy;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::super::phases;
-use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
+use crate::phases;
 
 const ROLE: &str = "simulated";
 const TTL: Duration = Duration::from_secs(1);
@@ -18,9 +18,7 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
     let client = match context.client(CALL_TIMEOUT) {
         Ok(client) => client,
         Err(error) => {
-            return context
-                .oracle
-                .violation(format!("candidate {number}: {}", line(&error)));
+            return context.violation(format!("candidate {number}: {}", one_line(&error)));
         }
     };
     let end = Instant::now() + phases::load_until().saturating_sub(now());
@@ -31,10 +29,10 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
     }
     let (renewed_at, count) = context
         .oracle
-        .invariants(|invariants| (invariants.grants.renewed_at, invariants.grants.count));
+        .invariants(|all| (all.grants.renewed_at, all.grants.count));
     if renewed_at + TTL < now() || count < GRANTS_MIN {
         let what = format!("the role had {count} grants, and was last held at {renewed_at:?}");
-        context.oracle.violation(what);
+        context.violation(what);
     }
     client.close().await;
 }
@@ -52,7 +50,7 @@ async fn campaign(number: usize, client: &Client, context: &ClientContext) {
             loop {
                 sleep(between_ms(1_000, 3_000)).await;
                 match entropy::random_u64() % 3 {
-                    _ if now() >= phases::calm_from() => {}
+                    _ if now() >= phases::faults_end() => {}
                     0 => return,
                     1 => _ = client.roles().transfer(ROLE, None).await,
                     _ => _ = client.roles().revoke(ROLE, None).await,
@@ -74,16 +72,13 @@ async fn follow(name: &str, candidate: &Candidate, context: &ClientContext) {
         let state = *states.borrow_and_update();
         if let RoleState::Active(grant) = state {
             let deadline = now() + Instant::from_std(grant.deadline).duration_since(Instant::now());
-            context.oracle.check(
-                context
-                    .oracle
-                    .invariants(|invariants| invariants.grants.held(grant.token, now(), deadline)),
-            );
+            let held = context
+                .oracle
+                .invariants(|all| all.grants.held(grant.token, now(), deadline));
+            context.oracle.check(held);
         } else if let Some(grant) = state.grant() {
             context.note(&format!("{name} releases the role"));
-            context
-                .oracle
-                .invariants(|invariants| invariants.grants.released(grant.token));
+            context.oracle.invariants(|all| all.grants.released(grant.token));
             candidate.release(grant.token);
         }
         if states.changed().await.is_err() {

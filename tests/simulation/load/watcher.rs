@@ -7,9 +7,9 @@ use quorate_client::{Client, OnCompaction, WatchItem, v1};
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
-use super::super::books::change_of;
-use super::super::phases;
-use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
+use crate::invariants::change_of;
+use crate::phases;
 
 /// In a healthy cluster, a watcher receives a change within this time.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ struct Watcher<'a> {
 pub(super) async fn run(name: &str, context: &ClientContext) {
     let client = match context.client(CALL_TIMEOUT) {
         Ok(client) => client,
-        Err(error) => return context.oracle.violation(format!("{name}: {}", line(&error))),
+        Err(error) => return context.violation(format!("{name}: {}", one_line(&error))),
     };
     let mut watcher = Watcher {
         name,
@@ -40,12 +40,12 @@ pub(super) async fn run(name: &str, context: &ClientContext) {
             sleep(between_ms(1, 500)).await;
         }
     }
-    let due = context.oracle.invariants(|invariants| invariants.watched.known());
+    let due = context.oracle.invariants(|all| all.watched.known());
     watcher.watch_for(DELIVERY_TIMEOUT).await;
     let known = watcher.known;
     if known < due {
-        context.oracle.violation(format!(
-            "{name} was not told of revision {due} in time; it knows {known}"
+        context.violation(format!(
+            "{name} did not receive revision {due} in time; it is at {known}"
         ));
     }
     watcher.client.close().await;
@@ -56,7 +56,7 @@ impl Watcher<'_> {
     async fn watch_for(&mut self, duration: Duration) {
         let _ = timeout(duration, self.listen()).await;
         self.context
-            .note(&format!("{} leaves at revision {}", self.name, self.known));
+            .note(&format!("{} disconnects at revision {}", self.name, self.known));
     }
 
     /// Receives events, and returns only after a violation.
@@ -73,13 +73,13 @@ impl Watcher<'_> {
                 Some(Ok(WatchItem::Synced { revision })) => (revision.max(known), Vec::new()),
                 other => {
                     let what = format!("{} at revision {known}: {other:?}", self.name);
-                    return self.context.oracle.violation(what);
+                    return self.context.violation(what);
                 }
             };
             let events = events.iter().map(change_of).collect();
             self.context
                 .oracle
-                .invariants(|invariants| invariants.watched.received(known, revision, events));
+                .invariants(|all| all.watched.received(known, revision, events));
             self.known = revision;
         }
     }

@@ -11,11 +11,11 @@ use quorate_client::{Client, Error, Fence, HandlerError, Taken, Worker, WorkerSt
 use quorate_host::entropy;
 use tokio::time::{sleep, timeout};
 
-use super::super::books::exclusive;
-use super::super::oracle::Oracle;
-use super::super::phases;
 use super::channel::{Channel, Consumers};
-use super::{CALL_TIMEOUT, ClientContext, between_ms, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, now, one_line};
+use crate::invariants::exclusive;
+use crate::oracle::Oracle;
+use crate::phases;
 
 const KINDS: [v1::WorkerKind; 3] = [
     v1::WorkerKind::DataNode,
@@ -28,7 +28,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// One in this many assignments fails.
 const FAIL_ONE_IN: u64 = 30;
 /// Returns when the workers stop, which is after the clients that wait for their results.
-fn until() -> Duration {
+fn stop_time() -> Duration {
     phases::load_until() + Duration::from_millis(500)
 }
 
@@ -40,7 +40,7 @@ pub(super) async fn run(number: usize, context: &ClientContext) {
 async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext) {
     let name = format!("{kind:?}-{number}");
     let mut former = None;
-    while now() < until() {
+    while now() < stop_time() {
         let process = async {
             let client = context.client(CALL_TIMEOUT)?;
             let process = Arc::new(WorkerProcess {
@@ -48,7 +48,7 @@ async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext
                 oracle: context.oracle.clone(),
                 former,
                 fence: OnceLock::new(),
-                over: AtomicBool::new(false),
+                has_ended: AtomicBool::new(false),
                 consumers: Consumers::default(),
             });
             let ended = run_process(kind, &name, context, &process).await;
@@ -57,7 +57,7 @@ async fn run_worker(kind: v1::WorkerKind, number: usize, context: &ClientContext
         };
         match process.await {
             Ok(fence) => former = Some(fence),
-            Err(error) => context.note(&format!("{name} does not start: {}", line(&error))),
+            Err(error) => context.note(&format!("{name} does not start: {}", one_line(&error))),
         }
     }
 }
@@ -70,7 +70,7 @@ struct WorkerProcess {
     /// Set by the first assignment.
     fence: OnceLock<Fence>,
     /// Whether the simulated process has ended. Its late callbacks are ignored.
-    over: AtomicBool,
+    has_ended: AtomicBool,
     consumers: Consumers,
 }
 
@@ -97,24 +97,26 @@ async fn run_process(
         session_id: worker.session().id(),
         epoch: worker.session().epoch(),
     };
-    context.note(&format!("{name} lives under {fence:?}"));
+    context.note(&format!("{name} runs with {fence:?}"));
     let mut states = worker.state();
     let ends = now() + between_ms(1_000, 12_000);
-    let ends = if ends < phases::calm_from() { ends } else { until() };
+    let ends = if ends < phases::faults_end() {
+        ends
+    } else {
+        stop_time()
+    };
     let over = states.wait_for(|state| state.is_over());
     let over = timeout(ends.saturating_sub(now()), over).await;
     let how = match over {
         Ok(state) => {
             if state.is_ok_and(|state| *state == WorkerState::Fenced) {
-                let result = context
-                    .oracle
-                    .invariants(|invariants| invariants.sessions.fenced(name, now()));
+                let result = context.oracle.invariants(|all| all.sessions.fenced(name, now()));
                 context.oracle.check(result);
             }
-            "is over".to_owned()
+            "has no session any more".to_owned()
         }
         Err(_) => match entropy::random_u64() % 4 {
-            0 => format!("is emptied: {:?} left", worker.drain(DRAIN_TIMEOUT).await.ok()),
+            0 => format!("is drained: {:?} left", worker.drain(DRAIN_TIMEOUT).await.ok()),
             1 => format!("is closed: {}", worker.close().await.is_ok()),
             _ => {
                 process.end(fence);
@@ -131,27 +133,26 @@ async fn run_process(
 impl WorkerProcess {
     /// Ends the simulated process, so that it does nothing more.
     fn end(&self, fence: Fence) {
-        self.over.store(true, Ordering::Relaxed);
+        self.has_ended.store(true, Ordering::Relaxed);
         self.consumers.end_all();
         self.oracle
-            .invariants(|invariants| invariants.holders.gone((fence.session_id, fence.epoch.0)));
+            .invariants(|all| all.holders.gone((fence.session_id, fence.epoch.0)));
     }
 
-    fn is_over(&self) -> bool {
-        self.over.load(Ordering::Relaxed)
+    fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Relaxed)
     }
 
     async fn take(self: Arc<Self>, assignment: &v1::Assignment, fence: Fence) -> Result<Taken, HandlerError> {
         let work = assignment.work.unwrap_or_default();
-        if self.is_over() {
+        if self.has_ended() {
             return Err("the process has ended".into());
         }
         let _ = self.fence.set(fence);
         let holder = (fence.session_id, fence.epoch.0);
         let exclusive = exclusive(&work);
         if let Some(work) = &exclusive {
-            self.oracle
-                .invariants(|invariants| invariants.holders.take(work, holder));
+            self.oracle.invariants(|all| all.holders.take(work, holder));
         }
         sleep(between_ms(1, 60)).await;
         let fails = entropy::random_u64().is_multiple_of(FAIL_ONE_IN);
@@ -168,12 +169,11 @@ impl WorkerProcess {
         }
         if let Some(work) = &exclusive {
             // The assignment failed, or the index build has finished.
-            self.oracle
-                .invariants(|invariants| invariants.holders.leave(work, holder));
+            self.oracle.invariants(|all| all.holders.leave(work, holder));
         }
         if fails {
             self.consumers.end(work.collection_id, work.shard);
-            return Err("it happens".into());
+            return Err("on purpose".into());
         }
         Ok(match work.kind() {
             v1::WorkKind::IndexTask => Taken::Built(v1::BuiltIndex {
@@ -192,8 +192,7 @@ impl WorkerProcess {
         sleep(between_ms(1, 10)).await;
         if let (Some(work), Some(fence)) = (exclusive(&work), self.fence.get()) {
             let holder = (fence.session_id, fence.epoch.0);
-            self.oracle
-                .invariants(|invariants| invariants.holders.leave(&work, holder));
+            self.oracle.invariants(|all| all.holders.leave(&work, holder));
         }
     }
 }

@@ -193,7 +193,7 @@ impl Group {
         self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the hosts file in location, because it is bind-mounted into the replicas.
+    /// Writes the hosts file in place, because it is bind-mounted into the replicas.
     fn write_hosts(&self) -> Result<(), KitError> {
         let Some(domain) = &self.domain else {
             return Ok(());

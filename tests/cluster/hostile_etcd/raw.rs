@@ -8,7 +8,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::neighbour::with_timeout;
+use super::observers::with_timeout;
 
 /// The HTTP/2 connection preface.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -97,7 +97,11 @@ impl Decoder for Bytes {
 }
 
 /// Makes a unary call with these bytes as the message.
-pub(super) async fn raw(channel: &Channel, path: &'static str, message: Vec<u8>) -> Result<Vec<u8>, Status> {
+pub(super) async fn raw_call(
+    channel: &Channel,
+    path: &'static str,
+    message: Vec<u8>,
+) -> Result<Vec<u8>, Status> {
     let mut client = tonic::client::Grpc::new(channel.clone()).max_decoding_message_size(64 << 20);
     client
         .ready()

@@ -9,24 +9,22 @@ use quorate_testkit::etcd_load::{EtcdLoad, EtcdLoadOptions};
 use quorate_testkit::record::keys::CallOutcome;
 use tokio::time::sleep;
 
-use super::super::phases;
 use super::{ClientContext, now};
+use crate::phases;
 
 /// Effectively no timeout: the workload can start, at the latest, once the faults have ended.
 const START_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Long after the faults, every call must succeed promptly.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Fewer successful calls than this mean that the run tested too little.
-const ANSWERED_MIN: u64 = 100;
+const SUCCEEDED_MIN: u64 = 100;
 /// The step limit of the linearizability search for one key.
 const STEPS_MAX: usize = 200_000;
 
 pub(super) async fn run(context: &ClientContext) {
     match run_and_check(context).await {
-        Ok(violations) => violations
-            .into_iter()
-            .for_each(|violation| context.oracle.violation(violation)),
-        Err(error) => context.oracle.violation(format!("etcd's API: {error}")),
+        Ok(violations) => context.oracle.violations(violations),
+        Err(error) => context.violation(format!("the etcd workload failed: {error}")),
     }
 }
 
@@ -49,18 +47,18 @@ async fn run_and_check(context: &ClientContext) -> Result<Vec<String>, KitError>
     violations.extend(verdicts.filter_map(|(key, verdict)| verdict.finding(&key)));
 
     let calls = recorded.record.calls.iter();
-    let answered = calls
+    let succeeded = calls
         .filter(|call| matches!(call.told, CallOutcome::Answered(_)))
         .count() as u64;
-    context.oracle.add_checked_calls(answered);
+    context.oracle.add_checked_calls(succeeded);
     let events = recorded.record.history.len();
     context.note(&format!(
-        "{answered} calls of etcd's and {events} events are judged, {:?}",
+        "{succeeded} etcd calls and {events} events were checked, {:?}",
         recorded.leases
     ));
-    if answered < ANSWERED_MIN {
+    if succeeded < SUCCEEDED_MIN {
         violations.push(format!(
-            "only {answered} calls of etcd's were answered: the run tested too little"
+            "only {succeeded} etcd calls succeeded: the run tested too little"
         ));
     }
     Ok(violations)

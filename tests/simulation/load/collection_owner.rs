@@ -10,16 +10,16 @@ use quorate_host::entropy;
 use quorate_testkit::invariant::rows::ReportedRows;
 use tokio::time::sleep;
 
-use super::super::oracle::Oracle;
 use super::channel::binlog;
-use super::{CALL_TIMEOUT, ClientContext, between_ms, catalog, line, now};
+use super::{CALL_TIMEOUT, ClientContext, between_ms, catalog, now, one_line};
+use crate::oracle::Oracle;
 use crate::phases;
 
 const COLLECTION: &str = "rows";
 const SHARDS: u32 = 2;
 const PARTITIONS_MAX: usize = 3;
 /// How long the owner keeps making changes after the faults have ended.
-const ACTS_IN_CALM: Duration = Duration::from_secs(1);
+const CHANGES_AFTER_FAULTS: Duration = Duration::from_secs(1);
 /// The interval between checks for completion.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Fewer row reports than this mean that the run tested too little.
@@ -44,31 +44,34 @@ pub(super) async fn run(context: &ClientContext) -> Result<(), Error> {
         temporary: None,
         serial: 0,
     };
-    while let Err(error) = owner.begin().await {
-        owner.note(&format!("not yet: {}", line(&error)));
+    while let Err(error) = owner.set_up().await {
+        owner.note(&format!("setup failed: {}", one_line(&error)));
         sleep(POLL_INTERVAL).await;
     }
-    while now() < phases::calm_from() + ACTS_IN_CALM {
-        let (what, outcome) = owner.act().await;
-        let outcome = outcome.map_or_else(|error| format!(" failed: {}", line(&error)), |()| String::new());
+    while now() < phases::faults_end() + CHANGES_AFTER_FAULTS {
+        let (what, outcome) = owner.random_change().await;
+        let outcome = outcome.map_or_else(
+            |error| format!(" failed: {}", one_line(&error)),
+            |()| String::new(),
+        );
         owner.note(&format!("{what}{outcome}"));
         sleep(between_ms(20, 120)).await;
     }
-    let mut unfinished = "nobody answers".to_owned();
+    let mut unfinished = "no replica responds".to_owned();
     while now() < phases::load_until() {
         match owner.unfinished().await {
             Ok(None) => {
-                owner.note("everything is as it was asked for");
+                owner.note("the collection is flushed, indexed and loaded");
                 owner.client.close().await;
                 return Ok(());
             }
             Ok(Some(what)) => unfinished = what,
-            Err(error) => unfinished = line(&error),
+            Err(error) => unfinished = one_line(&error),
         }
         sleep(POLL_INTERVAL).await;
     }
     owner.oracle.violation(format!(
-        "long after the faults the collection is not as it should be: {unfinished}"
+        "long after the faults the collection is not ready: {unfinished}"
     ));
     owner.client.close().await;
     Ok(())
@@ -79,7 +82,7 @@ impl Owner {
         self.oracle.note(now(), &format!("owner: {what}"));
     }
 
-    async fn begin(&mut self) -> Result<(), Error> {
+    async fn set_up(&mut self) -> Result<(), Error> {
         if self.collection == 0 {
             let request = v1::CreateCollectionRequest {
                 shards: SHARDS,
@@ -101,20 +104,17 @@ impl Owner {
         Ok(())
     }
 
-    async fn act(&mut self) -> (&'static str, Result<(), Error>) {
+    async fn random_change(&mut self) -> (&'static str, Result<(), Error>) {
         match entropy::random_u64() % 100 {
-            0..=59 => ("asks for room", self.assign().await),
+            0..=59 => ("allocates rows", self.assign().await),
             60..=69 => ("flushes", self.flush().await),
             70..=81 => ("compacts", self.compact().await),
             82..=87 => {
                 let replicas = 1 + u32::from(entropy::random_u64().is_multiple_of(2));
                 ("loads", self.load(replicas).await)
             }
-            88..=91 => ("makes a partition", self.partition().await),
-            _ => (
-                "makes or drops a passing collection",
-                self.toggle_temporary().await,
-            ),
+            88..=91 => ("creates a partition", self.create_partition().await),
+            _ => ("toggles the temporary collection", self.toggle_temporary().await),
         }
     }
 
@@ -151,7 +151,7 @@ impl Owner {
         self.client.query().load_collection(request).await.map(drop)
     }
 
-    async fn partition(&mut self) -> Result<(), Error> {
+    async fn create_partition(&mut self) -> Result<(), Error> {
         if self.partitions.len() >= PARTITIONS_MAX {
             return Ok(());
         }
@@ -247,7 +247,7 @@ impl Owner {
 
     fn rows<T>(&self, access: impl FnOnce(&mut ReportedRows) -> T) -> T {
         self.oracle
-            .invariants(|invariants| access(invariants.rows.entry(self.collection).or_default()))
+            .invariants(|all| access(all.rows.entry(self.collection).or_default()))
     }
 
     /// Describes what is still unfinished. Once nothing is, checks the rows and returns `None`.
@@ -300,16 +300,14 @@ impl Owner {
         }
         if reports < REPORTS_MIN {
             violations.push(format!(
-                "only {reports} reports of rows were taken: the run tested too little"
+                "only {reports} row reports were accepted: the run tested too little"
             ));
         }
         self.note(&format!(
             "{rows} rows of {reports} reports in {} segments",
             segments.len()
         ));
-        violations
-            .into_iter()
-            .for_each(|violation| self.oracle.violation(violation));
+        self.oracle.violations(violations);
         Ok(())
     }
 }

@@ -8,21 +8,21 @@ use rand::{RngExt, SeedableRng};
 
 /// The cluster's settings, its environment, and the kinds of load and faults.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Shape {
+pub(crate) struct RunConfig {
     pub(crate) replicas: usize,
     pub(crate) profile: Profile,
     pub(crate) snapshot: SnapshotEvery,
     pub(crate) disk: MemoryLatency,
     pub(crate) latency_max: Duration,
     /// Only processes, disks and clocks fail: no worker may lose its session.
-    pub(crate) network_is_safe: bool,
+    pub(crate) has_reliable_network: bool,
     /// Only liveness links fail, so the leader may change only by a transfer.
-    pub(crate) spares_leaders: bool,
+    pub(crate) breaks_only_liveness: bool,
     /// Voters are removed and come back.
     pub(crate) changes_members: bool,
     /// Large values are written, and links get congested. Not in every run, because a large state has few
     /// snapshots.
-    pub(crate) is_bulky: bool,
+    pub(crate) has_large_values: bool,
     /// etcd's client compacts and reads large responses. It replaces the usual clients, whose checker needs
     /// the whole history.
     pub(crate) compacts: bool,
@@ -31,13 +31,13 @@ pub(crate) struct Shape {
     pub(crate) has_slow_period: bool,
 }
 
-impl Shape {
-    pub(crate) fn draw(seed: u64) -> Self {
-        // A separate generator, so that changing the shape does not change the faults.
+impl RunConfig {
+    pub(crate) fn from_seed(seed: u64) -> Self {
+        // A separate generator, so that changing the config does not change the faults.
         let mut rng = StdRng::seed_from_u64(seed ^ 0x5ead);
         let mut one_of = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
         let ms = Duration::from_millis;
-        let spares_leaders = seed % 10 == 6;
+        let breaks_only_liveness = seed % 10 == 6;
         let has_slow_period = seed % 5 == 4;
         Self {
             replicas: if seed.is_multiple_of(4) { 5 } else { 3 },
@@ -56,10 +56,10 @@ impl Shape {
                 ..MemoryLatency::default()
             },
             latency_max: ms(one_of(&[2, 5, 10])),
-            network_is_safe: seed % 5 == 3,
-            spares_leaders,
-            changes_members: seed % 3 == 2 && !spares_leaders && !has_slow_period,
-            is_bulky: seed % 5 == 2,
+            has_reliable_network: seed % 5 == 3,
+            breaks_only_liveness,
+            changes_members: seed % 3 == 2 && !breaks_only_liveness && !has_slow_period,
+            has_large_values: seed % 5 == 2,
             compacts: seed % 10 == 2,
             has_slow_period,
         }

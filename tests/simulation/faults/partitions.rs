@@ -3,12 +3,12 @@
 
 use rand::RngExt;
 
-use super::Faults;
+use super::FaultInjector;
 use crate::network::Rule;
 
-impl Faults {
+impl FaultInjector {
     pub(super) fn cut(&self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
-        self.victims.rules.cut(sim.lookup(one), sim.lookup(other));
+        self.targets.rules.cut(sim.lookup(one), sim.lookup(other));
         if self.is_client_link(one, other) {
             sim.hold(one, other);
         } else {
@@ -20,14 +20,14 @@ impl Faults {
     /// lost segment, so one direction would stay dead while the other works, which TCP does not allow.
     /// Replicas ping in both directions and reconnect, but a client may pause for hours.
     fn is_client_link(&self, one: &str, other: &str) -> bool {
-        self.victims
+        self.targets
             .clients
             .iter()
             .any(|name| name == one || name == other)
     }
 
     pub(super) fn repair(&self, sim: &turmoil::Sim<'_>, one: &str, other: &str) {
-        self.victims.rules.heal(sim.lookup(one), sim.lookup(other));
+        self.targets.rules.heal(sim.lookup(one), sim.lookup(other));
         if self.is_client_link(one, other) {
             sim.release(one, other);
         } else {
@@ -35,7 +35,7 @@ impl Faults {
         }
     }
 
-    pub(super) fn cut_something(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
+    pub(super) fn partition_at_random(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
         let name = self.name(host);
         let others = self.others(host, false);
         match self.rng.random_range(0..8) {
@@ -43,7 +43,7 @@ impl Faults {
                 for other in self.others(host, true) {
                     self.cut(sim, name, &other);
                 }
-                format!("{name} is cut off from everybody")
+                format!("{name} is cut off from all replicas and clients")
             }
             1 => {
                 for other in others {
@@ -67,37 +67,37 @@ impl Faults {
                 for other in self.others(host, false) {
                     self.cut(sim, &reader, &other);
                 }
-                format!("{name} and {reader} are cut off from everybody else")
+                format!("{name} and {reader} are cut off from all others")
             }
             // A dial needs both directions, so a one-way partition also blocks dials.
             6 => {
                 for other in others {
-                    self.victims
+                    self.targets
                         .rules
                         .cut(sim.lookup(name), sim.lookup(other.as_str()));
                     sim.partition_oneway(name, other);
                 }
-                format!("{name} hears the other replicas and is not heard")
+                format!("{name} can receive from the other replicas, but not send")
             }
             _ => {
                 for other in others {
-                    self.victims
+                    self.targets
                         .rules
                         .cut(sim.lookup(name), sim.lookup(other.as_str()));
                     sim.partition_oneway(other, name);
                 }
-                format!("{name} is heard by the other replicas and does not hear")
+                format!("{name} can send to the other replicas, but not receive")
             }
         }
     }
 
     pub(super) fn break_links(&mut self, sim: &turmoil::Sim<'_>, host: usize) -> String {
         let name = self.name(host);
-        let rules = self.victims.rules.clone();
+        let rules = self.targets.rules.clone();
         let set = |from: &str, to: &str, rule| rules.set_link(sim.lookup(from), sim.lookup(to), rule);
         match self.rng.random_range(0..4) {
             0 => {
-                for from in 0..self.victims.hosts.len() {
+                for from in 0..self.targets.hosts.len() {
                     for to in self.others(from, false) {
                         set(self.name(from), &to, Rule::Silent);
                     }
@@ -108,19 +108,19 @@ impl Faults {
                 for to in self.others(host, false) {
                     set(name, &to, Rule::Refused);
                 }
-                format!("{name} is refused by the liveness listeners of the others, who live")
+                format!("{name} is refused by the liveness ports of the other, live replicas")
             }
             2 => {
                 for from in self.others(host, false) {
                     set(&from, name, Rule::Refused);
                 }
-                format!("the liveness listener of {name}, which lives, refuses everybody")
+                format!("{name} is alive, but its liveness port refuses all peers")
             }
             _ => {
                 let others = self.others(host, false);
                 let from = &others[self.rng.random_range(0..others.len())];
                 set(from, name, Rule::Refused);
-                format!("the liveness listener of {name}, which lives, refuses {from}")
+                format!("{name} is alive, but its liveness port refuses {from}")
             }
         }
     }

@@ -22,7 +22,7 @@ use super::sessions::Sessions;
 
 /// An assignment that stays unassigned for longer than this in log time has been overlooked. A failed one
 /// backs off for up to a second.
-const FREE_MS_MAX: u64 = 2_000;
+const UNASSIGNED_MS_MAX: u64 = 2_000;
 
 /// The checkers of one run.
 #[derive(Debug, Default)]
@@ -111,10 +111,13 @@ impl Invariants {
                     self.watched.happened(set.revision.0, kinds.collect());
                 }
             }
-            Err(compacted) => violations.push(format!("history was cut: {compacted:?}")),
+            Err(compacted) => violations.push(format!("the history was compacted: {compacted:?}")),
         }
         violations.extend(self.watched.check());
-        violations.extend(self.holders.check(|work, fence| standing(image, *work, fence)));
+        violations.extend(
+            self.holders
+                .check(|work, fence| holder_status(image, *work, fence)),
+        );
         violations
     }
 }
@@ -125,7 +128,7 @@ fn digest_of(content: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-fn standing(image: &Image, work: Work, (session, epoch): Fence) -> HolderStatus {
+fn holder_status(image: &Image, work: Work, (session, epoch): Fence) -> HolderStatus {
     let session = image.session(LeaseId(session));
     match session.filter(|session| session.epoch == Epoch(epoch)) {
         None => HolderStatus::Absent,
@@ -139,16 +142,16 @@ pub(crate) fn audit(image: &Image) -> Vec<String> {
     let damage = image
         .audit()
         .err()
-        .map(|damage| format!("the state does not fit together: {damage}"));
+        .map(|damage| format!("the state is inconsistent: {damage}"));
     damage.into_iter().collect()
 }
 
 /// Checks that no assignment is still waiting for a worker. Call it only long after the faults have ended.
 pub(crate) fn check_all_assigned(image: &Image) -> Vec<String> {
-    let late = image.log_time().0.saturating_sub(FREE_MS_MAX);
+    let late = image.log_time().0.saturating_sub(UNASSIGNED_MS_MAX);
     let free = WorkKind::ALL.iter().flat_map(|kind| image.free_works(*kind));
     let overlooked = free.filter(|(free_at, _)| free_at.0 < late);
     overlooked
-        .map(|(_, work)| format!("long after the faults nobody holds {work}"))
+        .map(|(_, work)| format!("{work} is still unassigned long after the faults"))
         .collect()
 }

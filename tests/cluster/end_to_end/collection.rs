@@ -8,9 +8,9 @@ use quorate_client::v1::explanation::Standing;
 use quorate_client::{Client, Error, v1};
 use tokio::time::sleep;
 
-use crate::support::{LONG, Running, binlogs, create_collection, insert, segments, until};
+use crate::support::{LONG, TestCluster, binlogs, create_collection, create_index, insert, segments, until};
+use crate::worker_logs::reported;
 use crate::worker_process::{WorkerLog, between, now_ns};
-use crate::worker_words::reported;
 
 const BOOKS: &str = "books";
 const INDEX: &str = "by_vector";
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The collection under test.
-pub(super) struct Scenario {
+pub(super) struct Collection {
     pub(super) client: Client,
     collection: u64,
     partition: u64,
@@ -34,37 +34,26 @@ pub(super) struct Scenario {
     rows: u64,
 }
 
-impl Scenario {
+impl Collection {
     /// Creates and loads a collection with an index, two shards and two replicas.
-    pub(super) async fn begin(cluster: &Running) -> Self {
+    pub(super) async fn create(cluster: &TestCluster) -> Self {
         let client = cluster.client().unwrap().with_deadline(LONG);
         let (collection, partition) = create_collection(&client, BOOKS, SHARDS).await;
-        let index = v1::CreateIndexRequest {
-            collection: BOOKS.to_owned(),
-            field: "vector".to_owned(),
-            name: INDEX.to_owned(),
-            index_type: "HNSW".to_owned(),
-            metric_type: "L2".to_owned(),
-            params: [("M", "16"), ("efConstruction", "200")]
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .into(),
-            ..Default::default()
-        };
-        client.indexes().create_index(index).await.unwrap();
-        let mut scenario = Self {
+        create_index(&client, BOOKS, INDEX).await;
+        let mut created = Self {
             client,
             collection,
             partition,
             rows: 0,
         };
-        scenario.insert().await;
+        created.insert().await;
         let load = v1::LoadCollectionRequest {
             collection: BOOKS.to_owned(),
             replicas: REPLICAS,
             ..Default::default()
         };
-        scenario.client.query().load_collection(load).await.unwrap();
-        scenario
+        created.client.query().load_collection(load).await.unwrap();
+        created
     }
 
     /// Inserts rows into every shard and flushes them.
@@ -89,12 +78,12 @@ impl Scenario {
         let statistics = self.client.data().get_collection_statistics(request).await?;
         assert!(
             statistics.rows <= self.rows,
-            "rows were counted twice: {statistics:?}, and {} came",
+            "rows were counted twice: {statistics:?}, but {} were inserted",
             self.rows
         );
         if statistics.rows < self.rows {
             return Ok(Some(format!(
-                "{} of {} rows are in files",
+                "{} of {} rows are flushed",
                 statistics.rows, self.rows
             )));
         }
@@ -103,13 +92,8 @@ impl Scenario {
             name: INDEX.to_owned(),
             ..Default::default()
         };
-        let progress = self
-            .client
-            .indexes()
-            .get_index_build_progress(request)
-            .await?
-            .progress;
-        let progress = progress.unwrap_or_default();
+        let built = self.client.indexes().get_index_build_progress(request).await?;
+        let progress = built.progress.unwrap_or_default();
         if progress.indexed_rows < self.rows {
             return Ok(Some(format!(
                 "{} of {} rows are indexed",
@@ -127,13 +111,8 @@ impl Scenario {
             collection,
             partitions: Vec::new(),
         };
-        let progress = self
-            .client
-            .query()
-            .get_load_state(state)
-            .await?
-            .progress
-            .unwrap_or_default();
+        let loaded = self.client.query().get_load_state(state).await?;
+        let progress = loaded.progress.unwrap_or_default();
         if progress.state() != v1::LoadState::Loaded {
             return Ok(Some(format!("{progress:?}")));
         }
@@ -165,7 +144,7 @@ impl Scenario {
             let took = between(since_ns, now_ns());
             assert!(
                 took < RECOVERY_TIMEOUT,
-                "{when}, and after {took:?} there is still missing: {missing:?}\n{:#?}",
+                "{when}, and after {took:?} this is still missing: {missing:?}\n{:#?}",
                 self.explain(v1::Work::default()).await
             );
             if missing.is_none() {
@@ -208,20 +187,14 @@ impl Scenario {
     }
 
     /// Waits until the balancer is moving an assignment from another query node to this one.
-    pub(super) async fn moves_to(&self, name: &str) {
+    pub(super) async fn wait_for_move_to(&self, name: &str) {
         let is_incoming = |work: &v1::Explanation| work.standing() == Standing::Moving && work.next == name;
         until(async || {
             let assignments = self.client.workers().assignments_all(&query_node(name));
             let assignments: Vec<v1::WorkAssignment> = assignments.try_collect().await.unwrap();
             for work in assignments.into_iter().filter_map(|assignment| assignment.work) {
-                if self
-                    .explain(work)
-                    .await
-                    .unwrap()
-                    .explanations
-                    .iter()
-                    .any(is_incoming)
-                {
+                let explained = self.explain(work).await.unwrap();
+                if explained.explanations.iter().any(is_incoming) {
                     return true;
                 }
             }
@@ -248,11 +221,8 @@ impl Scenario {
             for segment in query.list_loaded_segments(request).await.unwrap().segments {
                 *rows.entry(segment.node.unwrap_or_default().name).or_default() += segment.rows;
             }
-            let (least, most) = (rows.values().min(), rows.values().max());
-            if most
-                .zip(least)
-                .is_some_and(|(most, least)| most - least >= 2 * ROWS)
-            {
+            let range = rows.values().min().zip(rows.values().max());
+            if range.is_some_and(|(least, most)| most - least >= 2 * ROWS) {
                 return false;
             }
         }
@@ -260,7 +230,7 @@ impl Scenario {
     }
 
     /// Checks that each data node's report was counted once, and that they add up to the inserted rows.
-    pub(super) async fn rows_count_once(&self, worker_logs: &[WorkerLog]) {
+    pub(super) async fn assert_rows_counted_once(&self, worker_logs: &[WorkerLog]) {
         let listed = binlogs(&segments(&self.client, self.collection).await);
         let mut reports = reported(worker_logs);
         assert!(reports.count() > 0, "no data node has reported a binlog");
@@ -300,7 +270,7 @@ impl Scenario {
             sleep(POLL_INTERVAL).await;
         }
         println!(
-            "{name} was emptied in {:?}, and all was served at {polls} polls",
+            "{name} was drained in {:?}, and all was served at {polls} polls",
             begun.elapsed()
         );
     }

@@ -12,7 +12,7 @@ use quorate_testkit::invariant::rows::ReportedRows;
 use crate::worker_process::{Event, Work, WorkerLog};
 
 /// Returns a description of each overlap.
-pub(crate) fn held_twice(worker_logs: &[WorkerLog]) -> Vec<String> {
+pub(crate) fn overlapping_holders(worker_logs: &[WorkerLog]) -> Vec<String> {
     let (mut timeline, mut fenced) = (Vec::new(), BTreeSet::new());
     for (number, WorkerLog { events, killed_ns }) in (1..).zip(worker_logs) {
         let epoch = events.iter().find_map(|entry| entry.epoch);
@@ -45,9 +45,12 @@ pub(crate) fn held_twice(worker_logs: &[WorkerLog]) -> Vec<String> {
             _ => {}
         }
     }
-    holders.check(|_, holder| match fenced.contains(&holder) {
-        true => HolderStatus::Absent,
-        false => HolderStatus::Holds,
+    holders.check(|_, holder| {
+        if fenced.contains(&holder) {
+            HolderStatus::Absent
+        } else {
+            HolderStatus::Holds
+        }
     })
 }
 
@@ -84,18 +87,13 @@ fn overlapping_holders_are_detected() {
     let cases = [
         ("one after the other", "1 took, 3 left", 9, true),
         ("the first one was killed", "1 took", 3, true),
-        ("it was killed after the other one had it", "1 took", 5, false),
-        ("it let go of it too late", "1 took, 5 left", 9, false),
-        ("both have it", "1 took", 9, false),
-        (
-            "it did not know that its session was over",
-            "1 took, 6 fenced",
-            9,
-            true,
-        ),
+        ("the first was killed too late", "1 took", 5, false),
+        ("the first released it too late", "1 took, 5 left", 9, false),
+        ("both hold it", "1 took", 9, false),
+        ("the first was fenced", "1 took, 6 fenced", 9, true),
     ];
     for (name, first, killed_ns, want) in cases {
         let worker_logs = [worker_log("4 took", 9), worker_log(first, killed_ns)];
-        assert_eq!(held_twice(&worker_logs).is_empty(), want, "{name}");
+        assert_eq!(overlapping_holders(&worker_logs).is_empty(), want, "{name}");
     }
 }

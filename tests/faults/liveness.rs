@@ -8,22 +8,21 @@ use quorate_testkit::netns::Location::Host;
 use quorate_testkit::netns::{LIVENESS_PORT, Ports, Rule};
 
 use crate::Test;
-use crate::calm::on_stable_group;
-use crate::support::{LONG, Running, on_group, plan};
+use crate::support::{LONG, TestGroup, on_group, on_stable_group, plan};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("one_false_witness_deposes_nobody", one_false_witness),
-    ("silent_liveness_links_depose_nobody", silent_links),
+    ("one_false_crash_report_causes_no_election", one_false_report),
+    ("silent_liveness_links_cause_no_election", silent_links),
     (
-        "a_firewall_that_refuses_the_leaders_liveness_port_deposes_nobody",
+        "a_firewall_that_refuses_the_leaders_liveness_port_causes_no_election",
         refused_port,
     ),
     (
-        "a_firewall_that_refuses_every_liveness_link_deposes_nobody",
+        "a_firewall_that_refuses_every_liveness_link_causes_no_election",
         refused_links,
     ),
     (
-        "a_dead_leader_is_witnessed_past_a_silent_link",
+        "a_dead_leader_is_replaced_despite_a_silent_link",
         dead_behind_a_silent_link,
     ),
 ];
@@ -31,9 +30,9 @@ pub(crate) const TESTS: &[Test] = &[
 /// Applies rules that break a live leader's liveness links, and checks that the leader does not change.
 ///
 /// `unlinked` lists the followers (0 or 1) that lose their link to the leader.
-fn living_leader(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule> + Sync) {
+fn assert_leader_survives(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule> + Sync) {
     on_stable_group(async |group, stable| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
@@ -46,25 +45,13 @@ fn living_leader(unlinked: &[usize], rules: impl Fn(usize, &[usize]) -> Vec<Rule
         // There is no event to wait for, so wait for many election timeouts of this profile.
         tokio::time::sleep(Duration::from_secs(2)).await;
         load.progress(100, LONG).await.unwrap();
-        for host in group.all() {
-            stable.unchanged(
-                leader_term,
-                group.leader_term(host).await,
-                &format!("as host {host} sees it"),
-            );
-        }
+        group.expect_leader_term(stable, leader_term).await;
         group.network().heal().unwrap();
         for follower in &rest {
             wait_until_linked(group, *follower, leader).await;
         }
         group.check_load(load).await;
-        for host in group.all() {
-            stable.unchanged(
-                leader_term,
-                group.leader_term(host).await,
-                &format!("as host {host} sees it"),
-            );
-        }
+        group.expect_leader_term(stable, leader_term).await;
     });
 }
 
@@ -75,14 +62,14 @@ fn is_linked(status: &v1::StatusResponse, node: u64) -> bool {
         .any(|peer| peer.node_id == node && peer.linked)
 }
 
-async fn wait_until_unlinked(group: &Running, host: usize, to: usize) {
+async fn wait_until_unlinked(group: &TestGroup, host: usize, to: usize) {
     let node = group.node(to).0;
     group
         .until(host, "a link is lost", |status| !is_linked(status, node))
         .await;
 }
 
-async fn wait_until_linked(group: &Running, host: usize, to: usize) {
+async fn wait_until_linked(group: &TestGroup, host: usize, to: usize) {
     let node = group.node(to).0;
     group
         .until(host, "a link is up", |status| is_linked(status, node))
@@ -94,15 +81,15 @@ fn refuse(one: usize, other: usize) -> Rule {
     Rule::refuse(Host(one), Host(other), Ports::To(LIVENESS_PORT))
 }
 
-fn one_false_witness() {
+fn one_false_report() {
     // Break both directions, so that no liveness link shows this follower that the leader is alive.
-    living_leader(&[0], |leader, rest| {
+    assert_leader_survives(&[0], |leader, rest| {
         vec![refuse(rest[0], leader), refuse(leader, rest[0])]
     });
 }
 
 fn silent_links() {
-    living_leader(&[0, 1], |leader, rest| {
+    assert_leader_survives(&[0, 1], |leader, rest| {
         let hosts = [leader, rest[0], rest[1]];
         let pairs = hosts
             .iter()
@@ -116,13 +103,13 @@ fn silent_links() {
 }
 
 fn refused_port() {
-    living_leader(&[0, 1], |leader, rest| {
+    assert_leader_survives(&[0, 1], |leader, rest| {
         rest.iter().map(|follower| refuse(*follower, leader)).collect()
     });
 }
 
 fn refused_links() {
-    living_leader(&[0, 1], |leader, rest| {
+    assert_leader_survives(&[0, 1], |leader, rest| {
         rest.iter()
             .flat_map(|follower| [refuse(*follower, leader), refuse(leader, *follower)])
             .collect()
@@ -133,7 +120,7 @@ fn refused_links() {
 /// after an election timeout.
 fn dead_behind_a_silent_link() {
     on_group(plan(), async |group| {
-        let leader = group.ready(&group.all()).await;
+        let leader = group.leader().await;
         let rest = group.others(&[leader]);
         let load = group.load().await;
         load.progress(100, LONG).await.unwrap();
@@ -153,7 +140,7 @@ fn dead_behind_a_silent_link() {
         load.progress(200, LONG).await.unwrap();
         group.network().heal().unwrap();
         group.processes()[leader].start().unwrap();
-        group.ready(&group.all()).await;
+        group.leader().await;
         group.check_load(load).await;
     });
 }

@@ -15,9 +15,9 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
-use crate::support::LONG;
+use crate::support::{LONG, channel};
 
 /// The number of rounds that the well-behaved client must complete in each check.
 pub(super) const SERVED: u64 = 20;
@@ -25,9 +25,8 @@ pub(super) const SERVED: u64 = 20;
 /// rounds can take longer than that.
 const RENEW_AFTER: Duration = Duration::from_secs(3);
 
-pub(super) fn channel(process: &Process) -> Channel {
-    let endpoint = Endpoint::from_shared(format!("http://{}", process.client_address())).unwrap();
-    endpoint.connect_lazy()
+pub(super) fn channel_to(process: &Process) -> Channel {
+    channel(&process.client_address())
 }
 
 /// Returns a memory field of `/proc/PID/status`, in MiB.
@@ -51,7 +50,7 @@ impl<'a> Memory<'a> {
         Self { process, before }
     }
 
-    pub(super) fn grew_by_less_than(&self, bound_mib: u64) {
+    pub(super) fn assert_growth_below(&self, bound_mib: u64) {
         let grown = mib(self.process, "VmHWM:").saturating_sub(self.before);
         println!("memory grew from {} MiB by {grown} MiB at most", self.before);
         assert!(grown < bound_mib, "{grown} MiB, and the bound is {bound_mib}");
@@ -59,7 +58,7 @@ impl<'a> Memory<'a> {
 }
 
 /// A well-behaved client that writes a key, reads it back, and keeps a lease alive.
-pub(super) struct Neighbour {
+pub(super) struct GoodClient {
     served: Arc<AtomicU64>,
     stop: Arc<Notify>,
     task: JoinHandle<Result<(), Status>>,
@@ -67,9 +66,9 @@ pub(super) struct Neighbour {
     channel: Channel,
 }
 
-impl Neighbour {
+impl GoodClient {
     pub(super) async fn start(process: &Process) -> Self {
-        let channel = channel(process);
+        let channel = channel_to(process);
         let grant = LeaseGrantRequest { ttl: 10, id: 0 };
         let granted = LeaseClient::new(channel.clone()).lease_grant(grant).await;
         let lease = granted.unwrap().into_inner().id;
@@ -79,7 +78,7 @@ impl Neighbour {
             async move {
                 tokio::select! {
                     served = serve(channel, lease, &served) => {
-                        served.inspect_err(|status| eprintln!("the neighbour: {status}"))
+                        served.inspect_err(|status| eprintln!("the well-behaved client: {status}"))
                     }
                     () = stop.notified() => Ok(()),
                 }
@@ -107,7 +106,7 @@ impl Neighbour {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(LONG, served).await.expect("it is served");
+        timeout(LONG, served).await.expect("the client makes progress");
     }
 
     /// Stops the client, and checks that none of its calls failed and that its lease still exists.
@@ -120,7 +119,7 @@ impl Neighbour {
             keys: false,
         };
         let time = LeaseClient::new(self.channel).lease_time_to_live(request).await;
-        assert!(time.unwrap().into_inner().ttl > 0, "its lease lives");
+        assert!(time.unwrap().into_inner().ttl > 0, "the lease still exists");
     }
 }
 
@@ -138,7 +137,7 @@ pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> R
         with_timeout(keys.put(put)).await?;
         let read = with_timeout(keys.range(get("neighbour"))).await?;
         if read.into_inner().kvs[0].value != value {
-            return Err(Status::data_loss("it reads something else than it wrote"));
+            return Err(Status::data_loss("a read did not return the last write"));
         }
         if number % 10 == 0 || renewed_at.elapsed() > RENEW_AFTER {
             renewed_at = Instant::now();
@@ -156,7 +155,7 @@ pub(super) async fn serve(channel: Channel, lease: i64, served: &AtomicU64) -> R
 
 pub(super) async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let response = timeout(LONG, call).await;
-    response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+    response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
 }
 
 pub(super) fn get(key: &str) -> RangeRequest {

@@ -8,9 +8,9 @@ use quorate_host::entropy;
 use quorate_machine::{Command, KvOp, KvPut, KvTxn};
 use tokio::time::{Instant, sleep};
 
-use super::super::oracle::Oracle;
-use super::super::phases;
-use super::{CALL_TIMEOUT, between_ms, now, serves_from};
+use super::{CALL_TIMEOUT, between_ms, must_succeed_from, now};
+use crate::oracle::Oracle;
+use crate::phases;
 
 const BYTES_MAX: u64 = 600_000;
 /// A replica that has just started may not be a member yet.
@@ -34,7 +34,7 @@ pub(crate) async fn large_values(name: &'static str, replica: &Replica, oracle: 
             success: vec![KvOp::Put(put)],
             failure: Vec::new(),
         });
-        let must_succeed = now() >= serves_from() && replica.readiness() == Readiness::Ready;
+        let must_succeed = now() >= must_succeed_from() && replica.readiness() == Readiness::Ready;
         let written = replica
             .propose_anywhere(command, Instant::now() + CALL_TIMEOUT)
             .await;

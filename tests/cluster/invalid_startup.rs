@@ -5,9 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_local::State;
-
-use crate::support::{LONG, PROGRAM, Running, ended};
+use crate::support::{LONG, PROGRAM, TestCluster, assert_exit_code, kill, terminate, wait_for_exit};
 
 const LIST: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
 
@@ -62,205 +60,70 @@ fn invalid_flags_and_settings_are_reported_in_one_line() {
     let long = "x".repeat(100_000);
     let long_name = format!("{long}=127.0.0.1");
     let replicas = ["--replicas", LIST, "--name", "a"];
-    type Case<'a> = (&'a str, &'a [&'a str], &'a [(&'a str, &'a str)], &'a str);
-    let cases: &[Case<'_>] = &[
+    // Each case is an input, and a part of the error that it must cause.
+    let flags: &[(&[&str], &str)] = &[
+        (&["--name", "a"], "no replicas are listed"),
+        (&["--replica", LIST], "--replica"),
+        (&["--name"], "--name"),
+        (&["a"], "a"),
+        (&["--drain-ms", "soon"], "soon"),
+        (&["--drain-ms", "-1"], "-1"),
+        (&["--drain-ms", "99999999999999999999"], "99999999999999999999"),
+        (&["--drain-ms", "999999999999"], "--drain-ms"),
+        (&["--replicas", "", "--name", "a"], "the list is empty"),
+        (&["--replicas", "a=x,b=y", "--name", "a"], "list 1, 3 or 5"),
         (
-            "a name without a list",
-            &["--name", "a"],
-            &[],
-            "no replicas are listed",
-        ),
-        ("an unknown flag", &["--replica", LIST], &[], "--replica"),
-        ("a flag without its value", &["--name"], &[], "--name"),
-        ("a word too many", &["a"], &[], "a"),
-        ("not a number", &["--drain-ms", "soon"], &[], "soon"),
-        ("a number below zero", &["--drain-ms", "-1"], &[], "-1"),
-        (
-            "a number too large",
-            &["--drain-ms", "99999999999999999999"],
-            &[],
-            "99999999999999999999",
-        ),
-        (
-            "a time beyond its limit",
-            &["--drain-ms", "999999999999"],
-            &[],
-            "--drain-ms",
-        ),
-        (
-            "an empty list",
-            &["--replicas", "", "--name", "a"],
-            &[],
-            "the list is empty",
-        ),
-        (
-            "a list of two",
-            &["--replicas", "a=x,b=y", "--name", "a"],
-            &[],
-            "list 1, 3 or 5",
-        ),
-        (
-            "a list of four",
             &["--replicas", "a=x,b=y,c=z,d=w", "--name", "a"],
-            &[],
             "list 1, 3 or 5",
         ),
+        (&["--replicas", "a=x,a=y,b=z", "--name", "a"], "listed twice"),
+        (&["--replicas", "a=x,b=x,c=z", "--name", "a"], "listed twice"),
+        (&["--replicas", "a=x:1,b=y,c=z", "--name", "a"], "three ports"),
+        (&["--replicas", LIST, "--name", "z"], "not in the list"),
+        (&["--replicas", LIST, "--name", ""], "name is empty"),
+        (&["--replicas", LIST, "--name", &long], "100000 bytes"),
+        (&["--replicas", &long_name, "--name", "a"], "100000 bytes"),
+        (&["--replicas", LIST, "--name", "a b"], "' '"),
+        (&["--profile", "fast"], "lan, zone or region"),
+        (&["--profile", ""], "lan, zone or region"),
+        (&["--log-format", "xml"], "choose text or json"),
+        (&["--log", "info,=,=x=y"], "log"),
+        (&["--config", "missing.toml"], "missing.toml"),
+        (&["--config", "directory.toml"], "is not a file"),
+        (&["--config", "empty.toml"], "no replicas are listed"),
+        (&["--config", "unknown.toml"], "unknown key \"nmae\""),
+        (&["--config", "broken.toml"], "line 1"),
+        (&["--config", "kind.toml"], "expected a duration"),
+        (&["--config", "profile.toml"], "lan, zone or region"),
+        (&["--config", "two.toml"], "list 1, 3 or 5"),
+        (&["--replicas", "a=127.0.0.1:0/2/3", "--name", "a"], "three ports"),
+    ];
+    let variables: &[(&[(&str, &str)], &str)] = &[
+        (&[("QUORATE_PROFILE", "fast")], "lan, zone or region"),
+        (&[("QUORATE_DRAIN_MS", "soon")], "soon"),
         (
-            "a name twice",
-            &["--replicas", "a=x,a=y,b=z", "--name", "a"],
-            &[],
-            "listed twice",
-        ),
-        (
-            "an address twice",
-            &["--replicas", "a=x,b=x,c=z", "--name", "a"],
-            &[],
-            "listed twice",
-        ),
-        (
-            "no ports",
-            &["--replicas", "a=x:1,b=y,c=z", "--name", "a"],
-            &[],
-            "three ports",
-        ),
-        (
-            "a name that is not listed",
-            &["--replicas", LIST, "--name", "z"],
-            &[],
-            "not in the list",
-        ),
-        (
-            "an empty name",
-            &["--replicas", LIST, "--name", ""],
-            &[],
-            "name is empty",
-        ),
-        (
-            "an oversized name",
-            &["--replicas", LIST, "--name", &long],
-            &[],
-            "100000 bytes",
-        ),
-        (
-            "an oversized name in the list",
-            &["--replicas", &long_name, "--name", "a"],
-            &[],
-            "100000 bytes",
-        ),
-        (
-            "a name with a space",
-            &["--replicas", LIST, "--name", "a b"],
-            &[],
-            "' '",
-        ),
-        (
-            "an unknown profile",
-            &["--profile", "fast"],
-            &[],
-            "lan, zone or region",
-        ),
-        ("an empty profile", &["--profile", ""], &[], "lan, zone or region"),
-        (
-            "an unknown log format",
-            &["--log-format", "xml"],
-            &[],
-            "choose text or json",
-        ),
-        ("a broken filter", &["--log", "info,=,=x=y"], &[], "log"),
-        (
-            "a file that is not there",
-            &["--config", "missing.toml"],
-            &[],
-            "missing.toml",
-        ),
-        (
-            "a directory instead of a file",
-            &["--config", "directory.toml"],
-            &[],
-            "is not a file",
-        ),
-        (
-            "an empty file",
-            &["--config", "empty.toml"],
-            &[],
-            "no replicas are listed",
-        ),
-        (
-            "an unknown key",
-            &["--config", "unknown.toml"],
-            &[],
-            "unknown key \"nmae\"",
-        ),
-        (
-            "a file that is cut off",
-            &["--config", "broken.toml"],
-            &[],
-            "line 1",
-        ),
-        (
-            "a key of another type",
-            &["--config", "kind.toml"],
-            &[],
-            "expected a duration",
-        ),
-        (
-            "an unknown profile in a file",
-            &["--config", "profile.toml"],
-            &[],
-            "lan, zone or region",
-        ),
-        (
-            "a list of two in a file",
-            &["--config", "two.toml"],
-            &[],
-            "list 1, 3 or 5",
-        ),
-        (
-            "an unknown profile in the environment",
-            &[],
-            &[("QUORATE_PROFILE", "fast")],
-            "lan, zone or region",
-        ),
-        (
-            "a number in the environment",
-            &[],
-            &[("QUORATE_DRAIN_MS", "soon")],
-            "soon",
-        ),
-        (
-            "a list of two in the environment",
-            &[],
             &[("QUORATE_REPLICAS", "a=x,b=y"), ("QUORATE_NAME", "a")],
             "1, 3 or 5",
         ),
-        (
-            "port zero",
-            &["--replicas", "a=127.0.0.1:0/2/3", "--name", "a"],
-            &[],
-            "three ports",
-        ),
     ];
-    for (case, arguments, environment, want) in cases {
+    let flags = flags.iter().map(|(flags, want)| (*flags, &[][..], want));
+    let variables = variables.iter().map(|(set, want)| (&[][..], *set, want));
+    for (arguments, environment, want) in flags.chain(variables) {
+        let case = format!("{arguments:?} {environment:?}");
+        let case = &case[..case.len().min(200)];
         // Add a valid replica list, unless the case is about the list.
         let about_the_list = arguments.contains(&"--replicas")
             || environment.iter().any(|(key, _)| *key == "QUORATE_REPLICAS")
             || want.contains("replicas are listed")
             || want.contains("list 1, 3 or 5");
         let more: &[&str] = if about_the_list { &[] } else { &replicas };
-        let all = [&["serve"], *arguments, more].concat();
+        let all = [&["serve"], arguments, more].concat();
         let output = quorate(directory.path(), &all, environment);
         let line = one_line(case, &output);
         assert!(line.contains(want), "{case}: {line}");
         assert_eq!(output.status.code(), Some(2), "{case}: {line}");
     }
-    let left: Vec<_> = std::fs::read_dir(directory.path())
-        .unwrap()
-        .map(|entry| entry.unwrap().file_name())
-        .collect();
-    assert!(
-        !left.contains(&"quorate-data".into()),
-        "nothing was made: {left:?}"
-    );
+    assert!(!directory.path().join("quorate-data").exists());
     let output = quorate(directory.path(), &["serv"], &[]);
     assert!(one_line("an unknown command", &output).contains("serv"));
     assert_eq!(output.status.code(), Some(2));
@@ -268,7 +131,7 @@ fn invalid_flags_and_settings_are_reported_in_one_line() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unavailable_directories_and_ports_are_reported() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let taken = &cluster.processes()[0];
     let directory = tempfile::tempdir().unwrap();
     let a_file = directory.path().join("file");
@@ -305,46 +168,33 @@ async fn unavailable_directories_and_ports_are_reported() {
         ("no directory", &free, "", "--data-dir", 2),
     ];
     for (case, list, data, want, code) in cases {
-        let arguments = [
-            "serve",
-            "--replicas",
-            list,
-            "--name",
-            "a",
-            "--data-dir",
-            data,
-            "--http",
-            "off",
-            "--log",
-            "off",
-        ];
-        let arguments = [arguments.as_slice(), &["--bind", "127.0.0.1"]].concat();
+        let serve = ["serve", "--replicas", list, "--name", "a", "--data-dir", data];
+        let local = ["--http", "off", "--log", "off", "--bind", "127.0.0.1"];
+        let arguments = [&serve[..], &local].concat();
         let output = quorate(directory.path(), &arguments, &[]);
         let line = one_line(case, &output);
         assert!(line.contains(want), "{case}: {line}");
         assert_eq!(output.status.code(), Some(code), "{case}: {line}");
     }
-    cluster.agree().await;
+    cluster.assert_converged().await;
 }
 
 /// A replica that starts with another replica's directory must not vote. It must report the error and exit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_directory_of_another_replica_is_rejected() {
-    let others = Running::start(3).await;
+    let others = TestCluster::start(3).await;
     let foreign = tempfile::tempdir().unwrap();
     for process in others.processes() {
-        process.terminate().unwrap();
-        ended(process).await;
+        terminate(process).await;
         std::fs::rename(process.data_dir(), foreign.path().join(process.name())).unwrap();
     }
     drop(others);
 
-    let cluster = Running::start(3).await;
-    let load = cluster.load("strangers").await;
+    let cluster = TestCluster::start(3).await;
+    let load = cluster.load("foreign").await;
     load.progress(100, LONG).await.unwrap();
     let victim = cluster.followers().await[0];
-    victim.kill().unwrap();
-    ended(victim).await;
+    kill(victim).await;
     let own = foreign.path().join("own");
     std::fs::rename(victim.data_dir(), &own).unwrap();
     let other = ["a", "b", "c"]
@@ -354,18 +204,14 @@ async fn data_directory_of_another_replica_is_rejected() {
 
     let assert_rejected = async |case: &str, want: &str| {
         victim.start().unwrap();
-        ended(victim).await;
+        wait_for_exit(victim).await;
         let tail = victim.log_tail();
         let last = tail.lines().last().unwrap_or_default();
         assert!(
             last.starts_with("quorate: ") && last.contains(want),
             "{case}: {last}"
         );
-        assert_eq!(
-            victim.state(),
-            State::Exited("exit status: 4".to_owned()),
-            "{case}: {last}"
-        );
+        assert_exit_code(victim, 4);
     };
     // The directory of another replica.
     std::fs::rename(foreign.path().join(other), victim.data_dir()).unwrap();
@@ -378,20 +224,18 @@ async fn data_directory_of_another_replica_is_rejected() {
 
     load.progress(100, LONG).await.unwrap();
     std::fs::rename(&own, victim.data_dir()).unwrap();
-    victim.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    cluster.restart(victim).await;
     cluster.check_load_without_failures(load).await;
 }
 
 /// Corruption that a checksum detects stops only the affected replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
-    let cluster = Running::start(3).await;
+    let cluster = TestCluster::start(3).await;
     let load = cluster.load("damage").await;
     load.progress(300, LONG).await.unwrap();
     let victim = cluster.followers().await[0];
-    victim.terminate().unwrap();
-    ended(victim).await;
+    terminate(victim).await;
     let chunks = std::fs::read_dir(victim.data_dir().join("log")).unwrap();
     let chunks = chunks.map(|entry| entry.unwrap().path());
     let chunk = chunks
@@ -403,20 +247,15 @@ async fn a_flipped_bit_in_the_log_stops_that_replica_alone() {
     std::fs::write(&chunk, damaged).unwrap();
 
     victim.start().unwrap();
-    ended(victim).await;
+    wait_for_exit(victim).await;
     let tail = victim.log_tail();
     let last = tail.lines().last().unwrap_or_default();
     let name = chunk.file_name().unwrap().to_string_lossy().into_owned();
     assert!(last.starts_with("quorate: ") && last.contains(&name), "{last}");
-    assert_eq!(
-        victim.state(),
-        State::Exited("exit status: 1".to_owned()),
-        "{last}"
-    );
+    assert_exit_code(victim, 1);
     load.progress(100, LONG).await.unwrap();
 
     std::fs::write(&chunk, good).unwrap();
-    victim.start().unwrap();
-    cluster.ready(LONG).await.unwrap();
+    cluster.restart(victim).await;
     cluster.check_load_without_failures(load).await;
 }
