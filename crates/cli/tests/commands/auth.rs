@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
 use tokio::time::{sleep, timeout};
 
-use crate::house::{House, PATIENCE, run};
+use crate::test_cluster::{TIMEOUT, TestCluster, run};
 
 pub(crate) async fn enable_auth(address: &str) {
     let address = format!("http://{address}");
@@ -27,8 +27,8 @@ pub(crate) async fn enable_auth(address: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
-    let house = House::of(1).await;
-    enable_auth(&house.cluster.seeds()[0]).await;
+    let cluster = TestCluster::start(1).await;
+    enable_auth(&cluster.local.seeds()[0]).await;
     let directory = tempfile::tempdir().unwrap();
     let (backup, file) = (directory.path().join("b.snap"), directory.path().join("password"));
     std::fs::write(&file, "se:cret\r\n").unwrap();
@@ -43,14 +43,14 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
     ];
     for (flags, code, want) in failures {
         let arguments = [&save[..], flags].concat();
-        let output = house.say(&arguments);
+        let output = cluster.run(&arguments);
         output.assert_failed(code, &arguments);
         assert!(output.err.contains(want) && !backup.exists(), "{output:?}");
     }
 
-    house.works(&[&save[..], &["--user", "root:se:cret"][..]].concat());
-    house.works(&[&save[..], &["--user", "root", "--password-file", file][..]].concat());
-    let mut command = house.command(&save);
+    cluster.succeeds(&[&save[..], &["--user", "root:se:cret"][..]].concat());
+    cluster.succeeds(&[&save[..], &["--user", "root", "--password-file", file][..]].concat());
+    let mut command = cluster.command(&save);
     command.env("QUORATE_USER", "root:se:cret");
     let output = run(command);
     assert_eq!((output.code, output.err.as_str()), (Some(0), ""));
@@ -59,26 +59,26 @@ async fn a_backup_needs_the_root_password_from_a_flag_a_variable_or_a_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_status_and_the_log_warn_of_what_authentication_leaves_open() {
-    let house = House::of(1).await;
-    assert!(!house.works(&["status"]).contains("authentication is on"));
-    enable_auth(&house.cluster.seeds()[0]).await;
+    let cluster = TestCluster::start(1).await;
+    assert!(!cluster.succeeds(&["status"]).contains("authentication is on"));
+    enable_auth(&cluster.local.seeds()[0]).await;
     let warns = |text: &str| text.contains("require_login") && text.contains("tls_cert");
-    let status = house.json(&["status"]).to_string();
+    let status = cluster.json(&["status"]).to_string();
     assert!(warns(&status), "{status}");
-    let log = house.cluster.processes()[0].log_path();
+    let log = cluster.local.processes()[0].log_path();
     let logged = async {
         while !warns(&std::fs::read_to_string(&log).unwrap()) {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(PATIENCE, logged).await.expect("both warnings are logged");
+    timeout(TIMEOUT, logged).await.expect("both warnings are logged");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
-    let mut house = House::of(1).await;
-    enable_auth(&house.cluster.seeds()[0]).await;
-    let log = house.cluster.add().unwrap().log_path();
+    let mut cluster = TestCluster::start(1).await;
+    enable_auth(&cluster.local.seeds()[0]).await;
+    let log = cluster.local.add().unwrap().log_path();
     let logged = async {
         loop {
             let text = std::fs::read_to_string(&log).unwrap();
@@ -90,10 +90,10 @@ async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    let command = timeout(PATIENCE, logged).await.expect("the command is logged");
-    assert!(house.refused(&["member", "add", "b"]).contains("needs a login"));
-    assert!(!house.works(&["member", "list"]).contains("learner"));
-    let added = house.say(&command.split(' ').collect::<Vec<_>>());
+    let command = timeout(TIMEOUT, logged).await.expect("the command is logged");
+    assert!(cluster.fails(&["member", "add", "b"]).contains("needs a login"));
+    assert!(!cluster.succeeds(&["member", "list"]).contains("learner"));
+    let added = cluster.run(&command.split(' ').collect::<Vec<_>>());
     assert!(
         added.code == Some(0) && added.out.contains("learner"),
         "{added:?}"
@@ -102,11 +102,11 @@ async fn a_new_replica_waits_until_root_runs_the_command_that_it_logs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn root_lists_and_withdraws_a_member_that_has_not_started() {
-    let house = House::of(1).await;
-    enable_auth(&house.cluster.seeds()[0]).await;
-    let client = quorate_client::Client::builder(house.cluster.seeds())
+    let cluster = TestCluster::start(1).await;
+    enable_auth(&cluster.local.seeds()[0]).await;
+    let client = quorate_client::Client::builder(cluster.local.seeds())
         .credentials(quorate_client::Credentials::new("root", "se:cret"))
-        .deadline(PATIENCE)
+        .deadline(TIMEOUT)
         .connect()
         .unwrap();
     let member = quorate_client::v1::AddPendingMemberRequest {
@@ -114,9 +114,9 @@ async fn root_lists_and_withdraws_a_member_that_has_not_started() {
         peer_address: String::new(),
     };
     client.cluster().add_pending_member(member).await.unwrap();
-    let as_root = |arguments: &[&str]| house.works(&[arguments, &["--user", "root:se:cret"]].concat());
+    let as_root = |arguments: &[&str]| cluster.succeeds(&[arguments, &["--user", "root:se:cret"]].concat());
     assert!(as_root(&["member", "list"]).contains("unstarted"));
-    assert!(!house.works(&["member", "list"]).contains("unstarted"));
+    assert!(!cluster.succeeds(&["member", "list"]).contains("unstarted"));
     as_root(&["member", "remove", "b"]);
     assert_eq!(client.cluster().pending_members().await.unwrap(), []);
 }

@@ -160,15 +160,15 @@ fn invalid_options_are_rejected_with_exit_code_2() {
     let directory = tempfile::tempdir().expect("a directory");
     let full = directory.path().display().to_string();
     std::fs::write(directory.path().join("something"), "").expect("a file");
-    let nowhere = directory.path().join("no/such/file").display().to_string();
+    let missing = directory.path().join("no/such/file").display().to_string();
     let cases: &[(&[&str], &str)] = &[
         (&["--fault", "crash"], "\"crash\" is not a fault"),
         (&["--replicas", "4"], "a failover needs 3 or 5"),
         (&["--rounds", "0"], "--rounds is 0"),
         (&["--objects", "1000000"], "--objects is 1000000; use at most "),
-        (&["--compare-etcd", &nowhere], "is not a file"),
+        (&["--compare-etcd", &missing], "is not a file"),
         (&["--dir", &full], "is not empty"),
-        (&["--json", &nowhere], "cannot write --json"),
+        (&["--json", &missing], "cannot write --json"),
     ];
     for (arguments, want) in cases {
         let output = bench(arguments);

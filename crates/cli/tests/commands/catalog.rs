@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::house::House;
+use crate::test_cluster::{TestCluster, args};
 
 const COLLECTION: [&str; 2] = ["catalog", "collection"];
 
@@ -12,15 +12,9 @@ fn collection<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
     [&COLLECTION, arguments].concat()
 }
 
-fn lines(out: &str) -> Vec<Value> {
-    out.lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn collection_is_created_altered_renamed_and_dropped() {
-    let house = House::of(1).await;
+    let cluster = TestCluster::start(1).await;
     let create = collection(&[
         "create",
         "books",
@@ -39,19 +33,19 @@ async fn collection_is_created_altered_renamed_and_dropped() {
         "--consistency",
         "strong",
     ]);
-    let created = house.works(&create);
+    let created = cluster.succeeds(&create);
     assert!(
         created.starts_with("collection books was created with id "),
         "{created}"
     );
     assert!(created.ends_with(" and 2 shards\n"), "{created}");
     // As in Milvus, repeating the same create succeeds, and another schema under the same name fails.
-    assert_eq!(house.works(&create), created);
+    assert_eq!(cluster.succeeds(&create), created);
     let other = [&create[..], &["--dynamic-fields"]].concat();
-    let rejected = house.refused(&other);
+    let rejected = cluster.fails(&other);
     assert!(rejected.contains("REASON_COLLECTION_EXISTS"), "{rejected}");
 
-    let described = house.json(&collection(&["describe", "books"]));
+    let described = cluster.json(&collection(&["describe", "books"]));
     let id = described["collection_id"].as_u64().unwrap();
     assert_eq!(described["description"], "all of them");
     assert_eq!(described["consistency_level"], "strong");
@@ -60,9 +54,9 @@ async fn collection_is_created_altered_renamed_and_dropped() {
     assert_eq!(described["schema"]["fields"][1]["default_value"], "a, \"b\"");
     assert_eq!(described["schema"]["fields"][2]["dimension"], 8);
     assert_eq!(described["read"]["leader_contact_ms"], Value::Null);
-    let by_id = house.json(&collection(&["describe", "--id", &id.to_string()]));
+    let by_id = cluster.json(&collection(&["describe", "--id", &id.to_string()]));
     assert_eq!(by_id["name"], "books");
-    let table = house.works(&collection(&["describe", "books"]));
+    let table = cluster.succeeds(&collection(&["describe", "books"]));
     assert!(
         table.contains("\n101  title  varchar       nullable,max_length=64,default=\"a, \\\"b\\\"\"\n"),
         "{table}"
@@ -73,12 +67,12 @@ async fn collection_is_created_altered_renamed_and_dropped() {
     let file = directory.path().join("schema.json");
     fs::write(&file, described["schema"].to_string()).unwrap();
     let file = file.to_str().unwrap();
-    let copy = house.json(&collection(&["create", "copies", "--schema", file]));
+    let copy = cluster.json(&collection(&["create", "copies", "--schema", file]));
     assert!(copy["collection_id"].as_u64().unwrap() > id);
-    let copied = house.json(&collection(&["describe", "copies"]));
+    let copied = cluster.json(&collection(&["describe", "copies"]));
     assert_eq!(copied["schema"], described["schema"]);
 
-    house.works(&collection(&[
+    cluster.succeeds(&collection(&[
         "alter",
         "books",
         "--set",
@@ -88,159 +82,136 @@ async fn collection_is_created_altered_renamed_and_dropped() {
         "--description",
         "x\u{1b}[2J",
     ]));
-    let altered = house.json(&collection(&["describe", "books"]));
+    let altered = cluster.json(&collection(&["describe", "books"]));
     assert_eq!(altered["properties"], json!({"a": "b"}));
     assert_eq!(altered["description"], "x\u{1b}[2J");
-    let raw = house.works(&collection(&["describe", "books", "--output", "json"]));
-    let table = house.works(&collection(&["describe", "books"]));
+    let raw = cluster.succeeds(&collection(&["describe", "books", "--output", "json"]));
+    let table = cluster.succeeds(&collection(&["describe", "books"]));
     assert!(
         !raw.contains('\u{1b}') && !table.contains('\u{1b}'),
         "control characters are escaped"
     );
     assert!(table.contains("x\\u{1b}[2J"), "{table}");
 
-    assert_eq!(house.works(&collection(&["has", "books"])), "true\n");
+    assert_eq!(cluster.succeeds(&collection(&["has", "books"])), "true\n");
     assert_eq!(
-        house.works(&collection(&["rename", "books", "novels"])),
+        cluster.succeeds(&collection(&["rename", "books", "novels"])),
         "collection books was renamed to novels\n"
     );
-    assert_eq!(house.works(&collection(&["has", "books"])), "false\n");
-    assert_eq!(house.json(&collection(&["has", "novels"]))["exists"], true);
-    let listed = house.works(&collection(&["list"]));
+    assert_eq!(cluster.succeeds(&collection(&["has", "books"])), "false\n");
+    assert_eq!(cluster.json(&collection(&["has", "novels"]))["exists"], true);
+    let listed = cluster.succeeds(&collection(&["list"]));
     assert!(listed.starts_with("NAME"), "{listed}");
-    let listed = lines(&house.works(&collection(&["list", "--output", "json"])));
+    let listed = cluster.json_rows(&collection(&["list"]));
     let names: Vec<&Value> = listed.iter().map(|row| &row["name"]).collect();
     assert_eq!(names, ["copies", "novels"]);
 
     assert_eq!(
-        house.works(&collection(&["drop", "novels"])),
+        cluster.succeeds(&collection(&["drop", "novels"])),
         "collection novels was dropped\n"
     );
     assert_eq!(
-        house.works(&collection(&["drop", "novels"])),
+        cluster.succeeds(&collection(&["drop", "novels"])),
         "collection novels does not exist\n"
     );
     assert_eq!(
-        house.json(&collection(&["drop", "copies"])),
+        cluster.json(&collection(&["drop", "copies"])),
         json!({"existed": true})
     );
-    assert_eq!(house.works(&collection(&["list", "--output", "json"])), "");
-    let missing = house.refused(&collection(&["describe", "novels"]));
+    assert_eq!(cluster.succeeds(&collection(&["list", "--output", "json"])), "");
+    let missing = cluster.fails(&collection(&["describe", "novels"]));
     assert!(missing.contains("REASON_COLLECTION_NOT_FOUND"), "{missing}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn databases_partitions_and_aliases() {
-    let house = House::of(1).await;
-    let created = house.works(&[
-        "catalog",
-        "database",
-        "create",
-        "library",
-        "--property",
-        "owner=me",
-    ]);
+    let cluster = TestCluster::start(1).await;
+    let created = cluster.succeeds(&args("catalog database create library --property owner=me"));
     assert!(
         created.starts_with("database library was created with id "),
         "{created}"
     );
-    house.works(&[
-        "catalog",
-        "database",
-        "alter",
-        "library",
-        "--set",
-        "owner=you",
-        "--set",
-        "note=",
-    ]);
-    let described = house.json(&["catalog", "database", "describe", "library"]);
+    cluster.succeeds(&args(
+        "catalog database alter library --set owner=you --set note=",
+    ));
+    let described = cluster.json(&["catalog", "database", "describe", "library"]);
     assert_eq!(described["properties"], json!({"note": "", "owner": "you"}));
-    assert_eq!(house.works(&["catalog", "database", "has", "library"]), "true\n");
-    assert_eq!(house.works(&["catalog", "database", "has", "archive"]), "false\n");
-    let table = house.works(&["catalog", "database", "list"]);
+    assert_eq!(
+        cluster.succeeds(&["catalog", "database", "has", "library"]),
+        "true\n"
+    );
+    assert_eq!(
+        cluster.succeeds(&["catalog", "database", "has", "archive"]),
+        "false\n"
+    );
+    let table = cluster.succeeds(&["catalog", "database", "list"]);
     assert_eq!(table.lines().count(), 3, "{table}");
 
-    let fields = [
-        "--field",
-        "id:int64,primary",
-        "--field",
-        "vec:float_vector,dim=8",
-        "--database",
-        "library",
-    ];
+    let fields = args("--field id:int64,primary --field vec:float_vector,dim=8 --database library");
     for name in ["books", "novels"] {
-        house.works(&[&collection(&["create", name])[..], &fields].concat());
+        cluster.succeeds(&[&collection(&["create", name])[..], &fields].concat());
     }
-    let rejected = house.refused(&["catalog", "database", "drop", "library"]);
+    let rejected = cluster.fails(&["catalog", "database", "drop", "library"]);
     assert!(rejected.contains("REASON_DATABASE_NOT_EMPTY"), "{rejected}");
     // Move a collection to another database.
-    house.works(&collection(&[
-        "rename",
-        "novels",
-        "novels",
-        "--database",
-        "library",
-        "--to-database",
-        "default",
-    ]));
-    assert_eq!(house.works(&collection(&["has", "novels"])), "true\n");
+    cluster.succeeds(&collection(&args(
+        "rename novels novels --database library --to-database default",
+    )));
+    assert_eq!(cluster.succeeds(&collection(&["has", "novels"])), "true\n");
 
     let of = ["--collection", "books", "--database", "library"];
     let partition = |arguments: &[&'static str]| [&["catalog", "partition"], arguments, &of].concat();
-    let id = house.json(&partition(&["create", "y2026"]))["partition_id"].clone();
+    let id = cluster.json(&partition(&["create", "y2026"]))["partition_id"].clone();
     assert!(id.is_u64());
-    let described = house.json(&partition(&["describe", "y2026"]));
+    let described = cluster.json(&partition(&["describe", "y2026"]));
     assert_eq!(
         (&described["partition_id"], &described["name"]),
         (&id, &json!("y2026"))
     );
-    let missing = house.refused(&partition(&["describe", "y2027"]));
+    let missing = cluster.fails(&partition(&["describe", "y2027"]));
     assert!(missing.contains("REASON_PARTITION_NOT_FOUND"), "{missing}");
-    assert_eq!(house.works(&partition(&["has", "y2026"])), "true\n");
-    assert_eq!(house.works(&partition(&["has", "y2027"])), "false\n");
-    let names: Vec<Value> = lines(&house.works(&partition(&["list", "--output", "json"])))
+    assert_eq!(cluster.succeeds(&partition(&["has", "y2026"])), "true\n");
+    assert_eq!(cluster.succeeds(&partition(&["has", "y2027"])), "false\n");
+    let names: Vec<Value> = cluster
+        .json_rows(&partition(&["list"]))
         .iter()
         .map(|row| row["name"].clone())
         .collect();
     assert_eq!(names, ["_default", "y2026"]);
     assert_eq!(
-        house.works(&partition(&["drop", "y2026"])),
+        cluster.succeeds(&partition(&["drop", "y2026"])),
         "partition y2026 was dropped\n"
     );
-    let fixed = house.refused(&partition(&["drop", "_default"]));
+    let fixed = cluster.fails(&partition(&["drop", "_default"]));
     assert!(fixed.contains("REASON_PARTITION_FIXED"), "{fixed}");
 
     let alias = |arguments: &[&'static str]| [&["catalog", "alias"], arguments].concat();
-    house.works(&alias(&["create", "latest", "--collection", "novels"]));
-    let described = house.json(&alias(&["describe", "latest"]));
+    cluster.succeeds(&alias(&["create", "latest", "--collection", "novels"]));
+    let described = cluster.json(&alias(&["describe", "latest"]));
     assert_eq!(described["collection"], "novels");
-    assert_eq!(house.works(&alias(&["has", "latest"])), "true\n");
-    assert_eq!(house.works(&alias(&["has", "novels"])), "false\n");
-    house.works(&[&collection(&["create", "news"])[..], &fields[..4]].concat());
-    house.works(&alias(&["alter", "latest", "--collection", "news"]));
-    let listed = house.works(&alias(&["list", "--collection", "news"]));
+    assert_eq!(cluster.succeeds(&alias(&["has", "latest"])), "true\n");
+    assert_eq!(cluster.succeeds(&alias(&["has", "novels"])), "false\n");
+    cluster.succeeds(&[&collection(&["create", "news"])[..], &fields[..4]].concat());
+    cluster.succeeds(&alias(&["alter", "latest", "--collection", "news"]));
+    let listed = cluster.succeeds(&alias(&["list", "--collection", "news"]));
     assert!(listed.contains("\nlatest  news"), "{listed}");
     assert_eq!(
-        house.works(&alias(&["list", "--collection", "novels", "--output", "json"])),
+        cluster.succeeds(&alias(&["list", "--collection", "novels", "--output", "json"])),
         ""
     );
+    assert_eq!(cluster.json_rows(&alias(&["list"])).len(), 1);
     assert_eq!(
-        lines(&house.works(&alias(&["list", "--output", "json"]))).len(),
-        1
-    );
-    assert_eq!(
-        house.works(&alias(&["drop", "latest"])),
+        cluster.succeeds(&alias(&["drop", "latest"])),
         "alias latest was dropped\n"
     );
     assert_eq!(
-        house.works(&alias(&["drop", "latest"])),
+        cluster.succeeds(&alias(&["drop", "latest"])),
         "alias latest does not exist\n"
     );
 
-    house.works(&collection(&["drop", "books", "--database", "library"]));
+    cluster.succeeds(&collection(&["drop", "books", "--database", "library"]));
     assert_eq!(
-        house.works(&["catalog", "database", "drop", "library"]),
+        cluster.succeeds(&["catalog", "database", "drop", "library"]),
         "database library was dropped\n"
     );
 }

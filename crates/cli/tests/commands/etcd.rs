@@ -6,7 +6,7 @@ mod members;
 use std::fs::{self, File};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::auth::enable_auth;
-use crate::house::{PATIENCE, Said, quorate, run};
+use crate::test_cluster::{CommandOutput, TIMEOUT, file_names, quorate, run};
 
 /// A working directory with a link `etcd` to the binary.
 struct Host(TempDir);
@@ -43,7 +43,7 @@ impl Host {
         self.0.path().join(name)
     }
 
-    /// Words that start with `ETCD_` or `QUORATE_` are variables.
+    /// Arguments that start with `ETCD_` or `QUORATE_` are variables.
     fn etcd(&self, line: &str) -> Command {
         let (variables, flags): (Vec<_>, Vec<_>) = line
             .split_whitespace()
@@ -58,7 +58,7 @@ impl Host {
         command
     }
 
-    fn quorate(&self, line: &str) -> Said {
+    fn quorate(&self, line: &str) -> CommandOutput {
         let mut command = quorate(&line.split_whitespace().collect::<Vec<_>>());
         command.current_dir(self.0.path());
         run(command)
@@ -91,13 +91,13 @@ impl Member {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Waits as systemd does.
+    /// Waits for the readiness notification, as systemd does.
     fn ready(mut self) -> Self {
         let mut message = [0; 7];
         let began = Instant::now();
         while self.notifications.recv(&mut message).is_err() {
             let is_running = self.process.try_wait().unwrap().is_none();
-            assert!(is_running && began.elapsed() < PATIENCE, "{}", self.log());
+            assert!(is_running && began.elapsed() < TIMEOUT, "{}", self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
         assert_eq!(&message, b"READY=1");
@@ -177,15 +177,15 @@ async fn voters(port: u16) -> Vec<String> {
         .collect()
 }
 
-fn json(output: &Said) -> Value {
+fn json(output: &CommandOutput) -> Value {
     assert_eq!(output.code, Some(0), "{output:?}");
     serde_json::from_str(&output.out).unwrap()
 }
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
-    while !holds().await {
-        assert!(began.elapsed() < PATIENCE, "timed out: {what}");
+    while !condition().await {
+        assert!(began.elapsed() < TIMEOUT, "timed out: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -248,7 +248,7 @@ async fn three_members_detect_a_crash(scheme: &str, flags: &str, host: &Host) {
     let first = leader();
     let index = usize::try_from(first).unwrap() - 1;
     members[index] = None;
-    until("another leader", async || leader() != first).await;
+    wait_until("another leader", async || leader() != first).await;
     let status = json(&host.quorate(&format!("status {connection}")));
     assert_eq!(status["last_leader_change"]["reason"], "crash", "{status}");
     put(clients[(index + 1) % 3], "after").await;
@@ -293,7 +293,7 @@ async fn a_member_that_was_added_joins_an_existing_cluster() {
     let _b = host.start(&line).ready();
     assert_eq!(get(b_clients).await, "shared");
     let b = format!("b {} {}", url(b_peers), url(b_clients));
-    until("b votes", async || voters(a_clients).await.contains(&b)).await;
+    wait_until("b votes", async || voters(a_clients).await.contains(&b)).await;
 }
 
 #[tokio::test]
@@ -376,7 +376,7 @@ async fn a_yaml_file_replaces_flags_and_what_is_ignored_is_logged() {
 }
 
 #[test]
-fn a_refusal_is_one_line_and_creates_nothing() {
+fn a_rejected_flag_is_reported_in_one_line_and_creates_nothing() {
     let host = Host::new();
     let [clients, peers] = ports();
     let cases = [
@@ -395,18 +395,11 @@ fn a_refusal_is_one_line_and_creates_nothing() {
         output.assert_failed(2, &[flags]);
         assert!(output.err.contains(want), "{output:?}");
     }
-    assert_eq!(names(host.0.path()), ["etcd"]);
-}
-
-fn names(directory: &Path) -> Vec<String> {
-    let entries = fs::read_dir(directory).unwrap();
-    entries
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-        .collect()
+    assert_eq!(file_names(host.0.path()), ["etcd"]);
 }
 
 #[test]
-fn the_data_directory_of_etcd_is_never_taken_for_empty() {
+fn etcds_data_directory_is_never_treated_as_empty() {
     let host = Host::new();
     let [clients, peers, liveness] = ports();
     fs::create_dir_all(host.path("data/member/snap")).unwrap();
@@ -430,8 +423,8 @@ fn the_data_directory_of_etcd_is_never_taken_for_empty() {
         );
         assert!(output.err.contains(&command), "{output:?}");
     }
-    assert_eq!(names(&host.path("data")), ["member"]);
-    assert_eq!(names(&host.path("data/member")), ["snap"]);
+    assert_eq!(file_names(&host.path("data")), ["member"]);
+    assert_eq!(file_names(&host.path("data/member")), ["snap"]);
 
     // A replica's own data opens even if etcd's files are beside it.
     drop(host.start(&format!("{etcd} --data-dir own")).ready());

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::house::House;
+use crate::test_cluster::TestCluster;
 
 /// A command on the indexes of `books`.
 fn index<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
@@ -11,39 +11,36 @@ fn index<'a>(arguments: &[&'a str]) -> Vec<&'a str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn index_is_created_altered_and_dropped() {
-    let house = House::of(1).await;
-    let collection = [
-        "catalog",
-        "collection",
-        "create",
-        "books",
-        "--field",
-        "id:int64,primary",
-    ];
-    house.works(&[&collection[..], &["--field", "vec:float_vector,dim=8"]].concat());
+    let cluster = TestCluster::start(1).await;
+    cluster.create_collection("books", &[]);
+
     let create = index(&["create", "--field", "vec", "--type", "HNSW", "--param", "M=16"]);
-    let created = house.works(&create);
+    let created = cluster.succeeds(&create);
     assert!(
         created.starts_with("the index on field vec was created with id "),
         "{created}"
     );
-    assert_eq!(house.works(&create), created, "again");
+    assert_eq!(
+        cluster.succeeds(&create),
+        created,
+        "creating it again has no effect"
+    );
 
-    let described = house.json(&index(&["describe", "vec"]));
+    let described = cluster.json(&index(&["describe", "vec"]));
     assert_eq!(described["metric_type"], "COSINE");
     assert_eq!(described["params"], json!({"M": "16"}));
-    let altered = house.works(&index(&["alter", "vec", "--set", "mmap.enabled=true"]));
+    let altered = cluster.succeeds(&index(&["alter", "vec", "--set", "mmap.enabled=true"]));
     assert_eq!(altered, "index vec was altered\n");
-    let listed = house.json(&index(&["list"]));
+    let listed = cluster.json(&index(&["list"]));
     assert_eq!((&listed["name"], &listed["version"]), (&json!("vec"), &json!(2)));
-    let progress = house.json(&index(&["progress"]));
+    let progress = cluster.json(&index(&["progress"]));
     assert_eq!(
         (&progress["state"], &progress["total_rows"]),
         (&json!("finished"), &json!(0))
     );
-    let progress = house.works(&index(&["progress", "vec"]));
+    let progress = cluster.succeeds(&index(&["progress", "vec"]));
     assert!(progress.starts_with("INDEX  STATE"), "{progress}");
-    let segments = house.works(&index(&["progress", "vec", "--segments", "--output", "json"]));
+    let segments = cluster.succeeds(&index(&["progress", "vec", "--segments", "--output", "json"]));
     assert_eq!(segments, "");
 
     let rejected = [
@@ -66,12 +63,15 @@ async fn index_is_created_altered_and_dropped() {
         ),
     ];
     for (arguments, want) in rejected {
-        let rejected = house.refused(&arguments);
+        let rejected = cluster.fails(&arguments);
         assert!(rejected.contains(want), "{arguments:?}: {rejected}");
     }
-    assert_eq!(house.works(&index(&["drop", "vec"])), "index vec was dropped\n");
     assert_eq!(
-        house.works(&index(&["drop", "vec"])),
+        cluster.succeeds(&index(&["drop", "vec"])),
+        "index vec was dropped\n"
+    );
+    assert_eq!(
+        cluster.succeeds(&index(&["drop", "vec"])),
         "index vec does not exist\n"
     );
 }

@@ -4,9 +4,9 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::house::{House, Said, quorate, run};
+use crate::test_cluster::{CommandOutput, TestCluster, quorate, run, run_quorate};
 
-fn with_variables(line: &str, variables: &[(&str, &str)]) -> Said {
+fn with_variables(line: &str, variables: &[(&str, &str)]) -> CommandOutput {
     let mut command = quorate(&line.split(' ').collect::<Vec<_>>());
     command.envs(variables.iter().copied());
     run(command)
@@ -14,9 +14,9 @@ fn with_variables(line: &str, variables: &[(&str, &str)]) -> Said {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spellings_of_the_connection_flags_give_the_same_result() {
-    let house = House::of(1).await;
-    let want = house.works(&["catalog", "database", "list", "--output", "json"]);
-    let seed = house.cluster.seeds().remove(0);
+    let cluster = TestCluster::start(1).await;
+    let want = cluster.succeeds(&["catalog", "database", "list", "--output", "json"]);
+    let seed = cluster.local.seeds().remove(0);
     let url = format!("http://{seed}/,");
     let cases: [(String, &[(&str, &str)]); 5] = [
         (format!("--endpoints {url} -o json"), &[]),
@@ -120,7 +120,7 @@ fn help_version_completions_and_man_pages() {
     let version: Value = serde_json::from_str(&with_variables("version -o json", &[]).out).unwrap();
     assert_eq!(version["version"], env!("CARGO_PKG_VERSION"));
     let directory = tempfile::tempdir().unwrap();
-    run(quorate(&["man", "--dir", directory.path().to_str().unwrap()]));
+    run_quorate(&["man", "--dir", directory.path().to_str().unwrap()]);
     let page = fs::read_to_string(directory.path().join("quorate-snapshot-save.1")).unwrap();
     assert!(page.contains("QUORATE_SEEDS"), "{page}");
 }

@@ -2,32 +2,32 @@
 
 use serde_json::Value;
 
-use crate::house::House;
+use crate::test_cluster::TestCluster;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_shown_and_transferred() {
-    let house = House::of(3).await;
+    let cluster = TestCluster::start(3).await;
     let names = ["a", "b", "c"];
-    let first = house.json(&["leader", "show"]);
+    let first = cluster.json(&["leader", "show"]);
     let name = first["name"].as_str().unwrap();
-    let line = house.works(&["leader", "show"]);
+    let line = cluster.succeeds(&["leader", "show"]);
     assert!(line.starts_with(&format!("{name} (node ")), "{line}");
 
     // Transfer by name, repeat that to no effect, transfer by id, and then without a target.
     let other = names.iter().find(|other| **other != name).unwrap();
-    let second = house.json(&["leader", "transfer", "--to", other]);
+    let second = cluster.json(&["leader", "transfer", "--to", other]);
     assert_eq!(second["name"], **other);
     assert!(second["term"].as_u64() > first["term"].as_u64());
-    let again = house.json(&["leader", "transfer", "--to", other]);
+    let again = cluster.json(&["leader", "transfer", "--to", other]);
     assert_eq!(again["name"], **other);
-    let third = house.json(&["leader", "transfer", "--to", &first["node_id"].to_string()]);
+    let third = cluster.json(&["leader", "transfer", "--to", &first["node_id"].to_string()]);
     assert_eq!(third["name"], first["name"]);
-    let fourth = house.json(&["leader", "transfer"]);
+    let fourth = cluster.json(&["leader", "transfer"]);
     assert_ne!(fourth["name"], third["name"]);
-    assert_eq!(house.json(&["leader", "show"])["node_id"], fourth["node_id"]);
+    assert_eq!(cluster.json(&["leader", "show"])["node_id"], fourth["node_id"]);
 
     let arguments = ["leader", "transfer", "--to", "nobody\u{7}"];
-    let output = house.say(&arguments);
+    let output = cluster.run(&arguments);
     output.assert_failed(2, &arguments);
     assert!(
         output
@@ -38,7 +38,7 @@ async fn leadership_is_shown_and_transferred() {
     );
 
     // The status reports the transfer.
-    let status = house.json(&["status"]);
+    let status = cluster.json(&["status"]);
     assert_eq!(status["leader"]["name"], fourth["name"]);
     assert_eq!(status["last_leader_change"]["reason"], "transfer");
     assert_ne!(status["last_leader_change"]["took_us"], Value::from(0));

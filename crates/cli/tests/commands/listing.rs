@@ -6,7 +6,7 @@ use std::process::Stdio;
 use futures_util::future::try_join_all;
 use quorate_client::v1;
 
-use crate::house::House;
+use crate::test_cluster::{TIMEOUT, TestCluster};
 
 /// More than a page.
 const ALIASES: usize = 250;
@@ -37,12 +37,8 @@ fn request(name: String) -> v1::CreateCollectionRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn listings_of_many_pages() {
-    let house = House::of(1).await;
-    let client = house
-        .cluster
-        .client()
-        .unwrap()
-        .with_deadline(crate::house::PATIENCE);
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap().with_deadline(TIMEOUT);
     let root = client.root();
     let created = (0..COLLECTIONS).map(|index| root.create_collection(request(format!("c{index:05}"))));
     try_join_all(created).await.unwrap();
@@ -58,7 +54,7 @@ async fn listings_of_many_pages() {
 
     for stale in [&[][..], &["--stale"]] {
         let list = [&["catalog", "collection", "list"], stale].concat();
-        let output = house.say(&list);
+        let output = cluster.run(&list);
         assert_eq!(output.code, Some(0), "{output:?}");
         assert_eq!(
             output.err.contains("stale read: revision "),
@@ -75,11 +71,11 @@ async fn listings_of_many_pages() {
         assert_eq!(names[0], "NAME");
         assert_eq!(names[1..], want);
     }
-    let json = house.works(&["catalog", "alias", "list", "--output", "json"]);
+    let json = cluster.succeeds(&["catalog", "alias", "list", "--output", "json"]);
     assert_eq!(json.lines().count(), ALIASES);
 
     // Closing the pipe ends the listing without an error.
-    let mut command = house.command(&["catalog", "collection", "list", "--output", "json"]);
+    let mut command = cluster.command(&["catalog", "collection", "list", "--output", "json"]);
     let mut child = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -96,7 +92,7 @@ async fn listings_of_many_pages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_request_prints_one_line_and_exits_with_1() {
-    let house = House::of(1).await;
+    let cluster = TestCluster::start(1).await;
     let long = "x".repeat(100_000);
     let field = ["--field", "id:int64,primary", "--field", "vec:float_vector,dim=8"];
     let create = |name: &'static str, more: &[&'static str]| {
@@ -155,17 +151,17 @@ async fn rejected_request_prints_one_line_and_exits_with_1() {
         (vec!["leader", "transfer"], "REASON_NO_SUCCESSOR"),
     ];
     for (arguments, want) in cases {
-        let output = house.say(&arguments);
+        let output = cluster.run(&arguments);
         output.assert_failed(1, &arguments);
         assert!(output.err.contains(want), "{arguments:?}: {}", output.err);
         assert!(
             output.err.len() < 2_000,
-            "short, whatever was given: {}",
+            "the error is too long: {}",
             output.err.len()
         );
     }
     assert_eq!(
-        house.works(&["catalog", "collection", "list", "--output", "json"]),
+        cluster.succeeds(&["catalog", "collection", "list", "--output", "json"]),
         ""
     );
 }

@@ -6,93 +6,93 @@ use quorate_client::{Candidate, Grant, RoleState};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::house::{House, PATIENCE};
+use crate::test_cluster::{TIMEOUT, TestCluster};
 
-async fn reaches(candidate: &Candidate, is_wanted: impl Fn(&RoleState) -> bool) -> RoleState {
+async fn wait_for_state(candidate: &Candidate, is_wanted: impl Fn(&RoleState) -> bool) -> RoleState {
     let mut state = candidate.state();
-    *timeout(PATIENCE, state.wait_for(is_wanted))
+    *timeout(TIMEOUT, state.wait_for(is_wanted))
         .await
         .unwrap()
         .unwrap()
 }
 
-async fn granted(candidate: &Candidate) -> Grant {
-    let state = reaches(candidate, |state| *state != RoleState::Standby).await;
+async fn wait_for_grant(candidate: &Candidate) -> Grant {
+    let state = wait_for_state(candidate, |state| *state != RoleState::Standby).await;
     state.grant().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn roles_are_listed_shown_and_transferred() {
-    let house = House::of(1).await;
-    assert_eq!(house.works(&["role", "list", "--output", "json"]), "");
+    let cluster = TestCluster::start(1).await;
+    assert_eq!(cluster.succeeds(&["role", "list", "--output", "json"]), "");
     for command in ["show", "transfer"] {
         assert!(
-            house
-                .refused(&["role", command, "db"])
+            cluster
+                .fails(&["role", command, "db"])
                 .contains("has no candidates")
         );
     }
-    let roles = house.cluster.client().unwrap().roles();
+    let roles = cluster.local.client().unwrap().roles();
     let a = roles.campaign("db", "a").priority(110).start().await.unwrap();
-    let token = granted(&a).await.token;
+    let token = wait_for_grant(&a).await.token;
     assert!(
-        house
-            .refused(&["role", "transfer", "db"])
+        cluster
+            .fails(&["role", "transfer", "db"])
             .contains("no eligible standby")
     );
     let b = roles.campaign("db", "b").preempt_after(Duration::from_secs(5));
     let b = b.start().await.unwrap();
 
-    let shown = house.json(&["role", "show", "db"]);
-    assert_eq!(shown, house.json(&["role", "list"]));
+    let role = cluster.json(&["role", "show", "db"]);
+    assert_eq!(role, cluster.json(&["role", "list"]));
     assert_eq!(
-        (&shown["state"], &shown["holder"]["token"]),
+        (&role["state"], &role["holder"]["token"]),
         (&json!("active"), &json!(token))
     );
     assert_eq!(
-        shown["candidates"][1],
+        role["candidates"][1],
         json!({"name": "b", "state": "standby", "priority": 100, "ttl_ms": 3000, "preempt_after_ms": 5000})
     );
-    let table = house.works(&["role", "list"]);
+    let table = cluster.succeeds(&["role", "list"]);
     assert!(
         table.starts_with("ROLE") && table.contains("\ndb    active  a "),
         "{table}"
     );
-    let text = house.works(&["role", "show", "db"]);
+    let text = cluster.succeeds(&["role", "show", "db"]);
     assert!(
         text.contains("\na          holder ") && text.contains("never"),
         "{text}"
     );
-    let unknown = house.refused(&["role", "transfer", "db", "--to", "c"]);
+    let unknown = cluster.fails(&["role", "transfer", "db", "--to", "c"]);
     assert!(unknown.contains("no eligible standby"), "{unknown}");
 
     let holder = tokio::spawn(async move {
-        reaches(&a, |state| matches!(state, RoleState::Stopping(_))).await;
+        wait_for_state(&a, |state| matches!(state, RoleState::Stopping(_))).await;
         a.release(token);
         a
     });
-    let moved = house.json(&["role", "transfer", "db", "--to", "b"]);
+    let moved = cluster.json(&["role", "transfer", "db", "--to", "b"]);
     assert_eq!(moved["holder"]["name"], "b");
-    assert_eq!(moved["holder"]["token"], granted(&b).await.token);
+    assert_eq!(moved["holder"]["token"], wait_for_grant(&b).await.token);
     let _a = holder.await.unwrap();
 
     // This holder never releases the role.
     let arguments = ["role", "transfer", "db", "--deadline-ms", "1000"];
-    house.say(&arguments).assert_failed(3, &arguments);
+    cluster.run(&arguments).assert_failed(3, &arguments);
     assert_eq!(
-        house.json(&["role", "transfer", "db", "--force"])["holder"]["name"],
+        cluster.json(&["role", "transfer", "db", "--force"])["holder"]["name"],
         "a"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_leader_does_not_move_the_role() {
-    let house = House::of(3).await;
-    let client = house.cluster.client().unwrap();
+    let cluster = TestCluster::start(3).await;
+    let client = cluster.local.client().unwrap();
     // Long, so that a slow machine does not lose the role.
     let ttl = Duration::from_secs(8);
     let a = client.roles().campaign("db", "a").ttl(ttl).start().await.unwrap();
-    let token = granted(&a).await.token;
+    let token = wait_for_grant(&a).await.token;
     let _b = client
         .roles()
         .campaign("db", "b")
@@ -101,12 +101,12 @@ async fn a_frozen_leader_does_not_move_the_role() {
         .await
         .unwrap();
     let leader = client.ready().await.unwrap();
-    let leader = house.cluster.process_of(leader.node).unwrap();
+    let leader = cluster.local.process_of(leader.node).unwrap();
     leader.pause().unwrap();
     // By then every grant that the frozen leader confirmed has run out.
     let after = Instant::now() + 2 * ttl;
     let is_early = |state: &RoleState| matches!(state, RoleState::Active(grant) if grant.deadline < after);
-    let state = reaches(&a, |state| !is_early(state)).await;
+    let state = wait_for_state(&a, |state| !is_early(state)).await;
     leader.resume().unwrap();
     assert!(
         matches!(state, RoleState::Active(grant) if grant.token == token),

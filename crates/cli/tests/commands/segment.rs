@@ -6,27 +6,22 @@ use quorate_client::v1;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::house::House;
+use crate::mock_worker::{flush_report, open_session};
+use crate::test_cluster::{TestCluster, args};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn segments_and_channels() {
-    let house = House::of(1).await;
-    let create =
-        "catalog collection create books --shards 2 --field id:int64,primary --field vec:float_vector,dim=8";
-    let created = house.json(&create.split(' ').collect::<Vec<_>>());
-    let collection_id = created["collection_id"].as_u64().unwrap();
-    let of = |arguments: &str| -> Vec<String> {
-        let arguments = format!("{arguments} --collection books");
-        arguments.split(' ').map(str::to_owned).collect()
-    };
-    let stdout_of =
-        |arguments: &[String]| house.works(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
-    let json = |arguments: &[String]| house.json(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
-    assert_eq!(stdout_of(&of("segment list --output json")), "");
-    let flushed = stdout_of(&of("segment flush --wait"));
+    let cluster = TestCluster::start(1).await;
+    let collection_id = cluster.create_collection("books", &["--shards", "2"]);
+    let of_books = |line: &str| format!("{line} --collection books");
+    let stdout_of = |line: &str| cluster.succeeds(&args(&of_books(line)));
+    let json = |line: &str| cluster.json(&args(&of_books(line)));
+
+    assert_eq!(stdout_of("segment list --output json"), "");
+    let flushed = stdout_of("segment flush --wait");
     assert_eq!(flushed, "the flush is complete\n");
 
-    let client = house.cluster.client().unwrap();
+    let client = cluster.local.client().unwrap();
     let (root, data) = (client.root(), client.data());
     let partitions = root.list_partitions(v1::ListPartitionsRequest {
         collection: "books".to_owned(),
@@ -47,27 +42,26 @@ async fn segments_and_channels() {
     client.close().await;
     let id = assigned[0].segment_id;
 
-    let listed = stdout_of(&of("segment list --state growing --shard 0 --output json"));
+    let listed = stdout_of("segment list --state growing --shard 0 --output json");
     let segment: Value = serde_json::from_str(&listed).unwrap();
     assert_eq!(
         (&segment["segment_id"], &segment["rows_assigned"]),
         (&json!(id), &json!(10))
     );
-    let described = json(&of(&format!("segment describe {id}")));
+    let described = json(&format!("segment describe {id}"));
     assert_eq!(
         (&described["state"], &described["binlogs"]),
         (&json!("growing"), &json!([]))
     );
-    assert_eq!(stdout_of(&of("segment flush")), "the flush is in progress\n");
+    assert_eq!(stdout_of("segment flush"), "the flush is in progress\n");
     // There is no data node.
-    let waited = of("segment flush --wait --deadline-ms 900");
-    let waited = house.refused(&waited.iter().map(String::as_str).collect::<Vec<_>>());
+    let waited = cluster.fails(&args(&of_books("segment flush --wait --deadline-ms 900")));
     let why = format!("quorate explain books --segment {id}");
     assert!(
         waited.contains(&format!("segment {id} is not flushed yet")) && waited.contains(&why),
         "{waited}"
     );
-    let explained = house.works(&why.split(' ').skip(1).collect::<Vec<_>>());
+    let explained = cluster.succeeds(&args(&why)[1..]);
     assert_eq!(
         explained.split_whitespace().collect::<Vec<_>>().join(" "),
         format!(
@@ -76,18 +70,15 @@ async fn segments_and_channels() {
              load` to load it."
         )
     );
-    let table = stdout_of(&of("segment list"));
+    let table = stdout_of("segment list");
     assert_eq!(table.matches(" sealed ").count(), 2, "{table}");
 
-    let channels = house.works(&["channel", "list"]);
+    let channels = cluster.succeeds(&["channel", "list"]);
     assert_eq!(channels.lines().count(), 3, "{channels}");
-    let described = json(&of("channel describe 1"));
+    let described = json("channel describe 1");
     assert_eq!(described["open_segments"].as_array().unwrap().len(), 1);
-    assert_eq!(
-        stdout_of(&of(&format!("segment drop {id}"))),
-        "segments dropped: 1\n"
-    );
-    let all = house.json(&["segment", "flush", "--all"]);
+    assert_eq!(stdout_of(&format!("segment drop {id}")), "segments dropped: 1\n");
+    let all = cluster.json(&["segment", "flush", "--all"]);
     assert_eq!(all["flushed"], false);
 
     for (arguments, want) in [
@@ -105,7 +96,7 @@ async fn segments_and_channels() {
             "REASON_CHANNEL_NOT_FOUND",
         ),
     ] {
-        let rejected = house.refused(&arguments.split(' ').collect::<Vec<_>>());
+        let rejected = cluster.fails(&args(arguments));
         assert!(rejected.contains(want), "{arguments}: {rejected}");
     }
 }
@@ -113,23 +104,11 @@ async fn segments_and_channels() {
 /// The test acts as the data node, but writes no files.
 #[tokio::test(flavor = "multi_thread")]
 async fn flush_completes_when_the_data_node_saves_its_binlogs() {
-    let house = House::of(1).await;
-    let create = "catalog collection create books --field id:int64,primary --field vec:float_vector,dim=8";
-    let created = house.json(&create.split(' ').collect::<Vec<_>>());
-    let collection_id = created["collection_id"].as_u64().unwrap();
-    let client = house.cluster.client().unwrap();
-    let mut worker = v1::Worker {
-        name: "d1".to_owned(),
-        address: "127.0.0.1:1".to_owned(),
-        ..Default::default()
-    };
-    worker.set_kind(v1::WorkerKind::DataNode);
-    let session = client
-        .session(worker, Duration::from_secs(60))
-        .open()
-        .await
-        .unwrap();
-    while !house.works(&["channel", "list"]).contains(" d1 ") {
+    let cluster = TestCluster::start(1).await;
+    let collection_id = cluster.create_collection("books", &[]);
+    let client = cluster.local.client().unwrap();
+    let session = open_session(&client, v1::WorkerKind::DataNode, "d1").await;
+    while !cluster.succeeds(&["channel", "list"]).contains(" d1 ") {
         sleep(Duration::from_millis(50)).await;
     }
 
@@ -150,34 +129,9 @@ async fn flush_completes_when_the_data_node_saves_its_binlogs() {
     });
     let segment_id = assigned.await.unwrap().assigned[0].segment_id;
     let flush = ["segment", "flush", "--collection", "books"];
-    assert_eq!(house.works(&flush), "the flush is in progress\n");
+    assert_eq!(cluster.succeeds(&flush), "the flush is in progress\n");
 
-    let mut log = v1::Binlog {
-        id: 1 << 40,
-        rows: 10,
-        files: vec![v1::BinlogFile {
-            field_id: 100,
-            bytes: 80,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    log.set_kind(v1::BinlogKind::Insert);
-    let mut saved = v1::SavedSegment {
-        segment_id,
-        checkpoint: 7,
-        binlogs: vec![log],
-        ..Default::default()
-    };
-    saved.set_state(v1::SegmentState::Flushed);
-    let report = v1::SaveBinlogPathsRequest {
-        request: None,
-        session_id: session.id(),
-        epoch: session.epoch().0,
-        collection_id,
-        shard: 0,
-        segments: vec![saved],
-    };
+    let report = flush_report(&session, collection_id, segment_id);
     let early = data.save_binlog_paths(report.clone()).await.unwrap_err();
     assert!(early.to_string().contains("REASON_SEGMENT_ASSIGNED"), "{early}");
     while data.save_binlog_paths(report.clone()).await.is_err() {
@@ -185,10 +139,10 @@ async fn flush_completes_when_the_data_node_saves_its_binlogs() {
     }
     data.save_binlog_paths(report).await.unwrap();
     assert_eq!(
-        house.works(&[&flush[..], &["--wait"]].concat()),
+        cluster.succeeds(&[&flush[..], &["--wait"]].concat()),
         "the flush is complete\n"
     );
-    let listed = house.json(&["segment", "list", "--collection", "books"]);
+    let listed = cluster.json(&["segment", "list", "--collection", "books"]);
     assert_eq!(
         (&listed["state"], &listed["rows"]),
         (&json!("flushed"), &json!(10))

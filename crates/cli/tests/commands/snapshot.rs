@@ -6,42 +6,29 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::house::{House, Said, quorate, run};
+use crate::test_cluster::{TestCluster, file_names, quorate, run, run_quorate};
 
 const LIST: &str = "a=127.0.0.1:1/2/3,b=127.0.0.1:4/5/6,c=127.0.0.1:7/8/9";
-
-fn run_quorate(arguments: &[&str]) -> Said {
-    run(quorate(arguments))
-}
 
 fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-fn names(directory: &Path) -> Vec<String> {
-    let entries = fs::read_dir(directory).unwrap();
-    let mut names: Vec<_> = entries
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-        .collect();
-    names.sort();
-    names
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
-    let house = House::of(1).await;
+    let cluster = TestCluster::start(1).await;
     let scratch = tempfile::tempdir().unwrap();
     let path_of = |name: &str| scratch.path().join(name);
     let good = path_of("good.snap");
 
     // Saving.
-    let saved = house.json(&["snapshot", "save", text(&good)]);
+    let saved = cluster.json(&["snapshot", "save", text(&good)]);
     assert_eq!(saved["bytes"], fs::metadata(&good).unwrap().len());
-    let page = house.works(&["snapshot", "save", text(&good), "--force"]);
+    let page = cluster.succeeds(&["snapshot", "save", text(&good), "--force"]);
     assert!(page.contains("checksums") && page.contains("valid"), "{page}");
     fs::create_dir(path_of("directory")).unwrap();
     fs::create_dir(path_of("blocked.tmp")).unwrap();
-    let before = names(scratch.path());
+    let before = file_names(scratch.path());
     let cases = [
         (
             "there is one",
@@ -53,9 +40,9 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
         ("its temporary name is taken", "blocked", "cannot write"),
     ];
     for (case, name, want) in cases {
-        let line = house.refused(&["snapshot", "save", text(&path_of(name))]);
+        let line = cluster.fails(&["snapshot", "save", text(&path_of(name))]);
         assert!(line.contains(want), "{case}: {line}");
-        assert_eq!(names(scratch.path()), before, "{case}");
+        assert_eq!(file_names(scratch.path()), before, "{case}");
     }
     let no_server = [
         "snapshot",
@@ -69,7 +56,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     .map(str::to_owned);
     let no_server = no_server.each_ref().map(String::as_str);
     run_quorate(&no_server).assert_failed(3, &no_server);
-    assert_eq!(names(scratch.path()), before);
+    assert_eq!(file_names(scratch.path()), before);
 
     // Inspecting.
     let found = run_quorate(&["snapshot", "inspect", text(&good), "--output", "json"]);
@@ -78,7 +65,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
     let whole = fs::read(&good).unwrap();
     let mut flipped = whole.clone();
     flipped[whole.len() / 2] ^= 4;
-    let identity = fs::read(house.cluster.processes()[0].data_dir().join("IDENTITY")).unwrap();
+    let identity = fs::read(cluster.local.processes()[0].data_dir().join("IDENTITY")).unwrap();
     let cases = [
         ("empty", vec![], "it is empty"),
         ("truncated", whole[..whole.len() - 1].to_vec(), "ends too early"),
@@ -138,7 +125,7 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
         assert!(output.err.contains(want), "{case}: {output:?}");
         assert!(!target.exists(), "{case}");
     }
-    let data = house.cluster.processes()[0].data_dir();
+    let data = cluster.local.processes()[0].data_dir();
     for (case, directory) in [("in use", data.as_path()), ("not empty", scratch.path())] {
         let arguments = restore(text(&good), text(directory), "a", LIST);
         let output = run_quorate(&arguments);
@@ -157,10 +144,10 @@ async fn backups_are_saved_inspected_and_restored_and_bad_input_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dash_is_standard_input_or_output() {
-    let house = House::of(1).await;
+    let cluster = TestCluster::start(1).await;
     let directory = tempfile::tempdir().unwrap();
     let (backup, target) = (directory.path().join("backup"), directory.path().join("data"));
-    let mut save = house.command(&["snapshot", "save", "-"]);
+    let mut save = cluster.command(&["snapshot", "save", "-"]);
     save.current_dir(directory.path())
         .stdout(fs::File::create(&backup).unwrap());
     let saved = run(save);
@@ -182,7 +169,7 @@ async fn a_dash_is_standard_input_or_output() {
     );
     assert!(restored.out.contains("is replica b (node 2)"), "{restored:?}");
     assert_eq!(
-        names(directory.path()),
+        file_names(directory.path()),
         ["backup", "data"],
         "no temporary file is left"
     );
@@ -193,7 +180,7 @@ async fn a_dash_is_standard_input_or_output() {
 
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let mut save = house.command(&["snapshot", "save", "-"]);
+    let mut save = cluster.command(&["snapshot", "save", "-"]);
     save.stdout(writer);
     run(save).assert_failed(1, &["a backup into a closed pipe"]);
 }
@@ -278,7 +265,7 @@ fn invalid_recovery_is_rejected_and_changes_nothing() {
         assert!(output.err.contains(want), "{case}: {output:?}");
     }
     assert!(!none.exists());
-    assert_eq!(names(&empty), Vec::<String>::new());
+    assert_eq!(file_names(&empty), Vec::<String>::new());
     assert_eq!(fs::read(&file).unwrap(), b"mine");
 }
 
@@ -296,16 +283,16 @@ fn assert_private(path: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_data_directories_are_closed_to_other_users() {
-    let house = House::of(1).await;
+    let cluster = TestCluster::start(1).await;
     let directory = tempfile::tempdir().unwrap();
     let [backup, leftover, restored] =
         ["b.snap", "b.snap.tmp", "restored"].map(|name| directory.path().join(name));
     fs::write(&leftover, "left by an interrupted run").unwrap();
     fs::set_permissions(&leftover, fs::Permissions::from_mode(0o644)).unwrap();
-    house.works(&["snapshot", "save", text(&backup)]);
+    cluster.succeeds(&["snapshot", "save", text(&backup)]);
     let output = run_quorate(&restore(text(&backup), text(&restored), "a", LIST));
     assert_eq!(output.code, Some(0), "{output:?}");
-    for path in [backup, restored, house.cluster.processes()[0].data_dir()] {
+    for path in [backup, restored, cluster.local.processes()[0].data_dir()] {
         assert_private(&path);
     }
 }
@@ -334,7 +321,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
         let output = run_quorate(&plain);
         output.assert_failed(1, &plain);
         assert!(output.err.contains(want), "{output:?}");
-        assert_eq!(names(directory.path()), ["etcd.db"]);
+        assert_eq!(file_names(directory.path()), ["etcd.db"]);
     }
     let running_etcd = fs::File::open(&file).unwrap();
     running_etcd.lock().unwrap();
@@ -371,7 +358,7 @@ fn a_snapshot_of_etcd_is_inspected_and_restored() {
 }
 
 #[test]
-fn a_restore_into_the_wrong_directory_is_pointed_out() {
+fn a_restore_into_the_wrong_directory_causes_a_warning() {
     let directory = tempfile::tempdir().unwrap();
     let (file, volume) = (directory.path().join("etcd.db"), directory.path().join("volume"));
     let data = volume.join("data");

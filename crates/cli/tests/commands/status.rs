@@ -2,15 +2,14 @@
 
 use serde_json::Value;
 
-use crate::house::House;
+use crate::test_cluster::{TestCluster, quorate, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_replica_is_shown_dead_or_alive() {
-    let house = House::of(3).await;
-    let fields = ["--field", "id:int64,primary", "--field", "vec:float_vector,dim=8"];
-    house.works(&[&["catalog", "collection", "create", "books"], &fields[..]].concat());
+    let cluster = TestCluster::start(3).await;
+    cluster.create_collection("books", &[]);
 
-    let status = house.json(&["status"]);
+    let status = cluster.json(&["status"]);
     let leader = status["leader"]["node_id"].as_u64().unwrap();
     assert_ne!(status["digests"], "different");
     assert_eq!(status["cluster_id"].as_str().unwrap().len(), 32);
@@ -32,7 +31,7 @@ async fn every_replica_is_shown_dead_or_alive() {
     assert_eq!(of_leader["collections"], 1);
     assert!(of_leader["flush_p99_us"].as_u64() >= of_leader["flush_p50_us"].as_u64());
     assert!(of_leader["last_log_index"].as_u64() >= of_leader["applied_index"].as_u64());
-    let page = house.works(&["status"]);
+    let page = cluster.succeeds(&["status"]);
     assert_narrow(&page);
     assert!(
         page.contains("\nleader   ") && page.contains("\ndigests  "),
@@ -40,22 +39,22 @@ async fn every_replica_is_shown_dead_or_alive() {
     );
 
     // With one replica down, the status shows it with the reason.
-    let dead: Vec<_> = house
-        .cluster
+    let dead: Vec<_> = cluster
+        .local
         .processes()
         .iter()
         .filter(|process| process.node().0 != leader)
         .collect();
     dead[0].kill().unwrap();
     dead[0].exited().await;
-    let status = house.json(&["status"]);
+    let status = cluster.json(&["status"]);
     let dead_status = &replicas(&status)[dead[0].node().0 as usize - 1];
     assert_eq!(dead_status["status"], Value::Null);
     assert!(
         dead_status["unreachable"].as_str().unwrap().contains("refused"),
         "{dead_status}"
     );
-    let page = house.works(&["status"]);
+    let page = cluster.succeeds(&["status"]);
     assert_narrow(&page);
     assert!(page.contains("unreachable"), "{page}");
     assert!(
@@ -68,15 +67,15 @@ async fn every_replica_is_shown_dead_or_alive() {
     );
 
     // One running seed is enough to discover all members.
-    let mut alone = crate::house::quorate(&["status", "--output", "json", "--seeds"]);
-    let survivor = house
-        .cluster
+    let mut alone = quorate(&["status", "--output", "json", "--seeds"]);
+    let survivor = cluster
+        .local
         .processes()
         .iter()
         .find(|process| process.node().0 == leader)
         .unwrap();
     alone.arg(survivor.client_address());
-    let output = crate::house::run(alone);
+    let output = run(alone);
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(replicas(&serde_json::from_str(&output.out).unwrap()).len(), 3);
 
@@ -86,7 +85,7 @@ async fn every_replica_is_shown_dead_or_alive() {
     dead[1].exited().await;
     let arguments = ["status", "--deadline-ms", "5000"];
     let output = loop {
-        let output = house.say(&arguments);
+        let output = cluster.run(&arguments);
         if output.code != Some(0) {
             break output;
         }
@@ -96,11 +95,11 @@ async fn every_replica_is_shown_dead_or_alive() {
     assert_narrow(&output.out);
     assert_eq!(output.out.matches("unreachable").count(), 2, "{}", output.out);
     let arguments = ["leader", "show", "--deadline-ms", "500"];
-    house.say(&arguments).assert_failed(3, &arguments);
-    let stale = house.say(&["catalog", "collection", "has", "books", "--stale"]);
+    cluster.run(&arguments).assert_failed(3, &arguments);
+    let stale = cluster.run(&["catalog", "collection", "has", "books", "--stale"]);
     assert_eq!((stale.code, stale.out.as_str()), (Some(0), "true\n"), "{stale:?}");
     let arguments = ["catalog", "collection", "has", "books", "--deadline-ms", "500"];
-    house.say(&arguments).assert_failed(3, &arguments);
+    cluster.run(&arguments).assert_failed(3, &arguments);
 }
 
 fn replicas(status: &Value) -> &Vec<Value> {

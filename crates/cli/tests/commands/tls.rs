@@ -8,7 +8,7 @@ use quorate_local::{Cluster, Plan};
 use quorate_testkit::certificates::{Authority, CertificateOptions, Paths};
 use serde_json::Value;
 
-use crate::house::{PATIENCE, Said, quorate, run};
+use crate::test_cluster::{CommandOutput, TIMEOUT, quorate, run, run_quorate};
 
 const LIST: &str = "a=127.0.0.1:1/2/3";
 
@@ -17,14 +17,14 @@ fn path_str(path: &Path) -> &str {
 }
 
 /// Repeats a command until it succeeds.
-fn retry_until_success(arguments: &[&str]) -> Said {
+fn retry_until_success(arguments: &[&str]) -> CommandOutput {
     let started_at = Instant::now();
     loop {
-        let output = run(quorate(arguments));
+        let output = run_quorate(arguments);
         if output.code == Some(0) {
             return output;
         }
-        assert!(started_at.elapsed() < PATIENCE, "{arguments:?}: {output:?}");
+        assert!(started_at.elapsed() < TIMEOUT, "{arguments:?}: {output:?}");
     }
 }
 
@@ -35,7 +35,7 @@ fn json(arguments: &[&str]) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certificate() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new("house");
+    let authority = Authority::new("test-ca");
     let Paths { cert, key, ca } =
         authority.write(&directory.path().join("tls"), &CertificateOptions::LOOPBACK);
     let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path());
@@ -87,7 +87,7 @@ async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certific
     ];
     for (flags, want) in cases {
         let arguments = [&["status"][..], &short, &flags].concat();
-        let output = run(quorate(&arguments));
+        let output = run_quorate(&arguments);
         output.assert_failed(3, &arguments);
         assert!(output.err.contains(want), "{}", output.err);
     }
@@ -104,13 +104,13 @@ async fn tls_cluster_survives_a_failover_and_serves_only_clients_with_a_certific
     assert_eq!(status["last_leader_change"]["reason"], "crash", "{status}");
     let list = retry_until_success(&[&["catalog", "database", "list"][..], &tls_flags].concat());
     assert!(list.out.contains("books"), "{list:?}");
-    cluster.stop(PATIENCE).await;
+    cluster.stop(TIMEOUT).await;
 }
 
 #[test]
-fn wrong_files_are_one_line_and_exit_code_2() {
+fn invalid_tls_files_are_reported_in_one_line_with_exit_code_2() {
     let directory = tempfile::tempdir().unwrap();
-    let authority = Authority::new("house");
+    let authority = Authority::new("test-ca");
     let good = authority.write(&directory.path().join("good"), &CertificateOptions::LOOPBACK);
     let other = Authority::new("other").write(&directory.path().join("other"), &CertificateOptions::LOOPBACK);
     let expired = CertificateOptions {
@@ -187,10 +187,10 @@ fn wrong_files_are_one_line_and_exit_code_2() {
     ];
     for (flags, want) in serve {
         let arguments = [&base[..], &flags].concat();
-        let output = run(quorate(&arguments));
+        let output = run_quorate(&arguments);
         output.assert_failed(2, &arguments);
         assert!(output.err.contains(want), "{arguments:?}: {}", output.err);
-        assert!(!data.exists(), "nothing was done");
+        assert!(!data.exists(), "no data directory is created");
     }
     let status: Vec<(Vec<&str>, &str)> = vec![
         (
@@ -215,7 +215,7 @@ fn wrong_files_are_one_line_and_exit_code_2() {
     ];
     for (flags, want) in status {
         let arguments = [&["status", "--seeds", "127.0.0.1:1"][..], &flags].concat();
-        let output = run(quorate(&arguments));
+        let output = run_quorate(&arguments);
         output.assert_failed(2, &arguments);
         assert!(output.err.contains(want), "{arguments:?}: {}", output.err);
     }
@@ -225,7 +225,7 @@ fn wrong_files_are_one_line_and_exit_code_2() {
         format!("replicas = [\"{LIST}\"]\nname = \"a\"\ntls_cert = {cert:?}\ntls_key = {missing:?}\ntls_ca = {ca:?}\n").as_bytes(),
     );
     let arguments = ["config", "--check", path_str(&config)];
-    let output = run(quorate(&arguments));
+    let output = run_quorate(&arguments);
     output.assert_failed(2, &arguments);
     assert!(
         output

@@ -5,19 +5,17 @@ use std::process::{Child, ChildStdout, Stdio};
 
 use serde_json::Value;
 
-use crate::house::House;
-
-const FIELDS: [&str; 4] = ["--field", "id:int64,primary", "--field", "vec:float_vector,dim=8"];
+use crate::test_cluster::TestCluster;
 
 /// A running `quorate watch`.
-struct Watching {
+struct WatchProcess {
     child: Child,
     out: BufReader<ChildStdout>,
 }
 
-impl Watching {
-    fn start(house: &House, arguments: &[&str]) -> Self {
-        let mut command = house.command(&[&["watch"], arguments].concat());
+impl WatchProcess {
+    fn start(cluster: &TestCluster, arguments: &[&str]) -> Self {
+        let mut command = cluster.command(&[&["watch"], arguments].concat());
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -39,10 +37,7 @@ impl Watching {
     }
 
     fn interrupt(&self) {
-        let pid = i32::try_from(self.child.id())
-            .ok()
-            .and_then(rustix::process::Pid::from_raw)
-            .unwrap();
+        let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     }
 
@@ -53,40 +48,36 @@ impl Watching {
     }
 }
 
-fn create(house: &House, name: &str) {
-    house.works(&[&["catalog", "collection", "create", name], &FIELDS[..]].concat());
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_prints_the_state_and_then_changes_until_ctrl_c() {
-    let house = House::of(1).await;
-    create(&house, "books");
-    let mut watching = Watching::start(
-        &house,
+    let cluster = TestCluster::start(1).await;
+    cluster.create_collection("books", &[]);
+    let mut watch = WatchProcess::start(
+        &cluster,
         &["--with-state", "--kind", "collection", "--output", "json"],
     );
-    let present = watching.json();
+    let present = watch.json();
     assert_eq!(
         (&present["change"], &present["after"]["name"]),
         (&"present".into(), &"books".into()),
         "{present}"
     );
-    assert_eq!(watching.json()["type"], "synced");
-    create(&house, "news");
-    let created = watching.json();
+    assert_eq!(watch.json()["type"], "synced");
+    cluster.create_collection("news", &[]);
+    let created = watch.json();
     assert_eq!(
         (&created["change"], &created["before"]),
         (&"created".into(), &Value::Null),
         "{created}"
     );
-    house.works(&["catalog", "collection", "rename", "news", "olds"]);
-    let altered = watching.json();
+    cluster.succeeds(&["catalog", "collection", "rename", "news", "olds"]);
+    let altered = watch.json();
     assert_eq!(
         (&altered["before"]["name"], &altered["after"]["name"]),
         (&"news".into(), &"olds".into())
     );
-    house.works(&["catalog", "collection", "drop", "olds"]);
-    let dropped = watching.json();
+    cluster.succeeds(&["catalog", "collection", "drop", "olds"]);
+    let dropped = watch.json();
     assert_eq!(
         (&dropped["change"], &dropped["after"]),
         (&"dropped".into(), &Value::Null),
@@ -97,13 +88,13 @@ async fn watch_prints_the_state_and_then_changes_until_ctrl_c() {
         .map(|line| line["revision"].as_u64().unwrap())
         .collect();
     assert!(revisions.is_sorted(), "{revisions:?}");
-    watching.interrupt();
-    assert_eq!(watching.line(), "", "nothing half written");
-    assert_eq!(watching.ended(), (Some(0), String::new()));
+    watch.interrupt();
+    assert_eq!(watch.line(), "", "no partial line is printed");
+    assert_eq!(watch.ended(), (Some(0), String::new()));
 
     // The same changes from history, as text.
     let from = revisions[0].to_string();
-    let history = house.works(&[
+    let history = cluster.succeeds(&[
         "watch",
         "--from-revision",
         &from,
@@ -126,10 +117,10 @@ async fn watch_prints_the_state_and_then_changes_until_ctrl_c() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closed_pipe_ends_an_idle_watch() {
-    let house = House::of(1).await;
-    let mut watching = Watching::start(&house, &["--with-state"]);
-    while !watching.line().ends_with("synced\n") {}
-    let Watching { child, out } = watching;
+    let cluster = TestCluster::start(1).await;
+    let mut watch = WatchProcess::start(&cluster, &["--with-state"]);
+    while !watch.line().ends_with("synced\n") {}
+    let WatchProcess { child, out } = watch;
     drop(out);
     let ended = child.wait_with_output().unwrap();
     assert_eq!(
@@ -140,51 +131,44 @@ async fn closed_pipe_ends_an_idle_watch() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctrl_c_ends_a_watch_whose_pipe_is_full() {
-    let house = House::of(1).await;
+    let cluster = TestCluster::start(1).await;
     // More output than the pipe (64 KiB) and the output queue can hold.
     let note = format!("note={}", "x".repeat(4_000));
     for index in 0..60 {
-        let name = format!("c{index}");
-        house.works(
-            &[
-                &["catalog", "collection", "create", &name, "--property", &note],
-                &FIELDS[..],
-            ]
-            .concat(),
-        );
+        cluster.create_collection(&format!("c{index}"), &["--property", &note]);
     }
-    let watching = Watching::start(&house, &["--with-state", "--output", "json"]);
+    let mut watch = WatchProcess::start(&cluster, &["--with-state", "--output", "json"]);
     let mut first = [0; 1];
     // Read one byte to know that the output has begun, and then stop reading.
-    let mut watching = watching;
-    std::io::Read::read_exact(watching.out.get_mut(), &mut first).unwrap();
-    watching.interrupt();
-    let status = watching.child.wait().unwrap();
+
+    std::io::Read::read_exact(watch.out.get_mut(), &mut first).unwrap();
+    watch.interrupt();
+    let status = watch.child.wait().unwrap();
     assert_eq!(status.code(), Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_continues_across_a_failover() {
-    let house = House::of(3).await;
-    let mut watching = Watching::start(
-        &house,
+    let cluster = TestCluster::start(3).await;
+    let mut watch = WatchProcess::start(
+        &cluster,
         &["--with-state", "--kind", "collection", "--output", "json"],
     );
-    assert_eq!(watching.json()["type"], "synced");
-    create(&house, "before");
-    assert_eq!(watching.json()["after"]["name"], "before");
-    let leader = house.json(&["leader", "show"])["node_id"].as_u64().unwrap();
-    let process = house
-        .cluster
+    assert_eq!(watch.json()["type"], "synced");
+    cluster.create_collection("before", &[]);
+    assert_eq!(watch.json()["after"]["name"], "before");
+    let leader = cluster.json(&["leader", "show"])["node_id"].as_u64().unwrap();
+    let process = cluster
+        .local
         .processes()
         .iter()
         .find(|process| process.node().0 == leader)
         .unwrap();
     process.kill().unwrap();
     process.exited().await;
-    create(&house, "after");
-    let line = watching.json();
+    cluster.create_collection("after", &[]);
+    let line = watch.json();
     assert_eq!(line["after"]["name"], "after", "{line}");
-    watching.interrupt();
-    assert_eq!(watching.ended(), (Some(0), String::new()));
+    watch.interrupt();
+    assert_eq!(watch.ended(), (Some(0), String::new()));
 }

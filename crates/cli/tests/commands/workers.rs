@@ -5,54 +5,41 @@ use std::time::Duration;
 use quorate_client::v1;
 use serde_json::Value;
 
-use crate::house::House;
-
-fn lines(text: &str) -> Vec<Value> {
-    text.lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
-}
+use crate::mock_worker::open_session;
+use crate::test_cluster::{TIMEOUT, TestCluster};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn channels_are_explained_moved_and_leave_a_drained_worker() {
-    let house = House::of(1).await;
-    let client = house.cluster.client().unwrap();
+    let cluster = TestCluster::start(1).await;
+    let client = cluster.local.client().unwrap();
     let mut sessions = Vec::new();
     for name in ["d1", "d2"] {
-        let mut worker = v1::Worker {
-            name: name.to_owned(),
-            address: "127.0.0.1:1".to_owned(),
-            ..Default::default()
-        };
-        worker.set_kind(v1::WorkerKind::DataNode);
-        let session = client.session(worker, Duration::from_secs(60));
-        sessions.push(session.open().await.unwrap());
+        sessions.push(open_session(&client, v1::WorkerKind::DataNode, name).await);
     }
-    let field = ["--field", "id:int64,primary", "--field", "v:float_vector,dim=8"];
-    house.works(&[&["catalog", "collection", "create", "books"], &field[..]].concat());
-    let explained = || house.json(&["explain", "books", "--shard", "0"]);
+    cluster.create_collection("books", &[]);
+    let explained = || cluster.json(&["explain", "books", "--shard", "0"]);
     let given = async {
         while explained()["standing"] != "given" {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(crate::house::PATIENCE, given).await.unwrap();
+    tokio::time::timeout(TIMEOUT, given).await.unwrap();
     let holder = explained()["holder"].as_str().unwrap().to_owned();
     let other = if holder == "d1" { "d2" } else { "d1" };
 
-    let listed = house.works(&["workers", "list"]);
+    let listed = cluster.succeeds(&["workers", "list"]);
     assert!(listed.starts_with("WORKER  KIND"), "{listed}");
-    let given = lines(&house.works(&["workers", "describe", &holder, "--output", "json"]));
+    let given = cluster.json_rows(&["workers", "describe", &holder]);
     assert_eq!(
         (given.len(), &given[0]["kind"]),
         (1, &Value::from("data_channel"))
     );
     assert_eq!(
-        house.works(&["workers", "describe", other, "--output", "json"]),
+        cluster.succeeds(&["workers", "describe", other, "--output", "json"]),
         ""
     );
 
-    let explanation = house.works(&["explain", "books"]);
+    let explanation = cluster.succeeds(&["explain", "books"]);
     let others = "No segment or index task is waiting for a worker; to explain a segment, run: quorate explain \
          books --segment ID\n";
     assert!(
@@ -65,21 +52,21 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
         &[other],
     ]
     .concat();
-    let moved = house.json(&to);
+    let moved = cluster.json(&to);
     assert_eq!(
         (&moved["standing"], &moved["next"]),
         (&"moving".into(), &other.into())
     );
-    let rejected = house.refused(&["move", "books", "--shard", "0", "--to", &holder]);
+    let rejected = cluster.fails(&["move", "books", "--shard", "0", "--to", &holder]);
     assert!(rejected.contains("not moved"), "{rejected}");
 
     // The holder never confirms the release, so the drain times out.
-    let kept = house.refused(&["workers", "drain", &holder, "--wait", "--deadline-ms", "900"]);
+    let kept = cluster.fails(&["workers", "drain", &holder, "--wait", "--deadline-ms", "900"]);
     assert!(kept.contains("has data_channel 0 of collection"), "{kept}");
-    house.works(&["workers", "resume", &holder]);
-    house.works(&["workers", "drain", other]);
+    cluster.succeeds(&["workers", "resume", &holder]);
+    cluster.succeeds(&["workers", "drain", other]);
     let states = || -> Vec<String> {
-        let workers = lines(&house.works(&["workers", "list", "--output", "json"]));
+        let workers = cluster.json_rows(&["workers", "list"]);
         workers
             .iter()
             .map(|worker| worker["state"].as_str().unwrap().to_owned())
@@ -90,15 +77,15 @@ async fn channels_are_explained_moved_and_leave_a_drained_worker() {
         "{:?}",
         states()
     );
-    house.works(&["workers", "resume", other]);
+    cluster.succeeds(&["workers", "resume", other]);
     assert_eq!(states(), ["working", "working"]);
 
-    let absent = house.refused(&["workers", "drain", "nobody"]);
+    let absent = cluster.fails(&["workers", "drain", "nobody"]);
     assert!(
         absent.contains("no live worker that accepts assignments is named nobody"),
         "{absent}"
     );
-    let absent = house.refused(&["explain", "books", "--segment", "77"]);
+    let absent = cluster.fails(&["explain", "books", "--segment", "77"]);
     assert!(absent.contains("there is no segment 77"), "{absent}");
     for session in sessions {
         session.close().await.unwrap();

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::fleet::{DevProcess, alive, entries};
+use super::process::{DevProcess, alive, entries};
 
 #[test]
 fn quit_leaves_no_process_and_no_directory() {

@@ -1,8 +1,8 @@
 //! Tests of `quorate dev` through the real binary.
 #![allow(unreachable_pub)]
 
-mod fleet;
+mod commands;
+mod errors;
 mod lifecycle;
+mod process;
 mod screen;
-mod verbs;
-mod wrong;

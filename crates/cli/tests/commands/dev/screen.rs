@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
-use super::fleet::entries;
+use super::process::entries;
 
 /// Far longer than any step takes.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -199,7 +199,7 @@ fn keys_drive_the_screen_and_the_terminal_is_restored() {
 }
 
 #[test]
-fn the_work_of_a_killed_worker_moves_and_comes_back_under_another_leader() {
+fn assignments_of_a_killed_worker_move_and_return_under_another_leader() {
     let mut screen = Screen::start(&[]);
     // The demo collections have seven channels in all. Each is assigned to one data node and one query node.
     let is_fully_assigned = |work: &BTreeMap<String, usize>| {

@@ -1,4 +1,4 @@
-//! What etcd's HTTP clients, probes and collectors send.
+//! The requests of etcd's HTTP clients, health probes and metrics collectors.
 
 use std::io::{Read, Write};
 
@@ -68,7 +68,7 @@ async fn the_metrics_port_serves_the_accepted_format_and_the_probes_of_etcd() {
         "etcd_cluster_version{cluster_version=\"3.5\"} 1.0",
     ] {
         let page = || request(metrics, "GET /metrics", "", "");
-        until(sample, async || page().lines().any(|line| line == sample)).await;
+        wait_until(sample, async || page().lines().any(|line| line == sample)).await;
     }
     for (accept, is_classic) in [
         ("text/plain; version=0.0.4", true),
@@ -115,7 +115,7 @@ async fn only_the_setting_opens_the_member_list_and_the_log_names_it() {
     let closed = host.start(&urls(clients, peers)).ready();
     enable_auth(&format!("127.0.0.1:{clients}")).await;
     assert_eq!(lists(), ["400", "400"]);
-    until("the hint", async || {
+    wait_until("the hint", async || {
         closed.log().matches("auth.open_member_list").count() == 1
     })
     .await;

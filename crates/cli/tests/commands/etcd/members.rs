@@ -1,4 +1,4 @@
-//! etcd's procedures for members, and the way from etcd and back.
+//! etcd's procedures for members, and migration from etcd and back.
 
 use quorate_api::etcdserverpb::{MemberPromoteRequest, MemberUpdateRequest};
 
@@ -23,9 +23,9 @@ async fn add(port: u16, peers: u16, is_learner: bool) -> u64 {
         .id
 }
 
-async fn until_listed(port: u16, name: &str, peers: u16, clients: u16) {
+async fn wait_until_listed(port: u16, name: &str, peers: u16, clients: u16) {
     let want = format!("{name} {} {}", url(peers), url(clients));
-    until(&want, async || voters(port).await.contains(&want)).await;
+    wait_until(&want, async || voters(port).await.contains(&want)).await;
 }
 
 #[tokio::test]
@@ -42,21 +42,21 @@ async fn a_member_exits_until_it_is_added_and_is_ready_as_a_learner() {
         url(b_peers),
         urls(b_clients, b_peers)
     );
-    let unasked = run(host.etcd(&line));
+    let not_added = run(host.etcd(&line));
     assert!(
-        unasked.code == Some(4) && unasked.err.contains("etcdctl member add b"),
-        "{unasked:?}"
+        not_added.code == Some(4) && not_added.err.contains("etcdctl member add b"),
+        "{not_added:?}"
     );
 
     let id = add(a_clients, b_peers, true).await;
     let _b = host.start(&line).ready();
     assert_eq!(voters(a_clients).await.len(), 1);
     let mut cluster = ClusterClient::connect(url(a_clients)).await.unwrap();
-    until("the promotion", async || {
+    wait_until("the promotion", async || {
         cluster.member_promote(MemberPromoteRequest { id }).await.is_ok()
     })
     .await;
-    until_listed(a_clients, "b", b_peers, b_clients).await;
+    wait_until_listed(a_clients, "b", b_peers, b_clients).await;
 }
 
 #[tokio::test]
@@ -90,7 +90,7 @@ async fn a_lone_member_changes_its_name_and_both_urls() {
     let _new = host
         .start(&format!("{line} --initial-cluster default={}", url(peers)))
         .ready();
-    until_listed(new_clients, "new", new_peers, new_clients).await;
+    wait_until_listed(new_clients, "new", new_peers, new_clients).await;
     assert_eq!(get(new_clients).await, "kept");
 }
 
@@ -100,7 +100,7 @@ async fn two_members_form_a_cluster_and_publish_changed_settings() {
     let [a_clients, a_peers, b_clients, b_peers, new_clients] = ports();
     let list = format!("--initial-cluster a={},b={}", url(a_peers), url(b_peers));
     let a = host.start(&format!("--name a {list} {}", urls(a_clients, a_peers)));
-    until("the reason", async || {
+    wait_until("the reason", async || {
         a.log().contains("forms only when all of its members")
     })
     .await;
@@ -116,7 +116,7 @@ async fn two_members_form_a_cluster_and_publish_changed_settings() {
             urls(new_clients, b_peers)
         ))
         .ready();
-    until_listed(a_clients, "c", b_peers, new_clients).await;
+    wait_until_listed(a_clients, "c", b_peers, new_clients).await;
     assert_eq!(get(new_clients).await, "kept");
 }
 
@@ -150,10 +150,10 @@ async fn a_restored_member_needs_only_its_two_ports() {
             .start(&format!("--name {name} {}", urls(clients, peers)))
             .ready();
         assert_eq!(get(clients).await, "restored");
-        until_listed(clients, name, peers, clients).await;
+        wait_until_listed(clients, name, peers, clients).await;
         let shared = format!("\"liveness_address\":\"127.0.0.1:{peers}\"");
         let members = || json(&host.quorate(&format!("member list {seeds}"))).to_string();
-        until("the shared port", async || members().contains(&shared)).await;
+        wait_until("the shared port", async || members().contains(&shared)).await;
     }
 }
 
@@ -174,7 +174,7 @@ async fn an_export_names_what_it_leaves_out_and_overwrites_nothing() {
     fs::write(host.path("cut.snap"), &backup[..backup.len() / 2]).unwrap();
     fs::write(host.path("etcd.db"), ETCD_SNAPSHOT).unwrap();
     fs::write(host.path("x.tmp"), &backup).unwrap();
-    let before = names(host.0.path());
+    let before = file_names(host.0.path());
     for (arguments, want) in [
         ("b.snap out.db", "exists"),
         ("b.snap ./b.snap --force", "would overwrite"),
@@ -187,6 +187,6 @@ async fn an_export_names_what_it_leaves_out_and_overwrites_nothing() {
         let output = host.quorate(&format!("snapshot export {arguments}"));
         assert!(output.code != Some(0) && output.err.contains(want), "{output:?}");
     }
-    assert_eq!(names(host.0.path()), before);
+    assert_eq!(file_names(host.0.path()), before);
     assert_eq!(fs::read(host.path("b.snap")).unwrap(), backup);
 }

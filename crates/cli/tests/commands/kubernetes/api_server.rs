@@ -19,7 +19,7 @@ use quorate_tls::{ClientPortSettings, ClientPortTls};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::house::quorate;
+use crate::test_cluster::quorate;
 
 #[derive(Default)]
 pub(super) struct State {

@@ -7,14 +7,14 @@ use quorate::MemberName;
 use quorate::recovery::Recovery;
 use serde_json::{Value, json};
 
-use crate::house::{House, Said, quorate, run};
+use crate::test_cluster::{CommandOutput, TestCluster, quorate, run};
 
-fn prepare(volume: &Path, key: &str, pod: &str, pending: &[&str], flags: &[&str]) -> Said {
+fn prepare(volume: &Path, key: &str, pod: &str, pending: &[&str], flags: &[&str]) -> CommandOutput {
     prepare_with(volume, key, pod, json!({"pending": pending}), flags)
 }
 
 /// The pod is in the domain `q.test`, unless the flags name another.
-fn prepare_with(volume: &Path, key: &str, pod: &str, mut progress: Value, flags: &[&str]) -> Said {
+fn prepare_with(volume: &Path, key: &str, pod: &str, mut progress: Value, flags: &[&str]) -> CommandOutput {
     progress["token"] = json!("t");
     progress["pods"] = json!(["q-0", "q-1", "q-2"]);
     let mut command = quorate(&["kubernetes", "prepare", "--key", key, "--name", pod]);
@@ -29,9 +29,9 @@ fn prepare_with(volume: &Path, key: &str, pod: &str, mut progress: Value, flags:
 
 /// Saves a backup of an empty cluster.
 async fn back_up(file: &Path) {
-    let saved = House::of(1)
+    let saved = TestCluster::start(1)
         .await
-        .say(&["snapshot", "save", file.to_str().unwrap()]);
+        .run(&["snapshot", "save", file.to_str().unwrap()]);
     assert_eq!(saved.code, Some(0), "{saved:?}");
 }
 
@@ -44,11 +44,11 @@ fn volume_with_data() -> tempfile::TempDir {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_volume_is_restored_once_and_recovered_once() {
-    let house = House::of(1).await;
+    let cluster = TestCluster::start(1).await;
     let backups = tempfile::tempdir().unwrap();
     let old = backups.path().join("quorate-20200101T000000Z.snap");
     fs::write(&old, "").unwrap();
-    let saved = house.say(&[
+    let saved = cluster.run(&[
         "snapshot",
         "save",
         backups.path().to_str().unwrap(),

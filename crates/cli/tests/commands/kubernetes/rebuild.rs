@@ -1,4 +1,4 @@
-//! What may start a restore, and what ends one.
+//! The conditions under which a restore starts, continues or is cancelled.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::api_server::ApiServer;
 use super::replicas::{Replicas, Running, finish};
-use crate::house::{quorate, run};
+use crate::test_cluster::{quorate, run};
 
 const NAME: &str = "restore-k.test";
 const PODS: [&str; 3] = ["q-0", "q-1", "q-2"];
@@ -38,7 +38,7 @@ fn record(api: &ApiServer, name: &str, token: &str, pending: &[&str]) {
         .insert(name.to_owned(), progress);
 }
 
-fn requesting<'a>(command: &[&'a str], file: &'a Path) -> Vec<&'a str> {
+fn with_restore_flags<'a>(command: &[&'a str], file: &'a Path) -> Vec<&'a str> {
     [command, &["--rebuild", NAME, "--restore", file.to_str().unwrap()]].concat()
 }
 
@@ -47,8 +47,8 @@ async fn a_restore_without_its_file_touches_no_pod_and_stays_failed() {
     let api = with_restore("old").await;
     let replicas = Replicas::start(3);
     let file = replicas.directory.path().join("late.snap");
-    let preflight = requesting(&["preflight", "--replicas", "3"], &file);
-    let reconcile = requesting(&["reconcile"], &file);
+    let preflight = with_restore_flags(&["preflight", "--replicas", "3"], &file);
+    let reconcile = with_restore_flags(&["reconcile"], &file);
     for arguments in [&preflight, &reconcile] {
         let log = finish(api.command(arguments), 1).await;
         assert!(log.contains("No such file"), "{log}");
@@ -67,7 +67,7 @@ async fn a_restore_without_its_file_touches_no_pod_and_stays_failed() {
     finish(api.command(&preflight), 0).await;
     assert!(api.state.lock().unwrap().records.is_empty());
     Running::start(api.command(&reconcile))
-        .logs("restarting q-0")
+        .wait_for_log("restarting q-0")
         .await;
     assert_eq!(api.changes(), ["DELETE pods/q-0"]);
 }
@@ -108,13 +108,13 @@ async fn only_an_upgrade_that_repeats_a_running_restore_lets_it_continue() {
 async fn a_reconciler_with_earlier_values_leaves_a_restore_to_its_successor() {
     let api = with_restore("old").await;
     let mut reconciler = Running::start(api.command(&["reconcile", "--watch"]));
-    reconciler.logs("a newer reconciler must start").await;
+    reconciler.wait_for_log("a newer reconciler must start").await;
     assert!(api.changes().is_empty() && api.state.lock().unwrap().records.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_record_of_an_earlier_chart_counts_unless_it_was_copied() {
-    let preflight = requesting(&["preflight", "--replicas", "3"], Path::new("/pruned.snap"));
+async fn progress_from_an_earlier_chart_is_used_unless_it_was_copied() {
+    let preflight = with_restore_flags(&["preflight", "--replicas", "3"], Path::new("/pruned.snap"));
     let cases = [
         ("uid", &[][..], 0, ""),
         ("uid", &PODS[..], 1, "left unfinished"),

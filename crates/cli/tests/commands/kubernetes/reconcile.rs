@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::api_server::ApiServer;
 use super::replicas::{Replicas, Running, finish};
-use crate::house::{PATIENCE, quorate, run};
+use crate::test_cluster::{TIMEOUT, quorate, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_authentication_the_voters_follow_the_size_from_three_to_five_and_back() {
@@ -50,7 +50,7 @@ async fn with_authentication_the_voters_follow_the_size_from_three_to_five_and_b
 
     // The StatefulSet has not shrunk, as when Kubernetes rejects the upgrade.
     let mut reconciler = Running::start(replicas.connect(as_root(&["reconcile"])));
-    reconciler.logs("q-3 and q-4 must join").await;
+    reconciler.wait_for_log("q-3 and q-4 must join").await;
     reconciler.process.kill().await.unwrap();
     assert_eq!(api.changes()[2..], ["DELETE pods/q-3", "DELETE pods/q-4"]);
 
@@ -69,12 +69,12 @@ async fn an_update_waits_for_a_pod_that_is_down_and_then_evicts_each_pod_once() 
     api.state.lock().unwrap().terminating = Some(0);
     let replicas = Replicas::start(3);
     let mut reconciler = Running::start(replicas.connect(api.command(&["reconcile"])));
-    reconciler.logs("q-0 is not ready").await;
+    reconciler.wait_for_log("q-0 is not ready").await;
     assert!(api.changes().is_empty());
 
     api.state.lock().unwrap().terminating = None;
     assert!(
-        timeout(PATIENCE, reconciler.process.wait())
+        timeout(TIMEOUT, reconciler.process.wait())
             .await
             .unwrap()
             .unwrap()
@@ -95,10 +95,10 @@ async fn the_continuous_reconciler_enables_authentication_in_each_new_cluster() 
     let mut command = api.command(&["reconcile", "--watch", "--enable-auth", "--user", "root"]);
     command.arg("--password-file").arg(password.path());
     let mut reconciler = Running::start(replicas.connect(command));
-    reconciler.logs("enabled authentication").await;
-    reconciler.logs("every pod is").await;
+    reconciler.wait_for_log("enabled authentication").await;
+    reconciler.wait_for_log("every pod is").await;
     replicas.replace().await;
-    reconciler.logs("enabled authentication").await;
+    reconciler.wait_for_log("enabled authentication").await;
 
     // A release without the password, as after a rollback.
     let anonymous = |arguments| replicas.connect(api.command(arguments));
@@ -132,7 +132,7 @@ async fn claims_are_protected_and_outlive_a_removal_in_another_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_settings_are_rejected_before_a_pod_is_replaced() {
+async fn invalid_settings_are_rejected_before_a_pod_is_replaced() {
     let api = ApiServer::start().await;
     api.apply(3, "old");
     for (settings, want) in [
@@ -174,7 +174,7 @@ async fn a_full_quota_fails_the_check_and_shows_in_the_status() {
     let check = || replicas.connect(api.command(&["reconcile", "--check"]));
     finish(check(), 0).await;
 
-    let endpoint = channel_endpoint(&replicas.client_address(), PATIENCE).unwrap();
+    let endpoint = channel_endpoint(&replicas.client_address(), TIMEOUT).unwrap();
     let put = PutRequest {
         key: "large".into(),
         value: vec![0; 200_000].into(),

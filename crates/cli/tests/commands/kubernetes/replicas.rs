@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr};
 use tokio::time::timeout;
 
-use crate::house::{PATIENCE, quorate, run};
+use crate::test_cluster::{TIMEOUT, quorate, run};
 
 /// The replicas `q-0` and so on. The first three form the cluster.
 pub(super) struct Replicas {
@@ -91,7 +91,7 @@ fn spawn(command: Command) -> Child {
 
 /// Runs a command to its end, checks its exit code, and returns its log.
 pub(super) async fn finish(command: Command, code: i32) -> String {
-    let output = timeout(PATIENCE, spawn(command).wait_with_output())
+    let output = timeout(TIMEOUT, spawn(command).wait_with_output())
         .await
         .unwrap()
         .unwrap();
@@ -114,8 +114,8 @@ impl Running {
     }
 
     /// Reads the log up to the next line with this text.
-    pub(super) async fn logs(&mut self, text: &str) {
+    pub(super) async fn wait_for_log(&mut self, text: &str) {
         let found = async { while !self.log.next_line().await.unwrap().expect(text).contains(text) {} };
-        timeout(PATIENCE, found).await.expect(text);
+        timeout(TIMEOUT, found).await.expect(text);
     }
 }

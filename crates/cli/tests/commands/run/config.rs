@@ -6,12 +6,12 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::scene::{Candidate, Scene, play, wait_for};
-use crate::house::{quorate, run};
+use super::scenario::{Candidate, Scenario, run_scenarios, wait_for};
+use crate::test_cluster::{quorate, run_quorate};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_touches_only_what_has_changed() {
-    play(&[
+    run_scenarios(&[
         ("kept", reloads),
         ("blocked", a_blocked_supervisor_stops_renewing),
     ])
@@ -29,25 +29,31 @@ fn table(role: &str, more: &str) -> String {
     )
 }
 
-fn start(scene: &Scene<'_>, more: &[&str]) -> Candidate {
-    let seeds = scene.house.cluster.seeds().join(",");
+fn start(scenario: &Scenario<'_>, more: &[&str]) -> Candidate {
+    let seeds = scenario.cluster.local.seeds().join(",");
     let mut command = quorate(&["run", "--config", "roles.toml", "--name", "a", "--seeds", &seeds]);
-    command.args(more).current_dir(scene.path("")).process_group(0);
-    scene.spawn("a", command)
+    command.args(more).current_dir(scenario.path("")).process_group(0);
+    scenario.spawn("a", command)
 }
 
-fn reloads(scene: &Scene<'_>) {
-    let write = |tables: &[String]| fs::write(scene.path("roles.toml"), tables.concat()).unwrap();
-    let count = |event: &str| scene.read("events").lines().filter(|line| *line == event).count();
+fn reloads(scenario: &Scenario<'_>) {
+    let write = |tables: &[String]| fs::write(scenario.path("roles.toml"), tables.concat()).unwrap();
+    let count = |event: &str| {
+        scenario
+            .read("events")
+            .lines()
+            .filter(|line| *line == event)
+            .count()
+    };
     let wait_for_count = |event: &str, wanted| wait_for(event, || (count(event) == wanted).then_some(()));
     write(&[
         table("kept", "ttl = 8"),
         table("changed", ""),
         table("removed", ""),
     ]);
-    let mut a = start(scene, &[]);
+    let mut a = start(scenario, &[]);
     for event in ["on kept", "on changed", "on removed"] {
-        scene.event(event);
+        scenario.wait_for_event(event);
     }
 
     for mistake in [String::new(), table("kept", "priorty = 1")] {
@@ -67,15 +73,15 @@ fn reloads(scene: &Scene<'_>) {
     ]);
     a.signal(Signal::HUP);
     for event in ["on added", "off removed", "checked"] {
-        scene.event(event);
+        scenario.wait_for_event(event);
     }
     wait_for_count("on changed", 2);
     wait_for("the new priority", || {
-        scene.priority("a").filter(|priority| *priority == 7)
+        scenario.priority("a").filter(|priority| *priority == 7)
     });
 
     let supervisor = wait_for("the hook", || {
-        Pid::from_raw(scene.read("added.pid").trim().parse().ok()?)
+        Pid::from_raw(scenario.read("added.pid").trim().parse().ok()?)
     });
     kill_process(supervisor, Signal::KILL).unwrap();
     wait_for_count("on added", 2);
@@ -92,21 +98,21 @@ fn reloads(scene: &Scene<'_>) {
 }
 
 /// Reading a FIFO blocks the supervisor's loop.
-fn a_blocked_supervisor_stops_renewing(scene: &Scene<'_>) {
-    let file = scene.path("roles.toml");
-    fs::write(&file, table(scene.role, "")).unwrap();
-    let a = start(scene, &["--role", scene.role]);
-    scene.event("on blocked");
-    let _b = scene.with_program("b", &[], "");
+fn a_blocked_supervisor_stops_renewing(scenario: &Scenario<'_>) {
+    let file = scenario.path("roles.toml");
+    fs::write(&file, table(scenario.role, "")).unwrap();
+    let a = start(scenario, &["--role", scenario.role]);
+    scenario.wait_for_event("on blocked");
+    let _b = scenario.with_program("b", &[], "");
     fs::remove_file(&file).unwrap();
     assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
     a.signal(Signal::HUP);
-    scene.start_of("b", 0);
-    scene.event("off blocked");
+    scenario.wait_for_start("b", 0);
+    scenario.wait_for_event("off blocked");
 }
 
 #[test]
-fn a_wrong_file_is_reported() {
+fn an_invalid_file_is_reported() {
     let two =
         "[roles.a]\nvip = '192.0.2.1'\ninterface = 'x'\n[roles.b]\nvip = '192.0.2.1/24'\ninterface = 'x'";
     let cases = [
@@ -130,7 +136,7 @@ fn a_wrong_file_is_reported() {
     for (text, expected) in cases {
         fs::write(&file, text).unwrap();
         let arguments = ["run", "--config", file.path().to_str().unwrap()];
-        let output = run(quorate(&arguments));
+        let output = run_quorate(&arguments);
         output.assert_failed(2, &[text]);
         assert!(output.err.contains(expected), "{output:?}");
     }

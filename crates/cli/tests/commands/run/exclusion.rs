@@ -1,26 +1,30 @@
-//! Never two at once: whatever is killed or frozen, the old holder's processes are gone before the next one starts.
+//! Mutual exclusion: whatever is killed or frozen, the old holder's processes are gone before the next one starts.
 
 use std::fs::{self, File};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::scene::{Scene, play, wait_for};
-use crate::house::House;
+use super::scenario::{Scenario, run_scenarios, wait_for};
+use crate::test_cluster::TestCluster;
 
 /// Ignores SIGTERM, and has a child in its group and another in a session of its own.
-const STUBBORN: &str = "trap '' TERM; sleep 600 & setsid sleep 600 &";
+const IGNORES_SIGTERM: &str = "trap '' TERM; sleep 600 & setsid sleep 600 &";
 /// Only the deadline can end such a program, and a failed candidate does not compete.
 const NO_STOP_TIMEOUT: &[&str] = &["--stop-timeout", "1h", "--restart", "never"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_holder_is_gone_before_the_next_one_starts() {
-    play(&[
+    run_scenarios(&[
         ("program-killed", program_killed),
         ("supervisor-killed", supervisor_killed),
         ("supervisor-frozen", supervisor_frozen),
         ("frozen-before-the-start", frozen_before_the_start),
-        ("watchdog-killed", |scene| watchdog_fails(scene, Signal::KILL)),
-        ("watchdog-frozen", |scene| watchdog_fails(scene, Signal::STOP)),
+        ("watchdog-killed", |scenario| {
+            watchdog_fails(scenario, Signal::KILL)
+        }),
+        ("watchdog-frozen", |scenario| {
+            watchdog_fails(scenario, Signal::STOP)
+        }),
         ("both-killed", both_killed),
         ("both-killed-daemon", both_killed_under_a_daemon),
         ("revoked", revoked),
@@ -28,33 +32,33 @@ async fn the_old_holder_is_gone_before_the_next_one_starts() {
     .await;
 }
 
-fn program_killed(scene: &Scene<'_>) {
-    let (a, first, _b) = scene.pair(NO_STOP_TIMEOUT, STUBBORN);
+fn program_killed(scenario: &Scenario<'_>) {
+    let (a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     kill_process(first.program, Signal::KILL).unwrap();
-    scene.start_of("b", first.token);
+    scenario.wait_for_start("b", first.token);
     a.wait_for_log("released the role");
 }
 
-fn supervisor_killed(scene: &Scene<'_>) {
-    let (a, first, _b) = scene.pair(NO_STOP_TIMEOUT, STUBBORN);
+fn supervisor_killed(scenario: &Scenario<'_>) {
+    let (a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     kill_process_group(first.program, Signal::STOP).unwrap();
     kill_process_group(a.pid(), Signal::KILL).unwrap();
-    scene.start_of("b", first.token);
+    scenario.wait_for_start("b", first.token);
 }
 
-fn supervisor_frozen(scene: &Scene<'_>) {
-    let (a, first, b) = scene.pair(NO_STOP_TIMEOUT, STUBBORN);
+fn supervisor_frozen(scenario: &Scenario<'_>) {
+    let (a, first, b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     kill_process_group(a.pid(), Signal::STOP).unwrap();
-    let second = scene.start_of("b", first.token);
+    let second = scenario.wait_for_start("b", first.token);
     kill_process_group(a.pid(), Signal::CONT).unwrap();
     a.wait_for_log("released the role");
     drop(b);
-    scene.start_of("a", second.token);
+    scenario.wait_for_start("a", second.token);
 }
 
 /// Both processes freeze between the grant and the start, and thaw after the role has moved on.
-fn frozen_before_the_start(scene: &Scene<'_>) {
-    let (a, first, b) = scene.pair(&["--restart", "never"], "");
+fn frozen_before_the_start(scenario: &Scenario<'_>) {
+    let (a, first, b) = scenario.pair(&["--restart", "never"], "");
     let pid = b.pid().as_raw_pid();
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
     let watchdog = Pid::from_raw(children.trim().parse().unwrap()).unwrap();
@@ -62,8 +66,8 @@ fn frozen_before_the_start(scene: &Scene<'_>) {
     a.signal(Signal::TERM);
     b.wait_for_log("acquired the role");
     b.signal(Signal::STOP);
-    let _c = scene.with_program("c", &[], "");
-    scene.start_of("c", first.token);
+    let _c = scenario.with_program("c", &[], "");
+    scenario.wait_for_start("c", first.token);
 
     // It is gone if this thread was so slow that the supervisor took over.
     let _ = kill_process(watchdog, Signal::CONT);
@@ -76,30 +80,32 @@ fn frozen_before_the_start(scene: &Scene<'_>) {
     b.signal(Signal::CONT);
     b.wait_for_log("released the role");
     assert!(!b.log().contains("INFO active"));
-    assert!(scene.starts().iter().all(|start| start.candidate != "b"));
+    assert!(scenario.starts().iter().all(|start| start.candidate != "b"));
 }
 
-fn watchdog_fails(scene: &Scene<'_>, signal: Signal) {
+fn watchdog_fails(scenario: &Scenario<'_>, signal: Signal) {
     let hook = ["--on-standby", "echo standby $QUORATE_FENCING_TOKEN >>events"];
-    let (mut a, first, _b) = scene.pair(&[NO_STOP_TIMEOUT, &hook[..]].concat(), STUBBORN);
+    let (mut a, first, _b) = scenario.pair(&[NO_STOP_TIMEOUT, &hook[..]].concat(), IGNORES_SIGTERM);
     kill_process(first.watchdog, signal).unwrap();
-    scene.start_of("b", first.token);
-    assert!(scene.event(&format!("standby {}", first.token)) < scene.event("start b"));
+    scenario.wait_for_start("b", first.token);
+    assert!(
+        scenario.wait_for_event(&format!("standby {}", first.token)) < scenario.wait_for_event("start b")
+    );
     assert_eq!(a.exit_code(), Some(1));
     assert!(a.log().contains("the watchdog"));
 }
 
-fn both_killed(scene: &Scene<'_>) {
-    let (a, first, _b) = scene.pair(NO_STOP_TIMEOUT, "trap '' TERM HUP; sleep 600 &");
+fn both_killed(scenario: &Scenario<'_>) {
+    let (a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, "trap '' TERM HUP; sleep 600 &");
     // Neither may see the other die.
     a.signal(Signal::STOP);
     kill_process(first.watchdog, Signal::KILL).unwrap();
     a.signal(Signal::KILL);
-    scene.start_of("b", first.token);
+    scenario.wait_for_start("b", first.token);
 }
 
 /// The program closes the descriptors that it inherited, and changes its user if it may.
-fn both_killed_under_a_daemon(scene: &Scene<'_>) {
+fn both_killed_under_a_daemon(scenario: &Scenario<'_>) {
     let script = r#"
         for fd in {3..255}; do eval "exec $fd>&-"; done
         (exec 9>>escaped; flock 9; exec setsid sh -c 'echo escaped >>events; exec sleep 600') &
@@ -107,43 +113,44 @@ fn both_killed_under_a_daemon(scene: &Scene<'_>) {
         exec 9>>lock; flock 9; echo $PPID >watchdog.pid
         [ $UID = 0 ] && user='setpriv --reuid=65534'
         exec $user sh -c 'echo started; sleep 600 & wait' >>events"#;
-    let a = scene.candidate("a", &["--", "bash", "-c", script]);
-    scene.event("escaped");
-    scene.event("started");
-    let pid = |file| Pid::from_raw(scene.read(file).trim().parse().unwrap()).unwrap();
+    let a = scenario.candidate("a", &["--", "bash", "-c", script]);
+    scenario.wait_for_event("escaped");
+    scenario.wait_for_event("started");
+    let pid = |file| Pid::from_raw(scenario.read(file).trim().parse().unwrap()).unwrap();
     a.signal(Signal::STOP);
     kill_process(pid("watchdog.pid"), Signal::KILL).unwrap();
     a.signal(Signal::KILL);
-    let wait_for_end = |file| wait_for(file, || File::open(scene.path(file)).unwrap().try_lock().ok());
+    let wait_for_end = |file| wait_for(file, || File::open(scenario.path(file)).unwrap().try_lock().ok());
     wait_for_end("lock");
     // Only a cgroup holds a process that has left the group.
-    match a.log().contains("the program gets no cgroup") {
-        true => kill_process(pid("escaped.pid"), Signal::KILL).unwrap(),
-        false => wait_for_end("escaped"),
+    if a.log().contains("the program gets no cgroup") {
+        kill_process(pid("escaped.pid"), Signal::KILL).unwrap()
+    } else {
+        wait_for_end("escaped")
     }
 }
 
-fn revoked(scene: &Scene<'_>) {
-    let (_a, first, _b) = scene.pair(NO_STOP_TIMEOUT, STUBBORN);
+fn revoked(scenario: &Scenario<'_>) {
+    let (_a, first, _b) = scenario.pair(NO_STOP_TIMEOUT, IGNORES_SIGTERM);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        let client = scene.house.cluster.client().unwrap();
-        client.roles().revoke(scene.role, None).await.unwrap();
+        let client = scenario.cluster.local.client().unwrap();
+        client.roles().revoke(scenario.role, None).await.unwrap();
     });
-    scene.start_of("b", first.token);
+    scenario.wait_for_start("b", first.token);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_stops_while_the_cluster_is_silent_and_starts_again_afterwards() {
-    let house = House::of(1).await;
-    let scene = Scene::new(&house, "silent");
-    let _a = scene.with_program("a", NO_STOP_TIMEOUT, STUBBORN);
-    let first = scene.start_of("a", 0);
-    let replica = &house.cluster.processes()[0];
+    let cluster = TestCluster::start(1).await;
+    let scenario = Scenario::new(&cluster, "silent");
+    let _a = scenario.with_program("a", NO_STOP_TIMEOUT, IGNORES_SIGTERM);
+    let first = scenario.wait_for_start("a", 0);
+    let replica = &cluster.local.processes()[0];
     replica.pause().unwrap();
     wait_for("the program to end", || {
-        File::open(scene.path("lock")).unwrap().try_lock().ok()
+        File::open(scenario.path("lock")).unwrap().try_lock().ok()
     });
     replica.resume().unwrap();
-    scene.start_of("a", first.token);
+    scenario.wait_for_start("a", first.token);
 }

@@ -2,22 +2,22 @@
 
 use std::fs;
 use std::io::{self, Write};
-use std::process::Child;
 
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::Signal;
 
-use super::scene::{Scene, play, wait_for};
+use super::scenario::{Scenario, run_scenarios, wait_for};
+use crate::test_cluster::KillOnDrop;
 
 const IS_UP: &str = "test ! -e down-$QUORATE_CANDIDATE";
-const OFTEN: [&str; 2] = ["--check-interval", "200ms"];
+const FAST_CHECKS: [&str; 2] = ["--check-interval", "200ms"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_role_goes_to_a_healthy_candidate() {
-    play(&[
+    run_scenarios(&[
         ("host-check", host_check),
         ("weight", weight),
-        ("turns", broken_candidates_leave_a_turn),
+        ("starvation", failing_candidates_do_not_starve_a_healthy_one),
         ("gives-back", a_failing_preemptor_gives_the_role_back),
         ("stalled-log", stalled_log),
         ("command-lines", command_lines),
@@ -25,7 +25,7 @@ async fn the_role_goes_to_a_healthy_candidate() {
     .await;
 }
 
-fn host_check(scene: &Scene<'_>) {
+fn host_check(scenario: &Scenario<'_>) {
     let on_change = "echo $QUORATE_CANDIDATE $1 >>events";
     let flags = [
         "--host-check",
@@ -35,28 +35,28 @@ fn host_check(scene: &Scene<'_>) {
         "--on-change",
         on_change,
     ];
-    let flags = [&flags[..], &OFTEN, &["--preempt", "--preempt-delay", "0s"]].concat();
-    let mut a = scene.with_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
-    let first = scene.start_of("a", 0);
-    let _b = scene.with_program("b", &flags, "");
-    scene.event("a active");
-    scene.touch("down-a");
-    let second = scene.start_of("b", first.token);
-    scene.event("b active");
+    let flags = [&flags[..], &FAST_CHECKS, &["--preempt", "--preempt-delay", "0s"]].concat();
+    let mut a = scenario.with_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
+    let first = scenario.wait_for_start("a", 0);
+    let _b = scenario.with_program("b", &flags, "");
+    scenario.wait_for_event("a active");
+    scenario.touch("down-a");
+    let second = scenario.wait_for_start("b", first.token);
+    scenario.wait_for_event("b active");
     assert!(
-        scene
-            .house
-            .works(&["role", "show", scene.role])
+        scenario
+            .cluster
+            .succeeds(&["role", "show", scenario.role])
             .contains("ineligible")
     );
-    fs::remove_file(scene.path("down-a")).unwrap();
-    scene.start_of("a", second.token);
+    fs::remove_file(scenario.path("down-a")).unwrap();
+    scenario.wait_for_start("a", second.token);
     wait_for("the hook", || {
-        (scene.read("events").matches("a active").count() == 2).then_some(())
+        (scenario.read("events").matches("a active").count() == 2).then_some(())
     });
     a.signal(Signal::TERM);
     a.exit_code();
-    let events = scene.read("events");
+    let events = scenario.read("events");
     let states: Vec<_> = events
         .lines()
         .filter_map(|line| line.strip_prefix("a "))
@@ -68,7 +68,7 @@ fn host_check(scene: &Scene<'_>) {
 }
 
 /// When every check fails, the best candidate holds the role.
-fn weight(scene: &Scene<'_>) {
+fn weight(scenario: &Scenario<'_>) {
     let flags = [
         "--host-check",
         IS_UP,
@@ -78,19 +78,22 @@ fn weight(scene: &Scene<'_>) {
         "--preempt-delay",
         "0s",
     ];
-    let flags = [&flags[..], &OFTEN].concat();
-    let _a = scene.with_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
-    let first = scene.start_of("a", 0);
-    let _b = scene.with_program("b", &flags, "");
-    scene.touch("down-a");
-    let second = scene.start_of("b", first.token);
-    scene.touch("down-b");
-    scene.start_of("a", second.token);
-    assert_eq!((scene.priority("a"), scene.priority("b")), (Some(90), Some(80)));
+    let flags = [&flags[..], &FAST_CHECKS].concat();
+    let _a = scenario.with_program("a", &[&flags[..], &["--priority", "110"]].concat(), "");
+    let first = scenario.wait_for_start("a", 0);
+    let _b = scenario.with_program("b", &flags, "");
+    scenario.touch("down-a");
+    let second = scenario.wait_for_start("b", first.token);
+    scenario.touch("down-b");
+    scenario.wait_for_start("a", second.token);
+    assert_eq!(
+        (scenario.priority("a"), scenario.priority("b")),
+        (Some(90), Some(80))
+    );
 }
 
 /// Each broken candidate is ready again before the other one fails.
-fn broken_candidates_leave_a_turn(scene: &Scene<'_>) {
+fn failing_candidates_do_not_starve_a_healthy_one(scenario: &Scenario<'_>) {
     let program = "until [ -e go ]; do sleep 0.1; done; sleep 2; false";
     let _broken = [("a", "120"), ("b", "110")].map(|(name, priority)| {
         let flags = [
@@ -103,43 +106,34 @@ fn broken_candidates_leave_a_turn(scene: &Scene<'_>) {
             "-c",
             program,
         ];
-        let candidate = scene.candidate(name, &flags);
+        let candidate = scenario.candidate(name, &flags);
         wait_for("a holder", || {
-            let role = scene.house.json(&["role", "show", scene.role]);
+            let role = scenario.cluster.json(&["role", "show", scenario.role]);
             role["holder"].is_object().then_some(())
         });
         candidate
     });
-    let _c = scene.with_program("c", &[], "");
-    scene.wait_for_standbys(2);
-    scene.touch("go");
-    scene.start_of("c", 0);
+    let _c = scenario.with_program("c", &[], "");
+    scenario.wait_for_standbys(2);
+    scenario.touch("go");
+    scenario.wait_for_start("c", 0);
 }
 
-fn a_failing_preemptor_gives_the_role_back(scene: &Scene<'_>) {
-    let flags = [&["--check", IS_UP, "--start-period", "1h"][..], &OFTEN].concat();
+fn a_failing_preemptor_gives_the_role_back(scenario: &Scenario<'_>) {
+    let flags = [&["--check", IS_UP, "--start-period", "1h"][..], &FAST_CHECKS].concat();
     let preempt = ["--priority", "110", "--preempt", "--preempt-delay", "0s"];
-    let a = scene.with_program("a", &[&flags[..], &preempt].concat(), "");
+    let a = scenario.with_program("a", &[&flags[..], &preempt].concat(), "");
     a.wait_for_log("INFO active");
-    let _b = scene.with_program("b", &flags, "");
-    scene.wait_for_standbys(1);
-    scene.touch("down-a");
-    let second = scene.start_of("b", 0);
-    let third = scene.start_of("a", second.token);
-    scene.start_of("b", third.token);
-}
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+    let _b = scenario.with_program("b", &flags, "");
+    scenario.wait_for_standbys(1);
+    scenario.touch("down-a");
+    let second = scenario.wait_for_start("b", 0);
+    let third = scenario.wait_for_start("a", second.token);
+    scenario.wait_for_start("b", third.token);
 }
 
 /// Standard error is a full pipe from the start.
-fn stalled_log(scene: &Scene<'_>) {
+fn stalled_log(scenario: &Scenario<'_>) {
     let (_reader, mut writer) = io::pipe().unwrap();
     fcntl_setfl(&writer, OFlags::NONBLOCK).unwrap();
     while writer.write(&[0; 4096]).is_ok() {}
@@ -152,24 +146,24 @@ fn stalled_log(scene: &Scene<'_>) {
         "--restart",
         "never",
     ];
-    let mut command = scene.command("a", &[&flags[..], &["--", "sleep", "600"]].concat());
-    let mut a = Killed(command.stderr(writer).spawn().unwrap());
-    scene.event("active");
-    let _b = scene.with_program("b", &[], "");
-    scene.touch("down-a");
-    scene.start_of("b", 0);
+    let mut command = scenario.command("a", &[&flags[..], &["--", "sleep", "600"]].concat());
+    let mut a = KillOnDrop(command.stderr(writer).spawn().unwrap());
+    scenario.wait_for_event("active");
+    let _b = scenario.with_program("b", &[], "");
+    scenario.touch("down-a");
+    scenario.wait_for_start("b", 0);
     assert_eq!(wait_for("the exit", || a.0.try_wait().unwrap()).code(), Some(1));
 }
 
 /// Neither the supervisor nor the check's shell shows the text of the check.
-fn command_lines(scene: &Scene<'_>) {
+fn command_lines(scenario: &Scenario<'_>) {
     let check = "cat /proc/$$/cmdline /proc/$PPID/cmdline >tmp && mv tmp lines # needle";
-    let a = scene.candidate("a", &["--check", check, "--on-change", "true"]);
+    let a = scenario.candidate("a", &["--check", check, "--on-change", "true"]);
     a.wait_for_log("the check passes");
-    let lines = scene.read("lines");
+    let lines = scenario.read("lines");
     assert!(lines.contains("quorate run"), "{lines}");
     assert!(
-        !lines.contains("needle") && !lines.contains(scene.role),
+        !lines.contains("needle") && !lines.contains(scenario.role),
         "{lines}"
     );
 }

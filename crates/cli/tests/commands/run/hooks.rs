@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::scene::{Candidate, Scene, play, wait_for};
-use crate::house::run;
+use super::scenario::{Candidate, Scenario, run_scenarios, wait_for};
+use crate::test_cluster::{args, run};
 
 const ON_ACTIVE: &str = "echo active $QUORATE_CANDIDATE >>events";
 /// Records nothing at startup, when there is no token.
@@ -16,7 +16,7 @@ const ON_STANDBY: &str = r#"[ -z "$QUORATE_FENCING_TOKEN" ] || echo standby $QUO
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hooks_run_in_order_and_a_stop_is_confirmed_only_after_them() {
-    play(&[
+    run_scenarios(&[
         ("slow-hook", slow_hook),
         ("orphaned-hook", orphaned_hook),
         ("failing-standby-hook", failing_standby_hook),
@@ -29,8 +29,8 @@ async fn hooks_run_in_order_and_a_stop_is_confirmed_only_after_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_check_decides_who_may_hold_the_role() {
-    play(&[
+async fn checks_decide_which_candidates_are_eligible() {
+    run_scenarios(&[
         ("frozen-program", frozen_program),
         ("start-period", start_period),
         ("independent-check", independent_check),
@@ -39,61 +39,53 @@ async fn the_check_decides_who_may_hold_the_role() {
 }
 
 /// The role is renewed while a hook runs for longer than the TTL.
-fn slow_hook(scene: &Scene<'_>) {
+fn slow_hook(scenario: &Scenario<'_>) {
     let on_standby = format!(r#"[ -z "$QUORATE_FENCING_TOKEN" ] || sleep 5; {ON_STANDBY}"#);
     let flags = ["--on-active", ON_ACTIVE, "--on-standby", &on_standby];
-    let (mut a, first, _b) = scene.pair(&flags, "trap 'echo term >>events; exit' TERM");
+    let (mut a, first, _b) = scenario.pair(&flags, "trap 'echo term >>events; exit' TERM");
     a.signal(Signal::TERM);
-    scene.start_of("b", first.token);
+    scenario.wait_for_start("b", first.token);
     let order = ["active a", "start a", "term", "standby a", "active b", "start b"];
-    assert!(order.map(|event| scene.event(event)).is_sorted());
+    assert!(order.map(|event| scenario.wait_for_event(event)).is_sorted());
     a.exit_code();
     assert!(a.log().contains("released the role"));
 }
 
 /// What the active hook started is left for the standby hook, which runs even without the supervisor.
-fn orphaned_hook(scene: &Scene<'_>) {
+fn orphaned_hook(scenario: &Scenario<'_>) {
     let on_active = "sleep 600 & echo $! >daemon";
     let on_standby = "[ ! -e daemon ] || { kill $(cat daemon) && echo stopped the daemon >>events; }";
-    let a = scene.candidate("a", &["--on-active", on_active, "--on-standby", on_standby]);
+    let a = scenario.candidate("a", &["--on-active", on_active, "--on-standby", on_standby]);
     a.wait_for_log("INFO active");
     a.signal(Signal::KILL);
-    scene.event("stopped the daemon");
+    scenario.wait_for_event("stopped the daemon");
 }
 
 /// Each hook starts a daemon, and waits until that of the other one is gone, as init scripts do.
-fn hooks_wait_for_daemons(scene: &Scene<'_>) {
+fn hooks_wait_for_daemons(scenario: &Scenario<'_>) {
     let hook =
         "if [ -e daemon ]; then kill $(cat daemon); while kill -0 $(cat daemon); do sleep 0.1; done; fi
         sleep 600 & echo $! >daemon";
-    let mut a = scene.candidate(
+    let mut a = scenario.candidate(
         "a",
         &["--on-active", hook, "--on-standby", hook, "--restart", "never"],
     );
     a.wait_for_log("INFO active");
     a.signal(Signal::TERM);
     assert_eq!(a.exit_code(), Some(0));
-    let last = Pid::from_raw(scene.read("daemon").trim().parse().unwrap()).unwrap();
+    let last = Pid::from_raw(scenario.read("daemon").trim().parse().unwrap()).unwrap();
     kill_process(last, Signal::KILL).unwrap();
 }
 
-fn margin_warning(scene: &Scene<'_>) {
-    let flags = [
-        "--on-standby",
-        "true",
-        "--ttl",
-        "9s",
-        "--stop-margin",
-        "6s",
-        "--hook-timeout",
-    ];
+fn margin_warning(scenario: &Scenario<'_>) {
+    let flags = args("--on-standby true --ttl 9s --stop-margin 6s --hook-timeout");
     let cases: [(&str, &[&str], bool); 3] = [
         ("a", &["6s"], false),
         ("b", &["7s"], true),
         ("c", &["6s", "--", "sleep", "600"], true),
     ];
     for (name, more, is_warned) in cases {
-        let candidate = scene.candidate(name, &[&flags[..], more].concat());
+        let candidate = scenario.candidate(name, &[&flags[..], more].concat());
         assert_eq!(
             candidate.log().contains("could run on two hosts"),
             is_warned,
@@ -102,12 +94,12 @@ fn margin_warning(scene: &Scene<'_>) {
     }
 }
 
-fn failing_standby_hook(scene: &Scene<'_>) {
-    let (a, first, mut b) = scene.pair(&["--on-standby", "test ! -e fail"], "");
-    scene.touch("fail");
+fn failing_standby_hook(scenario: &Scenario<'_>) {
+    let (a, first, mut b) = scenario.pair(&["--on-standby", "test ! -e fail"], "");
+    scenario.touch("fail");
     let crashed = Instant::now();
     kill_process_group(first.program, Signal::KILL).unwrap();
-    let second = scene.start_of("b", first.token);
+    let second = scenario.wait_for_start("b", first.token);
     // A holder that was still running had at least the stop margin left.
     assert!(crashed.elapsed() > Duration::from_millis(600));
     a.wait_for_log("the stop is not confirmed");
@@ -115,11 +107,11 @@ fn failing_standby_hook(scene: &Scene<'_>) {
 
     b.signal(Signal::TERM);
     assert_eq!(b.exit_code(), Some(1));
-    fs::remove_file(scene.path("fail")).unwrap();
-    scene.start_of("a", second.token);
+    fs::remove_file(scenario.path("fail")).unwrap();
+    scenario.wait_for_start("a", second.token);
 }
 
-fn hanging_active_hook(scene: &Scene<'_>) {
+fn hanging_active_hook(scenario: &Scenario<'_>) {
     let flags = [
         "--on-active",
         "sleep 600",
@@ -128,27 +120,27 @@ fn hanging_active_hook(scene: &Scene<'_>) {
         "--restart",
         "never",
     ];
-    let mut a = scene.with_program("a", &flags, "");
+    let mut a = scenario.with_program("a", &flags, "");
     assert_eq!(a.exit_code(), Some(1));
     assert!(a.log().contains("--on-active did not finish in 4s"));
-    assert!(scene.starts().is_empty());
+    assert!(scenario.starts().is_empty());
 }
 
-fn startup(scene: &Scene<'_>) {
-    let failed = run(scene.command("a", &["--on-standby", "exit 3"]));
+fn startup(scenario: &Scenario<'_>) {
+    let failed = run(scenario.command("a", &["--on-standby", "exit 3"]));
     failed.assert_failed(1, &[]);
     assert!(failed.err.contains("exited with code 3 at startup"), "{failed:?}");
 
     // A second copy must not stop the service of the first.
     let flags = ["--on-standby", "echo standby $QUORATE_FENCING_TOKEN. >>events"];
-    let _a = scene.candidate("a", &flags);
-    let second = run(scene.command("a", &flags));
+    let _a = scenario.candidate("a", &flags);
+    let second = run(scenario.command("a", &flags));
     second.assert_failed(1, &flags);
     assert!(second.err.contains("another `quorate run`"), "{second:?}");
-    assert_eq!(scene.read("events").matches("standby .").count(), 1);
+    assert_eq!(scenario.read("events").matches("standby .").count(), 1);
 }
 
-fn frozen_program(scene: &Scene<'_>) {
+fn frozen_program(scenario: &Scenario<'_>) {
     let check = "[ ! -e hang-$QUORATE_CANDIDATE ] || sleep 600";
     let flags = [
         "--check",
@@ -158,15 +150,15 @@ fn frozen_program(scene: &Scene<'_>) {
         "--check-failures",
         "1",
     ];
-    let (a, first, _b) = scene.pair(&flags, "");
+    let (a, first, _b) = scenario.pair(&flags, "");
     a.wait_for_log("INFO active");
     kill_process_group(first.program, Signal::STOP).unwrap();
-    scene.touch("hang-a");
-    scene.start_of("b", first.token);
+    scenario.touch("hang-a");
+    scenario.wait_for_start("b", first.token);
     assert!(a.log().contains("--check did not finish in 2s"));
 }
 
-fn start_period(scene: &Scene<'_>) {
+fn start_period(scenario: &Scenario<'_>) {
     let check = "echo >>checks; test -e healthy";
     let flags = [
         "--check",
@@ -178,21 +170,23 @@ fn start_period(scene: &Scene<'_>) {
         "--restart",
         "never",
     ];
-    let (mut a, first, b) = scene.pair(&flags, "");
-    wait_for("failed checks", || (scene.read("checks").len() > 5).then_some(()));
+    let (mut a, first, b) = scenario.pair(&flags, "");
+    wait_for("failed checks", || {
+        (scenario.read("checks").len() > 5).then_some(())
+    });
     assert_eq!((probe(&a), probe(&b)), (503, 503));
-    scene.touch("healthy");
+    scenario.touch("healthy");
     wait_for("the probe to pass", || (probe(&a) == 200).then_some(()));
-    assert_eq!((scene.starts().len(), probe(&b)), (1, 503));
+    assert_eq!((scenario.starts().len(), probe(&b)), (1, 503));
 
     // The first success ended the start period.
-    fs::remove_file(scene.path("healthy")).unwrap();
-    scene.start_of("b", first.token);
+    fs::remove_file(scenario.path("healthy")).unwrap();
+    scenario.wait_for_start("b", first.token);
     assert_eq!(a.exit_code(), Some(1));
 }
 
 /// Without a program or an active hook, a standby runs the check too.
-fn independent_check(scene: &Scene<'_>) {
+fn independent_check(scenario: &Scenario<'_>) {
     let check = [
         "--check",
         "test -e up-$QUORATE_CANDIDATE",
@@ -200,12 +194,12 @@ fn independent_check(scene: &Scene<'_>) {
         "100ms",
     ];
     let flags = [&check[..], &["--probe", "127.0.0.1:0"][..]].concat();
-    let a = scene.candidate("a", &[&flags[..], &["--priority", "200"][..]].concat());
-    let b = scene.candidate("b", &flags);
-    scene.touch("up-b");
+    let a = scenario.candidate("a", &[&flags[..], &["--priority", "200"][..]].concat());
+    let b = scenario.candidate("b", &flags);
+    scenario.touch("up-b");
     wait_for("b to be active", || (probe(&b) == 200).then_some(()));
     assert!(!a.log().contains("acquired the role"));
-    fs::rename(scene.path("up-b"), scene.path("up-a")).unwrap();
+    fs::rename(scenario.path("up-b"), scenario.path("up-a")).unwrap();
     wait_for("a to be active", || (probe(&a) == 200).then_some(()));
     assert_eq!(probe(&b), 503);
 }

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::house::{Said, quorate, run};
+use crate::test_cluster::{CommandOutput, quorate, run};
 
-fn translate(text: &str) -> Said {
+fn translate(text: &str) -> CommandOutput {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("k.conf"), text).unwrap();
     let mut command = quorate(&["run", "--from-keepalived", "k.conf"]);

@@ -8,13 +8,13 @@ use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
 use rustix::process::Signal;
 
-use super::scene::{Scene, play, wait_for};
+use super::scenario::{Scenario, run_scenarios, wait_for};
 use crate::auth::enable_auth;
-use crate::house::{House, PATIENCE, quorate, run};
+use crate::test_cluster::{TIMEOUT, TestCluster, args, run, run_quorate};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signals_and_exit_codes_pass_through() {
-    play(&[
+    run_scenarios(&[
         ("exit-codes", exit_codes),
         ("signals", signals),
         ("stop-timeout", stop_timeout),
@@ -26,46 +26,46 @@ async fn signals_and_exit_codes_pass_through() {
     .await;
 }
 
-fn exit_codes(scene: &Scene<'_>) {
+fn exit_codes(scenario: &Scenario<'_>) {
     let cases = [
         ("on-failure", "exit 0", 0),
         ("never", "exit 7", 7),
         ("never", "kill -9 $$", 137),
     ];
     for (restart, script, code) in cases {
-        let output = run(scene.command("a", &["--restart", restart, "--", "sh", "-c", script]));
+        let output = run(scenario.command("a", &["--restart", restart, "--", "sh", "-c", script]));
         assert_eq!(output.code, Some(code), "{output:?}");
     }
 }
 
-fn signals(scene: &Scene<'_>) {
+fn signals(scenario: &Scenario<'_>) {
     let traps = "trap 'echo reload >>events' HUP; trap 'exit 42' INT";
     // The shell's background children ignore SIGINT, and last until the timeout.
-    let (mut a, _, mut b) = scene.pair(&["--stop-timeout", "3s"], traps);
+    let (mut a, _, mut b) = scenario.pair(&["--stop-timeout", "3s"], traps);
     b.signal(Signal::HUP);
     b.signal(Signal::TERM);
     assert_eq!(b.exit_code(), Some(0));
     a.signal(Signal::HUP);
-    scene.event("reload");
+    scenario.wait_for_event("reload");
     a.signal(Signal::INT);
     assert_eq!(a.exit_code(), Some(42));
 }
 
 /// A child gets the time to stop even after the program has exited, but no more than the timeout.
-fn stop_timeout(scene: &Scene<'_>) {
+fn stop_timeout(scenario: &Scenario<'_>) {
     let child =
         "(trap 'sleep 0.2; echo flushed >>events' TERM; echo ready >>events; while :; do sleep 1; done) &";
-    let (mut a, first, _b) = scene.pair(&["--stop-timeout", "5s"], child);
-    scene.event("ready");
+    let (mut a, first, _b) = scenario.pair(&["--stop-timeout", "5s"], child);
+    scenario.wait_for_event("ready");
     a.signal(Signal::TERM);
-    scene.start_of("b", first.token);
-    assert!(scene.event("flushed") < scene.event("start b"));
+    scenario.wait_for_start("b", first.token);
+    assert!(scenario.wait_for_event("flushed") < scenario.wait_for_event("start b"));
     assert_eq!(a.exit_code(), Some(143));
 }
 
-fn backoff(scene: &Scene<'_>) {
+fn backoff(scenario: &Scenario<'_>) {
     for (name, restart, program) in [("a", "on-failure", "false"), ("b", "always", "true")] {
-        let mut candidate = scene.candidate(
+        let mut candidate = scenario.candidate(
             name,
             &["--restart", restart, "--backoff-max", "300ms", "--", program],
         );
@@ -82,56 +82,62 @@ fn backoff(scene: &Scene<'_>) {
     }
 }
 
-fn preemption(scene: &Scene<'_>) {
+fn preemption(scenario: &Scenario<'_>) {
     let trap = "trap 'sleep 0.2; echo flushed >>events; exit' TERM";
-    let _a = scene.with_program("a", &[], trap);
-    let first = scene.start_of("a", 0);
-    let b = scene.with_program(
+    let _a = scenario.with_program("a", &[], trap);
+    let first = scenario.wait_for_start("a", 0);
+    let b = scenario.with_program(
         "b",
         &["--priority", "110", "--preempt", "--preempt-delay", "1s"],
         "",
     );
-    let second = scene.start_of("b", first.token);
-    assert!(scene.event("flushed") < scene.event("start b"));
+    let second = scenario.wait_for_start("b", first.token);
+    assert!(scenario.wait_for_event("flushed") < scenario.wait_for_event("start b"));
     // The program exited with 0 because it was asked to, so `a` is still a candidate.
     b.signal(Signal::TERM);
-    scene.start_of("a", second.token);
+    scenario.wait_for_start("a", second.token);
 }
 
 /// The preferred candidate leaves the role where a transfer put it, and the command warns of others that do not.
-fn transfer(scene: &Scene<'_>) {
+fn transfer(scenario: &Scenario<'_>) {
     let preempt = |priority| ["--priority", priority, "--preempt", "--preempt-delay", "0s"];
     let transfer = |to| {
-        let output = scene
-            .house
-            .say(&["role", "transfer", scene.role, "--to", to, "--deadline-ms", "2m"]);
+        let output = scenario.cluster.run(&[
+            "role",
+            "transfer",
+            scenario.role,
+            "--to",
+            to,
+            "--deadline-ms",
+            "2m",
+        ]);
         assert_eq!(output.code, Some(0), "{output:?}");
         output.err
     };
-    let _a = scene.with_program("a", &preempt("110"), "");
-    let first = scene.start_of("a", 0);
-    let _b = scene.with_program("b", &preempt("90"), "");
-    scene.wait_for_standbys(1);
+    let _a = scenario.with_program("a", &preempt("110"), "");
+    let first = scenario.wait_for_start("a", 0);
+    let _b = scenario.with_program("b", &preempt("90"), "");
+    scenario.wait_for_standbys(1);
     assert_eq!(transfer("b"), "");
-    let second = scene.start_of("b", first.token);
-    scene.wait_for_standbys(1);
-    let role = scene.house.json(&["role", "show", scene.role]);
+    let second = scenario.wait_for_start("b", first.token);
+    scenario.wait_for_standbys(1);
+    let role = scenario.cluster.json(&["role", "show", scenario.role]);
     assert_eq!(role["holder"]["token"], second.token);
     assert!(role["candidates"][0]["preempt_after_ms"].is_null(), "{role}");
 
-    let _c = scene.with_program(
+    let _c = scenario.with_program(
         "c",
         &["--priority", "120", "--preempt", "--preempt-delay", "1h"],
         "",
     );
-    scene.wait_for_standbys(2);
+    scenario.wait_for_standbys(2);
     assert!(transfer("a").contains("c has a higher priority and preempts"));
 }
 
-fn broken_primary(scene: &Scene<'_>) {
-    let _a = scene.with_program("a", &[], "");
-    scene.start_of("a", 0);
-    let b = scene.candidate(
+fn broken_primary(scenario: &Scenario<'_>) {
+    let _a = scenario.with_program("a", &[], "");
+    scenario.wait_for_start("a", 0);
+    let b = scenario.candidate(
         "b",
         &[
             "--priority",
@@ -148,9 +154,9 @@ fn broken_primary(scene: &Scene<'_>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_program_gets_its_arguments_unchanged_and_not_the_login() {
-    let house = House::with_flags(1, &["--require-login=true"]).await;
-    enable_auth(&house.cluster.seeds()[0]).await;
-    let scene = Scene::new(&house, "login");
+    let cluster = TestCluster::with_flags(1, &["--require-login=true"]).await;
+    enable_auth(&cluster.local.seeds()[0]).await;
+    let scenario = Scenario::new(&cluster, "login");
     let script =
         r#"env >program.env; printf '%s|' "$@" >arguments; until [ -e check.env ]; do sleep 0.1; done"#;
     let flags = [
@@ -170,18 +176,18 @@ async fn the_program_gets_its_arguments_unchanged_and_not_the_login() {
         "",
         "--role",
     ];
-    let mut command = scene.command("a", &[&flags[..], &program[..]].concat());
+    let mut command = scenario.command("a", &[&flags[..], &program[..]].concat());
     command
         .arg(OsStr::from_bytes(b"\xff\n"))
         .env("QUORATE_USER", "root:se:cret");
-    assert_eq!(scene.spawn("a", command).exit_code(), Some(0));
+    assert_eq!(scenario.spawn("a", command).exit_code(), Some(0));
 
     assert_eq!(
-        fs::read(scene.path("arguments")).unwrap(),
+        fs::read(scenario.path("arguments")).unwrap(),
         b"two words|$HOME;*||--role|\xff\n|"
     );
     for name in ["program.env", "hook.env", "check.env"] {
-        let environment = scene.read(name);
+        let environment = scenario.read(name);
         assert!(!environment.contains("se:cret"), "{name}");
         for variable in [
             "QUORATE_ROLE=login\n",
@@ -191,26 +197,26 @@ async fn the_program_gets_its_arguments_unchanged_and_not_the_login() {
             assert!(environment.contains(variable), "{name} lacks {variable}");
         }
     }
-    let denied = run(scene.command("a", &["--user", "root:guess", "--on-active", "true"]));
+    let denied = run(scenario.command("a", &["--user", "root:guess", "--on-active", "true"]));
     denied.assert_failed(1, &[]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_password_in_the_file_does_not_stop_the_program() {
-    let house = House::with_flags(1, &["--require-login=true"]).await;
-    let address = house.cluster.seeds()[0].clone();
+    let cluster = TestCluster::with_flags(1, &["--require-login=true"]).await;
+    let address = cluster.local.seeds()[0].clone();
     enable_auth(&address).await;
-    let scene = Scene::new(&house, "password");
-    fs::write(scene.path("password"), "se:cret").unwrap();
+    let scenario = Scenario::new(&cluster, "password");
+    fs::write(scenario.path("password"), "se:cret").unwrap();
     let login = ["--user", "root", "--password-file", "password"];
-    let _a = scene.with_program(
+    let _a = scenario.with_program(
         "a",
         &[&login[..], &["--check", "echo >>checks", "--ttl", "8s"]].concat(),
         "",
     );
-    scene.start_of("a", 0);
+    scenario.wait_for_start("a", 0);
 
-    fs::write(scene.path("password"), "new").unwrap();
+    fs::write(scenario.path("password"), "new").unwrap();
     let mut auth = AuthClient::connect(format!("http://{address}")).await.unwrap();
     let login = AuthenticateRequest {
         name: "root".to_owned(),
@@ -225,32 +231,32 @@ async fn a_new_password_in_the_file_does_not_stop_the_program() {
     change.metadata_mut().insert("token", token.parse().unwrap());
     auth.user_change_password(change).await.unwrap();
     // Ten checks take longer than the TTL.
-    let before = scene.read("checks").len();
+    let before = scenario.read("checks").len();
     wait_for("more checks", || {
-        (scene.read("checks").len() > before + 10).then_some(())
+        (scenario.read("checks").len() > before + 10).then_some(())
     });
-    assert_eq!(scene.starts().len(), 1);
+    assert_eq!(scenario.starts().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_leader_does_not_move_the_role() {
-    let house = House::of(3).await;
-    let scene = Scene::new(&house, "leader");
-    let (a, first, _b) = scene.pair(&["--check", "echo >>checks", "--ttl", "8s"], "");
-    let leader = house.cluster.ready(PATIENCE).await.unwrap();
-    house.cluster.process_of(leader.node).unwrap().kill().unwrap();
+    let cluster = TestCluster::start(3).await;
+    let scenario = Scenario::new(&cluster, "leader");
+    let (a, first, _b) = scenario.pair(&["--check", "echo >>checks", "--ttl", "8s"], "");
+    let leader = cluster.local.ready(TIMEOUT).await.unwrap();
+    cluster.local.process_of(leader.node).unwrap().kill().unwrap();
     // Ten checks take longer than the TTL, which is long so that a slow machine does not lose the role.
-    let before = scene.read("checks").len();
+    let before = scenario.read("checks").len();
     wait_for("more checks", || {
-        (scene.read("checks").len() > before + 10).then_some(())
+        (scenario.read("checks").len() > before + 10).then_some(())
     });
-    assert_eq!(scene.starts().len(), 1);
+    assert_eq!(scenario.starts().len(), 1);
     a.signal(Signal::TERM);
-    scene.start_of("b", first.token);
+    scenario.wait_for_start("b", first.token);
 }
 
 #[test]
-fn wrong_settings_are_reported_at_the_start() {
+fn invalid_settings_are_reported_at_startup() {
     let cases: [(&[&str], &str); 11] = [
         (&[], "required arguments"),
         (&["--", "./no-such-program"], "cannot find the executable program"),
@@ -260,14 +266,7 @@ fn wrong_settings_are_reported_at_the_start() {
             "prefix length from 1 to 32",
         ),
         (
-            &[
-                "--vip",
-                "192.0.2.10",
-                "--vip",
-                "192.0.2.10/24",
-                "--interface",
-                "x",
-            ],
+            &args("--vip 192.0.2.10 --vip 192.0.2.10/24 --interface x"),
             "given twice",
         ),
         (
@@ -288,7 +287,7 @@ fn wrong_settings_are_reported_at_the_start() {
     ];
     for (flags, expected) in cases {
         let arguments = [&["run", "--role", "r"][..], flags].concat();
-        let output = run(quorate(&arguments));
+        let output = run_quorate(&arguments);
         output.assert_failed(2, &arguments);
         assert!(output.err.contains(expected), "{output:?}");
     }

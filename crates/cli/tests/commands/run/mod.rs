@@ -6,4 +6,4 @@ mod health;
 mod hooks;
 mod keepalived;
 mod lifecycle;
-mod scene;
+mod scenario;

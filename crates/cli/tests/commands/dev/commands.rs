@@ -1,6 +1,6 @@
 //! The user's commands, and the messages that they cause.
 
-use super::fleet::{DevProcess, leader};
+use super::process::{DevProcess, leader};
 
 #[test]
 fn killed_leader_is_replaced_and_the_gap_is_reported() {

@@ -5,20 +5,16 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::thread;
 
-use crate::house::{Said, quorate, run};
+use crate::test_cluster::{quorate, run, run_quorate};
 
-/// An address where nothing listens: a port that was free a moment ago.
-fn nowhere() -> String {
+/// An address where nothing listens: a port that was just released.
+fn unused_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
-fn run_quorate(arguments: &[&str]) -> Said {
-    run(quorate(arguments))
-}
-
 #[test]
-fn wrong_usage_is_exit_code_2() {
+fn invalid_usage_exits_with_2() {
     let create = ["catalog", "collection", "create", "a"];
     let many = vec!["127.0.0.1:1"; 17].join(",");
     let cases: Vec<(Vec<&str>, &str)> = vec![
@@ -163,7 +159,7 @@ fn invalid_schema_file_is_reported_in_one_line_with_the_position() {
 
 #[test]
 fn unreachable_cluster_exits_with_3_and_names_the_address() {
-    let address = nowhere();
+    let address = unused_address();
     let commands: &[&[&str]] = &[
         &["status"],
         &["leader", "show"],
@@ -200,7 +196,7 @@ fn unreachable_cluster_exits_with_3_and_names_the_address() {
 }
 
 #[test]
-fn another_program_at_the_address_is_one_line() {
+fn a_foreign_server_is_reported_in_one_line() {
     // Responds to every connection with terminal escape sequences.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,6 +1,7 @@
 //! A cluster of real replicas, and commands run against it.
 
-use std::process::{Command, Output, Stdio};
+use std::path::Path;
+use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use quorate_local::{Cluster, Plan};
@@ -8,50 +9,50 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The timeout of every wait in these tests. It is far longer than any step takes.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 const DEADLINE_MS: &str = "60000";
 
 /// A test cluster and its directory.
-pub(crate) struct House {
-    pub(crate) cluster: Cluster,
+pub(crate) struct TestCluster {
+    pub(crate) local: Cluster,
     _directory: TempDir,
 }
 
 /// The exit code and the output of a command.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct CommandOutput {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl House {
+impl TestCluster {
     /// Starts a cluster of this size, and waits for a leader.
-    pub(crate) async fn of(replicas: usize) -> Self {
+    pub(crate) async fn start(replicas: usize) -> Self {
         Self::with_flags(replicas, &[]).await
     }
 
-    /// Like [`Self::of`], with further flags for `serve`.
+    /// Like [`Self::start`], with further flags for `serve`.
     pub(crate) async fn with_flags(replicas: usize, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let plan = Plan::new(env!("CARGO_BIN_EXE_quorate"), directory.path()).replicas(replicas);
         let plan = flags.iter().copied().fold(plan, Plan::argument);
-        let cluster = Cluster::start(plan).await.unwrap();
-        cluster.ready(PATIENCE).await.unwrap();
+        let local = Cluster::start(plan).await.unwrap();
+        local.ready(TIMEOUT).await.unwrap();
         Self {
-            cluster,
+            local,
             _directory: directory,
         }
     }
 
     /// Runs a command against the cluster, with a deadline that suits a slow machine.
-    pub(crate) fn say(&self, arguments: &[&str]) -> Said {
+    pub(crate) fn run(&self, arguments: &[&str]) -> CommandOutput {
         run(self.command(arguments))
     }
 
     /// Runs a command that must succeed with an empty standard error, and returns its standard output.
-    pub(crate) fn works(&self, arguments: &[&str]) -> String {
-        let output = self.say(arguments);
+    pub(crate) fn succeeds(&self, arguments: &[&str]) -> String {
+        let output = self.run(arguments);
         assert_eq!(
             (output.code, output.err.as_str()),
             (Some(0), ""),
@@ -60,18 +61,31 @@ impl House {
         output.out
     }
 
-    /// Runs a command that must succeed, and parses its one line of JSON.
+    /// Runs a command that must succeed, and parses each line of its JSON output.
+    pub(crate) fn json_rows(&self, arguments: &[&str]) -> Vec<Value> {
+        let out = self.succeeds(&[arguments, &["--output", "json"]].concat());
+        out.lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect()
+    }
+
+    /// The same for a command that must print exactly one line.
     pub(crate) fn json(&self, arguments: &[&str]) -> Value {
-        let mut arguments = arguments.to_vec();
-        arguments.extend(["--output", "json"]);
-        let out = self.works(&arguments);
-        assert_eq!(out.lines().count(), 1, "one object on one line: {out}");
-        serde_json::from_str(&out).unwrap()
+        let mut rows = self.json_rows(arguments);
+        assert_eq!(rows.len(), 1, "{arguments:?}: {rows:?}");
+        rows.remove(0)
+    }
+
+    /// Creates a collection with a primary key and a vector, and returns its id.
+    pub(crate) fn create_collection(&self, name: &str, flags: &[&str]) -> u64 {
+        let fields = args("--field id:int64,primary --field vec:float_vector,dim=8");
+        let created = self.json(&[&["catalog", "collection", "create", name], &fields[..], flags].concat());
+        created["collection_id"].as_u64().unwrap()
     }
 
     /// Runs a command that must fail with exit code 1, and returns its error line.
-    pub(crate) fn refused(&self, arguments: &[&str]) -> String {
-        let output = self.say(arguments);
+    pub(crate) fn fails(&self, arguments: &[&str]) -> String {
+        let output = self.run(arguments);
         output.assert_failed(1, arguments);
         output.err
     }
@@ -79,7 +93,7 @@ impl House {
     /// Builds a command with the cluster's seeds.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = quorate(arguments);
-        let seeds = self.cluster.seeds().join(",");
+        let seeds = self.local.seeds().join(",");
         command.args(["--seeds", &seeds]);
         if !arguments.contains(&"--deadline-ms") {
             command.args(["--deadline-ms", DEADLINE_MS]);
@@ -88,7 +102,7 @@ impl House {
     }
 }
 
-impl Said {
+impl CommandOutput {
     /// Asserts this exit code, one line on standard error, and no control characters in either output.
     pub(crate) fn assert_failed(&self, code: i32, arguments: &[&str]) {
         assert_eq!(self.code, Some(code), "{arguments:?}: {self:?}");
@@ -118,15 +132,45 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
 }
 
 /// Runs a command to its end.
-pub(crate) fn run(mut command: Command) -> Said {
+pub(crate) fn run(mut command: Command) -> CommandOutput {
     let Output {
         status,
         stdout,
         stderr,
     } = command.output().unwrap();
-    Said {
+    CommandOutput {
         code: status.code(),
         out: String::from_utf8(stdout).unwrap(),
         err: String::from_utf8(stderr).unwrap(),
+    }
+}
+
+/// Runs a command that needs no cluster, or that names its own seeds.
+pub(crate) fn run_quorate(arguments: &[&str]) -> CommandOutput {
+    run(quorate(arguments))
+}
+
+/// Splits a command line at its spaces.
+pub(crate) fn args(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// The sorted names of a directory's entries.
+pub(crate) fn file_names(directory: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(directory).unwrap();
+    let mut names: Vec<_> = entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
+    names.sort();
+    names
+}
+
+/// A child process that does not outlive its test.
+pub(crate) struct KillOnDrop(pub(crate) Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }

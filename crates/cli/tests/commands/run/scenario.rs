@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::house::{House, PATIENCE, quorate};
+use crate::test_cluster::{TIMEOUT, TestCluster, quorate};
 
 /// Begins a test program. Its descendants inherit the lock, so it records an overlap if any process of an earlier holder
 /// exists, even a frozen one.
@@ -19,17 +19,17 @@ const LOCK: &str = "exec 9>>lock; flock -n 9 || echo overlap >>events";
 const RECORD_START: &str = r#"echo "start $QUORATE_CANDIDATE $QUORATE_FENCING_TOKEN $$ $PPID" >>events"#;
 
 /// A scenario's name, which is also its role, and its code.
-pub(super) type Scenario = (&'static str, fn(&Scene<'_>));
+pub(super) type NamedScenario = (&'static str, fn(&Scenario<'_>));
 
 /// Runs the scenarios at the same time on one cluster, because they mostly wait.
-pub(super) async fn play(scenarios: &[Scenario]) {
-    let house = House::of(1).await;
+pub(super) async fn run_scenarios(scenarios: &[NamedScenario]) {
+    let cluster = TestCluster::start(1).await;
     thread::scope(|scope| {
-        for &(role, scenario) in scenarios {
-            let house = &house;
+        for &(role, run) in scenarios {
+            let cluster = &cluster;
             let thread = thread::Builder::new().name(role.to_owned());
             thread
-                .spawn_scoped(scope, move || scenario(&Scene::new(house, role)))
+                .spawn_scoped(scope, move || run(&Scenario::new(cluster, role)))
                 .unwrap();
         }
     });
@@ -41,13 +41,14 @@ pub(super) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T 
         if let Some(value) = poll() {
             return value;
         }
-        assert!(start.elapsed() < PATIENCE, "timed out waiting for {what}");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting for {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
 
-pub(super) struct Scene<'a> {
-    pub(super) house: &'a House,
+/// One role on a shared cluster, with the working directory of its candidates.
+pub(super) struct Scenario<'a> {
+    pub(super) cluster: &'a TestCluster,
     pub(super) role: &'static str,
     directory: TempDir,
 }
@@ -61,11 +62,11 @@ pub(super) struct Start {
     pub(super) watchdog: Pid,
 }
 
-impl<'a> Scene<'a> {
-    pub(super) fn new(house: &'a House, role: &'static str) -> Self {
+impl<'a> Scenario<'a> {
+    pub(super) fn new(cluster: &'a TestCluster, role: &'static str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         Self {
-            house,
+            cluster,
             role,
             directory,
         }
@@ -85,14 +86,14 @@ impl<'a> Scene<'a> {
 
     /// The priority that the cluster has for a candidate.
     pub(super) fn priority(&self, candidate: &str) -> Option<u64> {
-        let role = self.house.json(&["role", "show", self.role]);
+        let role = self.cluster.json(&["role", "show", self.role]);
         let mut candidates = role["candidates"].as_array()?.iter();
         candidates.find(|one| one["name"] == candidate)?["priority"].as_u64()
     }
 
     pub(super) fn wait_for_standbys(&self, count: usize) {
         wait_for("the standbys", || {
-            let role = self.house.works(&["role", "show", self.role]);
+            let role = self.cluster.succeeds(&["role", "show", self.role]);
             (role.matches(" standby ").count() == count).then_some(())
         });
     }
@@ -100,7 +101,7 @@ impl<'a> Scene<'a> {
     pub(super) fn command(&self, name: &str, arguments: &[impl AsRef<OsStr>]) -> Command {
         let mut command = quorate(&["run", "--role", self.role, "--name", name]);
         command
-            .args(["--seeds", &self.house.cluster.seeds().join(",")])
+            .args(["--seeds", &self.cluster.local.seeds().join(",")])
             .args(arguments)
             .current_dir(self.directory.path())
             .process_group(0);
@@ -129,7 +130,7 @@ impl<'a> Scene<'a> {
     /// The holder `a`, its start, and the standby `b`.
     pub(super) fn pair(&self, flags: &[&str], setup: &str) -> (Candidate, Start, Candidate) {
         let holder = self.with_program("a", flags, setup);
-        let start = self.start_of("a", 0);
+        let start = self.wait_for_start("a", 0);
         (holder, start, self.with_program("b", flags, setup))
     }
 
@@ -150,7 +151,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Waits until `candidate` starts its program with a token above `after`.
-    pub(super) fn start_of(&self, candidate: &str, after: u64) -> Start {
+    pub(super) fn wait_for_start(&self, candidate: &str, after: u64) -> Start {
         wait_for(&format!("the start of {candidate}"), || {
             let mut starts = self.starts().into_iter();
             starts.find(|start| start.candidate == candidate && start.token > after)
@@ -158,7 +159,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Waits for an event that begins with `prefix`, and returns its position.
-    pub(super) fn event(&self, prefix: &str) -> usize {
+    pub(super) fn wait_for_event(&self, prefix: &str) -> usize {
         wait_for(prefix, || {
             self.read("events")
                 .lines()
@@ -167,7 +168,7 @@ impl<'a> Scene<'a> {
     }
 }
 
-impl Drop for Scene<'_> {
+impl Drop for Scenario<'_> {
     fn drop(&mut self) {
         if thread::panicking() {
             for name in ["events", "a.log", "b.log"] {
