@@ -8,27 +8,27 @@ use std::str::FromStr;
 /// The operation that a workload performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
-    /// A key is written.
+    /// Writes a key.
     Put,
-    /// A version is compared, and a key written.
+    /// Compares a key's version, and writes the key.
     Txn,
-    /// A key is read, linearizably.
+    /// Reads a key linearizably.
     Get,
-    /// A key is read from the member's local state.
+    /// Reads a key from the member's local state.
     GetSerializable,
-    /// A version is compared, and the key read.
+    /// Compares a key's version, and reads the key.
     ReadTxn,
-    /// A transaction writes 32 keys.
+    /// Writes 32 keys in one transaction.
     BatchTxn,
-    /// A value of 64 KiB is written.
+    /// Writes a value of 64 KiB.
     PutLarge,
-    /// A prefix of 100 keys is read.
+    /// Reads a prefix of 100 keys.
     List,
-    /// A lease is kept alive.
+    /// Renews a lease.
     KeepAlive,
-    /// A key is written at a fixed rate, and each watcher receives the events.
+    /// Delivers events to the watchers of a key that is written at a fixed rate.
     Watch,
-    /// The leader is killed while keys are written.
+    /// Kills the leader while keys are written.
     Kill,
 }
 

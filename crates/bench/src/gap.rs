@@ -68,7 +68,7 @@ mod tests {
             sequence: sequence as u64,
             due_ns: *sent_ns,
             sent_ns: *sent_ns,
-            end: match acked_ns {
+            outcome: match acked_ns {
                 0 => WriteOutcome::Failed {
                     why: "no response".to_owned(),
                 },

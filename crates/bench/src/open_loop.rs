@@ -217,7 +217,7 @@ async fn execute(target: Arc<dyn Target>, tick: Tick) -> Write {
     let sent_ns = now_ns();
     let result = target.write(tick.sequence).await;
     let at_ns = now_ns();
-    let end = match result {
+    let outcome = match result {
         Ok(receipt) => WriteOutcome::Acked { at_ns, receipt },
         Err(why) => WriteOutcome::Failed { why },
     };
@@ -225,7 +225,7 @@ async fn execute(target: Arc<dyn Target>, tick: Tick) -> Write {
         sequence: tick.sequence,
         due_ns: tick.due_ns,
         sent_ns,
-        end,
+        outcome,
     }
 }
 

@@ -8,12 +8,12 @@ use crate::error::BenchError;
 use crate::fault::LeaderFault;
 use crate::quorate::ROUND_CAPACITY;
 
-/// Settings of a run.
+/// The options of the failover benchmark.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// The `quorate` binary that the replicas run.
     pub program: PathBuf,
-    /// Three or five.
+    /// The number of replicas: three or five.
     pub replicas: usize,
     /// Rounds of each fault.
     pub rounds: u32,
@@ -110,62 +110,27 @@ mod tests {
             commit: "unknown".to_owned(),
         };
         assert!(good.check().is_ok());
-        let cases = [
-            (
-                "--replicas",
-                Options {
-                    replicas: 4,
-                    ..good.clone()
-                },
-            ),
-            (
-                "--rounds",
-                Options {
-                    rounds: 0,
-                    ..good.clone()
-                },
-            ),
-            (
-                "--fault",
-                Options {
-                    faults: Vec::new(),
-                    ..good.clone()
-                },
-            ),
-            (
-                "--objects",
-                Options {
-                    objects: 140_000,
-                    ..good.clone()
-                },
-            ),
-            (
-                "--ballast-mb",
-                Options {
-                    ballast_mb: 1 << 20,
-                    ..good.clone()
-                },
-            ),
-            (
-                "--compare-etcd",
-                Options {
-                    compare_etcd: Some("/no/such/etcd".into()),
-                    ..good.clone()
-                },
-            ),
+        let cases: [(&str, fn(&mut Options)); 6] = [
+            ("--replicas", |options| options.replicas = 4),
+            ("--rounds", |options| options.rounds = 0),
+            ("--fault", |options| options.faults.clear()),
+            ("--objects", |options| options.objects = 140_000),
+            ("--ballast-mb", |options| options.ballast_mb = 1 << 20),
+            ("--compare-etcd", |options| {
+                options.compare_etcd = Some("/no/such/etcd".into())
+            }),
         ];
-        for (flag, options) in cases {
+        for (flag, change) in cases {
+            let mut options = good.clone();
+            change(&mut options);
             let error = options.check().expect_err(flag).to_string();
             assert!(error.contains(flag), "{flag}: {error}");
         }
-        assert!(
-            Options {
-                faults: Vec::new(),
-                restart_time: true,
-                ..good
-            }
-            .check()
-            .is_ok()
-        );
+        let only_restarts = Options {
+            faults: Vec::new(),
+            restart_time: true,
+            ..good
+        };
+        assert!(only_restarts.check().is_ok());
     }
 }

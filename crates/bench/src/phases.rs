@@ -59,7 +59,7 @@ mod tests {
             sequence: 0,
             due_ns: 0,
             sent_ns: 0,
-            end: WriteOutcome::Acked { at_ns, receipt: 0 },
+            outcome: WriteOutcome::Acked { at_ns, receipt: 0 },
         }
     }
 

@@ -21,8 +21,8 @@ pub struct Write {
     pub due_ns: u64,
     /// When it was handed to the client.
     pub sent_ns: u64,
-    /// Its outcome.
-    pub end: WriteOutcome,
+    /// How it ended.
+    pub outcome: WriteOutcome,
 }
 
 /// How a write ended.
@@ -61,7 +61,7 @@ impl Records {
 
     /// Sequence and receipt of each acknowledged write.
     pub fn acked(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.writes.iter().filter_map(|write| match write.end {
+        self.writes.iter().filter_map(|write| match write.outcome {
             WriteOutcome::Acked { receipt, .. } => Some((write.sequence, receipt)),
             WriteOutcome::Failed { .. } => None,
         })
@@ -69,7 +69,7 @@ impl Records {
 
     /// Sequence and reason of each failed write.
     pub fn failed(&self) -> impl Iterator<Item = (u64, &str)> {
-        self.writes.iter().filter_map(|write| match &write.end {
+        self.writes.iter().filter_map(|write| match &write.outcome {
             WriteOutcome::Failed { why } => Some((write.sequence, why.as_str())),
             WriteOutcome::Acked { .. } => None,
         })
@@ -94,7 +94,7 @@ impl Write {
     /// When it was acknowledged.
     #[must_use]
     pub fn acked_ns(&self) -> Option<u64> {
-        match self.end {
+        match self.outcome {
             WriteOutcome::Acked { at_ns, .. } => Some(at_ns),
             WriteOutcome::Failed { .. } => None,
         }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     fn write(due_ns: u64, sent_ns: u64) -> Write {
-        let end = WriteOutcome::Acked {
+        let outcome = WriteOutcome::Acked {
             at_ns: sent_ns + 1,
             receipt: 0,
         };
@@ -114,7 +114,7 @@ mod tests {
             sequence: 0,
             due_ns,
             sent_ns,
-            end,
+            outcome,
         }
     }
 

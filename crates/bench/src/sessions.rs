@@ -37,12 +37,12 @@ const OTHER_FILES: usize = 500;
 /// The bucket width of the histogram of resume times, in milliseconds.
 const BUCKET_MS: u64 = 100;
 
-/// Settings of a run.
+/// The options of the sessions benchmark.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
     /// The `quorate` binary that replicas and workers run.
     pub program: PathBuf,
-    /// One, three or five.
+    /// The number of replicas: one, three or five.
     pub replicas: usize,
     /// How many sessions.
     pub sessions: usize,

@@ -37,12 +37,12 @@ const BATCH: u32 = 1_000;
 /// How long the callers run before the kill, and the minimum for which they run after it.
 const KILL_MARGIN: Duration = Duration::from_millis(300);
 
-/// Settings of a run.
+/// The options of the timestamps benchmark.
 #[derive(Debug, Clone)]
 pub struct TimestampOptions {
     /// The `quorate` binary that the replicas run.
     pub program: PathBuf,
-    /// One, three or five.
+    /// The number of replicas: one, three or five.
     pub replicas: usize,
     /// How long each rate is measured.
     pub time: Duration,

@@ -1,10 +1,11 @@
 //! `quorate balance`: pauses and resumes the rebalancing of assignments across workers.
 
-use quorate_client::v1;
-use serde::Serialize;
+use quorate_client::{Client, v1};
 
 use crate::connect::Connection;
 use crate::exit::Failure;
+use crate::output::Output;
+use crate::output::json_view::json_view;
 use crate::output::time::utc;
 
 #[derive(Debug, clap::Args)]
@@ -28,11 +29,11 @@ enum Command {
     Status,
 }
 
-/// The balancer's status, as JSON.
-#[derive(Debug, Serialize)]
-struct View {
-    paused: bool,
-    since_ms: u64,
+json_view! {
+    struct View from status: v1::CheckBalanceStatusResponse {
+        paused: bool = status.suspended,
+        since_ms: u64,
+    }
 }
 
 impl View {
@@ -47,30 +48,17 @@ impl View {
 
 /// Runs the subcommand, and prints the resulting status.
 pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
-    let client = arguments.connection.client()?;
-    let query = client.query();
-    let changed = match arguments.command {
-        Command::Pause => query
-            .suspend_balance(v1::SuspendBalanceRequest::default())
-            .await
-            .map(drop),
-        Command::Resume => query
-            .resume_balance(v1::ResumeBalanceRequest::default())
-            .await
-            .map(drop),
-        Command::Status => Ok(()),
+    let run = async |client: &Client, output: &Output| {
+        let query = client.query();
+        match arguments.command {
+            Command::Pause => _ = query.suspend_balance(Default::default()).await?,
+            Command::Resume => _ = query.resume_balance(Default::default()).await?,
+            Command::Status => {}
+        }
+        let view = View::of(&query.check_balance_status(Default::default()).await?);
+        output.result(&view, || view.show())
     };
-    let status = match changed {
-        Ok(()) => query.check_balance_status(v1::CheckBalanceStatusRequest {}).await,
-        Err(error) => Err(error),
-    };
-    client.close().await;
-    let status = status?;
-    let view = View {
-        paused: status.suspended,
-        since_ms: status.since_ms,
-    };
-    arguments.connection.output().result(&view, || view.show())
+    arguments.connection.run(run).await
 }
 
 #[cfg(test)]

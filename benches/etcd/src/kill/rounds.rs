@@ -170,7 +170,7 @@ mod tests {
                 sequence: sent,
                 due_ns: sent * ms,
                 sent_ns: sent * ms,
-                end: match at {
+                outcome: match at {
                     Some(at) => WriteOutcome::Acked {
                         at_ns: at * ms,
                         receipt: 0,

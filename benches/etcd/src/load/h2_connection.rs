@@ -45,7 +45,7 @@ impl Connection {
             let handshake = Builder::new().handshake(stream).await;
             handshake.map_err(|error| connect_error(&error))
         });
-        let (requests, connection) = dialled.await.map_err(|_| connect_error(&"does not answer"))??;
+        let (requests, connection) = dialled.await.map_err(|_| connect_error(&"does not respond"))??;
         // The connection's error is dropped here, because its calls fail with the same error.
         connection_tasks.spawn(async move { drop(connection.await) });
         let head = Request::builder()

@@ -1,4 +1,4 @@
-//! The timing settings that etcd is compared at.
+//! The two timing settings with which etcd is measured.
 
 /// etcd's heartbeat interval and election timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,12 +9,12 @@ use crate::worker_pool::open_files_max;
 
 const WORKERS_MAX: usize = 10_000;
 
-/// Settings of a run.
+/// The options of the workers benchmark.
 #[derive(Debug, Clone)]
 pub struct WorkerOptions {
     /// The `quorate` binary that replicas and workers run.
     pub program: PathBuf,
-    /// Three or five.
+    /// The number of replicas: three or five.
     pub replicas: usize,
     /// How many collections.
     pub collections: u64,

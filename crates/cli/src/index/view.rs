@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use quorate_client::v1;
 
 use crate::catalog::property;
-use crate::output::Listed;
-use crate::output::enum_name;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, pairs, right};
 use crate::output::text::cut;
 use crate::output::time::utc;
+use crate::output::{Listed, enum_name};
 
 /// Free text in a table is truncated to this many characters. JSON has the full text.
 const TEXT_MAX: usize = 60;

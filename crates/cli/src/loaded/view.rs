@@ -3,11 +3,10 @@
 use quorate_client::v1;
 use serde::Serialize;
 
-use crate::output::Listed;
-use crate::output::enum_name;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, left, or_dash, right};
 use crate::output::time::utc;
+use crate::output::{Listed, enum_name};
 
 json_view! {
     /// The progress of a load.
@@ -77,8 +76,8 @@ json_view! {
     /// The loaded part of a collection, as a watch prints it.
     pub(crate) struct Load from load: v1::Load {
         collection_id: u64,
-        /// If true, all partitions except `partition_ids` are loaded, including future ones. Otherwise only those
-        /// are.
+        /// If true, all partitions except `partition_ids` are loaded, including future ones.
+        /// Otherwise only those are.
         all_but: bool,
         partition_ids: Vec<u64>,
         replicas: Vec<LoadedReplica> = load.replicas.iter().map(LoadedReplica::of).collect(),
@@ -101,20 +100,12 @@ pub(crate) struct Leader {
 
 impl Progress {
     pub(crate) fn show(&self) -> String {
-        let Self {
-            state,
-            percent,
-            shards,
-            shards_served,
-            segments,
-            segments_served,
-        } = self;
-        if *shards == 0 {
-            return format!("{state}\n");
+        if self.shards == 0 {
+            return format!("{}\n", self.state);
         }
         format!(
-            "{state}: {percent} %, {shards_served} of {shards} shards have a leader, {segments_served} of {segments} segments \
-             are served\n"
+            "{}: {} %, {} of {} shards have a leader, {} of {} segments are served\n",
+            self.state, self.percent, self.shards_served, self.shards, self.segments_served, self.segments
         )
     }
 

@@ -2,11 +2,10 @@
 
 use quorate_client::v1;
 
-use crate::output::Listed;
-use crate::output::enum_name;
 use crate::output::json_view::json_view;
 use crate::output::table::{Column, Table, left, pairs, right};
 use crate::output::time::utc;
+use crate::output::{Listed, enum_name};
 
 json_view! {
     pub(crate) struct Segment from segment: v1::Segment {

@@ -20,11 +20,11 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
     let mut page = String::new();
     let total = cluster.replicas.len();
     let plural = if total == 1 { "" } else { "s" };
-    page += &labelled(
+    page += &labelled_line(
         "cluster",
         &format!("{}, {total} replica{plural}", cluster.cluster_id()),
     );
-    page += &labelled("leader", &leader(cluster));
+    page += &labelled_line("leader", &leader(cluster));
     if let Some(change) = cluster.last_change() {
         let (name, reason) = (
             cluster.name_of(change.node_id),
@@ -32,7 +32,7 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
         );
         let (at, took) = (utc(change.at_unix_ms), micros(change.took_us));
         let ago = millis(now_ms.saturating_sub(change.at_unix_ms));
-        page += &labelled(
+        page += &labelled_line(
             "change",
             &format!(
                 "to {name} in term {} by {reason}, took {took}, {ago} ago ({at})",
@@ -40,9 +40,9 @@ pub(super) fn show(cluster: &ClusterStatus, now_ms: u64) -> String {
             ),
         );
     }
-    page += &labelled("digests", &digests(&cluster.digests()));
+    page += &labelled_line("digests", &digests(&cluster.digests()));
     page.push('\n');
-    page += &columns(cluster).unwrap_or_else(|| paragraphs(cluster));
+    page += &tables(cluster).unwrap_or_else(|| paragraphs(cluster));
     let problems = problems(cluster);
     if !problems.is_empty() {
         page.push('\n');
@@ -92,7 +92,7 @@ fn digests(digests: &Digests) -> String {
 }
 
 /// Two tables; `None` when they would be too wide.
-fn columns(cluster: &ClusterStatus) -> Option<String> {
+fn tables(cluster: &ClusterStatus) -> Option<String> {
     let mut log = Table::new(&[
         left("REPLICA"),
         left("ROLE"),
@@ -148,7 +148,7 @@ fn paragraphs(cluster: &ClusterStatus) -> String {
     let paragraph = |replica: &MemberStatus| {
         let summary = match replica.status() {
             None => "unreachable".to_owned(),
-            Some(status) => sentence(replica, status),
+            Some(status) => replica_summary(replica, status),
         };
         let text = plain(&format!("{}: {summary}", replica.name()));
         wrapped(&text, WIDTH, INDENT) + "\n"
@@ -156,7 +156,7 @@ fn paragraphs(cluster: &ClusterStatus) -> String {
     cluster.replicas.iter().map(paragraph).collect()
 }
 
-fn sentence(replica: &MemberStatus, status: &StatusResponse) -> String {
+fn replica_summary(replica: &MemberStatus, status: &StatusResponse) -> String {
     format!(
         "{}, term {}; log: last {}, committed {}, applied {}, snapshot {}; revision {}, collections {}, sessions {}; \
          flush p50 {}, p99 {}; up {}",
@@ -187,14 +187,14 @@ fn problems(cluster: &ClusterStatus) -> String {
         match &replica.answer {
             Err(why) => {
                 let address = &replica.member.client_address;
-                lines += &labelled("error", &format!("{name} at {address}: {why}"));
+                lines += &labelled_line("error", &format!("{name} at {address}: {why}"));
             }
             Ok(status) => {
                 if !status.fault.is_empty() {
-                    lines += &labelled("fault", &format!("{name}: {}", status.fault));
+                    lines += &labelled_line("fault", &format!("{name}: {}", status.fault));
                 }
                 for warning in &status.warnings {
-                    lines += &labelled("warning", &format!("{name}: {warning}"));
+                    lines += &labelled_line("warning", &format!("{name}: {warning}"));
                 }
             }
         }
@@ -202,7 +202,7 @@ fn problems(cluster: &ClusterStatus) -> String {
     lines
 }
 
-fn labelled(label: &str, text: &str) -> String {
+fn labelled_line(label: &str, text: &str) -> String {
     let text = wrapped(&plain(text), WIDTH - INDENT, 0);
     let text = text.replace('\n', &format!("\n{:INDENT$}", ""));
     format!("{label:<INDENT$}{text}\n")
@@ -340,6 +340,6 @@ error    b at 10.0.0.2:2379: timed out
         let large: Vec<MemberStatus> = (1..=3)
             .map(|node| replica(node, Role::Follower, 999_999_998, 1))
             .collect();
-        assert!(columns(&ClusterStatus { replicas: large }).is_some());
+        assert!(tables(&ClusterStatus { replicas: large }).is_some());
     }
 }

@@ -47,7 +47,7 @@ impl Host {
     fn etcd(&self, line: &str) -> Command {
         let (variables, flags): (Vec<_>, Vec<_>) = line
             .split_whitespace()
-            .partition(|word| word.starts_with("ETCD_") || word.starts_with("QUORATE_"));
+            .partition(|argument| argument.starts_with("ETCD_") || argument.starts_with("QUORATE_"));
         let mut command = Command::new(self.path("etcd"));
         command
             .args(flags)
@@ -81,8 +81,8 @@ impl Host {
         }
     }
 
-    fn certificate(&self, name: &str, wanted: &CertificateOptions<'_>) -> Paths {
-        Authority::new(name).write(&self.path(name), wanted)
+    fn certificate(&self, name: &str, options: &CertificateOptions<'_>) -> Paths {
+        Authority::new(name).write(&self.path(name), options)
     }
 }
 

@@ -13,7 +13,7 @@ const WIDE: usize = 116;
 /// The heading and one line per replica. If `mark_selected`, the selected replica is marked.
 pub(super) fn table(state: &State, width: usize, mark_selected: bool) -> Vec<Line> {
     let wide = width >= WIDE;
-    let mut lines = vec![heading(wide)];
+    let mut lines = vec![column_headings(wide)];
     for (index, replica) in state.replicas.iter().enumerate() {
         lines.push(row(
             state,
@@ -26,7 +26,7 @@ pub(super) fn table(state: &State, width: usize, mark_selected: bool) -> Vec<Lin
     lines
 }
 
-fn heading(wide: bool) -> Line {
+fn column_headings(wide: bool) -> Line {
     let mut text = format!(
         "    {} {} {}",
         left("REPLICA", 8),

@@ -45,7 +45,7 @@ fn reloads(scenario: &Scenario<'_>) {
             .filter(|line| *line == event)
             .count()
     };
-    let wait_for_count = |event: &str, wanted| wait_for(event, || (count(event) == wanted).then_some(()));
+    let wait_for_count = |event: &str, expected| wait_for(event, || (count(event) == expected).then_some(()));
     write(&[
         table("kept", "ttl = 8"),
         table("changed", ""),
