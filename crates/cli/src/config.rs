@@ -44,8 +44,6 @@ pub(crate) fn run(arguments: Arguments, environment: &Environment) -> Result<(),
         note(&unknown.to_string());
     }
     let (name, count) = (&settings.name, settings.replicas.len());
-    write(&format!(
-        "{} is valid: replica {name} of {count}\n",
-        path.display()
-    ))
+    let path = path.display();
+    write(&format!("{path} is valid: replica {name} of {count}\n"))
 }

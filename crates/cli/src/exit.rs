@@ -1,23 +1,27 @@
 //! Errors of commands: one line on standard error, and an exit code.
 
-use std::fmt;
 use std::io;
 
 use quorate_client::{Error, Outcome};
 use quorate_types::text::plain;
 
 /// Why a command failed. The message also tells the user what to do next.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     /// The operation failed or the cluster rejected it.
+    #[error("{0}")]
     Failed(String),
     /// The command line, the environment or a file is wrong; nothing was done.
+    #[error("{0}")]
     Usage(String),
     /// The cluster did not respond before the deadline.
+    #[error("{0}")]
     Unavailable(String),
     /// A fault stopped the replica.
+    #[error("{0}")]
     Fault(String),
     /// Standard output was closed, as by `quorate ... | head`. This is not an error.
+    #[error("standard output was closed")]
     ReaderGone,
 }
 
@@ -37,17 +41,6 @@ impl Failure {
     pub(crate) fn print(&self) {
         if *self != Self::ReaderGone {
             eprintln!("quorate: {}", plain(&self.to_string()));
-        }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(line) | Self::Usage(line) | Self::Unavailable(line) | Self::Fault(line) => {
-                f.write_str(line)
-            }
-            Self::ReaderGone => f.write_str("standard output was closed"),
         }
     }
 }

@@ -88,37 +88,25 @@ impl Output {
         view: impl Fn(&T) -> V,
     ) -> Result<(), Failure> {
         let mut rows = pin!(rows);
-        match self.format {
-            Format::Json => {
-                while let Some(row) = rows.next().await {
-                    write(&json_line(&view(&row?))?)?;
-                }
+        let mut table = V::empty_table();
+        while let Some(row) = rows.next().await {
+            // Print the rows that arrived before an error, but not an empty table.
+            if row.is_err() && table.rows() > 0 {
+                write(&table.take())?;
             }
-            Format::Table => {
-                let mut table = V::empty_table();
-                let mut failed = None;
-                while let Some(row) = rows.next().await {
-                    match row {
-                        Ok(row) => table.row(view(&row).cells()),
-                        Err(error) => {
-                            failed = Some(error);
-                            break;
-                        }
-                    }
-                    if table.rows() == CHUNK_ROWS {
-                        write(&table.take())?;
-                    }
-                }
-                // Print the rows that arrived before an error, but not an empty table.
-                if failed.is_none() || table.rows() > 0 {
-                    write(&table.take())?;
-                }
-                if let Some(error) = failed {
-                    return Err(error.into());
-                }
+            let row = view(&row?);
+            match self.format {
+                Format::Json => write(&json_line(&row)?)?,
+                Format::Table => table.row(row.cells()),
+            }
+            if table.rows() == CHUNK_ROWS {
+                write(&table.take())?;
             }
         }
-        Ok(())
+        match self.format {
+            Format::Json => Ok(()),
+            Format::Table => write(&table.take()),
+        }
     }
 }
 

@@ -33,9 +33,9 @@ impl<'a> Address<'a> {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (Some(false), rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (Some(true), rest),
             Some((scheme, _)) => {
+                let scheme = cut(scheme, 20);
                 return Err(format!(
-                    "the scheme {:?} is not supported; use http://, https:// or none",
-                    cut(scheme, 20)
+                    "the scheme {scheme:?} is not supported; use http://, https:// or none"
                 ));
             }
         };

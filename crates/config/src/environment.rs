@@ -76,15 +76,13 @@ impl Environment {
 
     /// The variables that are neither `known` nor injected by Kubernetes.
     pub(crate) fn other_than(&self, known: &[String]) -> Vec<UnknownVariable> {
-        let unknown = self
-            .0
-            .iter()
-            .filter(|(name, value)| !known.contains(name) && !is_service_link(name, value));
+        let is_unknown =
+            |(name, value): &(&String, &OsString)| !known.contains(name) && !is_service_link(name, value);
         let describe = |(name, _): (&String, _)| UnknownVariable {
             name: name.clone(),
             similar: closest_name(&name.to_ascii_uppercase(), known.iter().cloned()),
         };
-        unknown.map(describe).collect()
+        self.0.iter().filter(is_unknown).map(describe).collect()
     }
 }
 
@@ -134,21 +132,16 @@ mod tests {
         ];
         for (name, value, want) in cases {
             let unknown = Environment::new([(name, value)]).unknown();
-            assert_eq!(
-                unknown.first().map(|unknown| unknown.similar.as_deref()),
-                want,
-                "{name}={value}"
-            );
+            let suggestion = unknown.first().map(|unknown| unknown.similar.as_deref());
+            assert_eq!(suggestion, want, "{name}={value}");
         }
     }
 
     #[test]
     fn an_empty_variable_is_unset() {
         for (value, want) in [("", None), (" \r", None), ("a", Some(OsStr::new("a")))] {
-            assert_eq!(
-                Environment::new([("QUORATE_NAME", value)]).get("QUORATE_NAME"),
-                want
-            );
+            let environment = Environment::new([("QUORATE_NAME", value)]);
+            assert_eq!(environment.get("QUORATE_NAME"), want);
         }
     }
 }

@@ -25,16 +25,11 @@ pub fn parse(text: &str) -> Result<String, String> {
     let libraries = LIBRARY_LEVELS.map(|(library, _)| library);
     let mut default = LevelFilter::INFO;
     let mut directives = Vec::new();
-    for directive in text
-        .split(',')
-        .map(str::trim)
-        .filter(|directive| !directive.is_empty())
-    {
+    let parts = text.split(',').map(str::trim);
+    for directive in parts.filter(|part| !part.is_empty()) {
         let target = |name: &str| name.trim().replace('-', "_").to_ascii_lowercase();
-        let is_known = TARGETS
-            .iter()
-            .chain(&libraries)
-            .any(|known| target(directive).starts_with(known));
+        let mut known = TARGETS.iter().chain(&libraries);
+        let is_known = known.any(|known| target(directive).starts_with(known));
         match (directive.split_once('='), level(directive)) {
             (_, Some(level)) => default = level,
             // A filter on spans or fields.
@@ -93,11 +88,8 @@ mod tests {
             ("==", None),
         ];
         for (text, want) in cases {
-            assert_eq!(
-                parse(text).ok(),
-                want.map(|want| format!("{want},{library_levels}")),
-                "{text:?}"
-            );
+            let want = want.map(|want| format!("{want},{library_levels}"));
+            assert_eq!(parse(text).ok(), want, "{text:?}");
         }
         assert!(!parse("openraft=debug").unwrap().contains("openraft=off"));
     }

@@ -153,14 +153,10 @@ mod tests {
         let three = "q-0=q-0.d.svc:2380 q-1=q-1.d.svc:2380 q-2=q-2.d.svc:2380";
         assert_eq!(parsed("q-1", "d.svc", 3), Ok((three.to_owned(), false)));
         assert_eq!(parsed("q-0", ".d.svc.", 3), Ok((three.to_owned(), false)));
-        assert_eq!(
-            parsed("q-3", "d.svc", 3),
-            Ok((format!("{three} q-3=q-3.d.svc:2380"), true))
-        );
-        assert_eq!(
-            parsed("my-q-0", "d", 1),
-            Ok(("my-q-0=my-q-0.d:2380".to_owned(), false))
-        );
+        let four = format!("{three} q-3=q-3.d.svc:2380");
+        assert_eq!(parsed("q-3", "d.svc", 3), Ok((four, true)));
+        let one = "my-q-0=my-q-0.d:2380".to_owned();
+        assert_eq!(parsed("my-q-0", "d", 1), Ok((one, false)));
         let long = "x".repeat(100_000);
         let cases = [
             ("quorate", "d", "is not that of a StatefulSet's pod"),

@@ -106,11 +106,8 @@ impl Settings {
     pub fn from_pod_variables(environment: &Environment) -> Result<Self, String> {
         if let Some(unknown) = environment.unknown().into_iter().next() {
             let hint = unknown.similar.map(|name| format!("; did you mean {name}?"));
-            return Err(format!(
-                "{} is not a setting{}",
-                unknown.name,
-                hint.unwrap_or_default()
-            ));
+            let hint = hint.unwrap_or_default();
+            return Err(format!("{} is not a setting{hint}", unknown.name));
         }
         let mut values = RawSettings::from_environment(environment);
         values.parse("auth-client-cert-user", boolean)?;
@@ -355,10 +352,8 @@ mod tests {
         assert_eq!(settings.leases, LeasePolicy::default());
         assert_eq!(settings.snapshot, SnapshotEvery::default());
         assert_eq!(settings.txn_ops_max, quorate_etcd::limits::TXN_OPS_MAX);
-        assert_eq!(
-            (settings.bind, settings.kv_quota_bytes, settings.compaction),
-            (None, None, None)
-        );
+        assert_eq!(settings.bind, None);
+        assert_eq!((settings.kv_quota_bytes, settings.compaction), (None, None));
         assert_eq!(settings.data_dir, Path::new("quorate-data"));
     }
 
@@ -415,14 +410,10 @@ mod tests {
             let [only] = &settings.replicas[..] else {
                 panic!("{line}: {settings:?}");
             };
-            assert_eq!(
-                (settings.name.as_str(), only.client_address.as_str()),
-                ("local", address)
-            );
-            assert_eq!(
-                (settings.bind.as_deref(), settings.http.as_deref()),
-                (Some(bind), Some(http))
-            );
+            assert_eq!(settings.name, "local");
+            assert_eq!(only.client_address, address);
+            assert_eq!(settings.bind.as_deref(), Some(bind));
+            assert_eq!(settings.http.as_deref(), Some(http));
         }
     }
 
@@ -524,10 +515,8 @@ mod tests {
         ];
         for (line, file, want) in cases {
             let why = merged(&format!("{LIST} {line}"), Some(file)).expect_err(want);
-            assert!(
-                why.contains(want) && why.len() < 300 && !why.contains('\n'),
-                "{why}"
-            );
+            assert!(why.contains(want), "{why}");
+            assert!(why.len() < 300 && !why.contains('\n'), "{why}");
         }
     }
 }

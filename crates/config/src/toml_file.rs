@@ -49,10 +49,8 @@ fn decode(bytes: &[u8]) -> String {
 
 /// Parses the text of the file called `name`. An error is one line.
 pub(crate) fn parse(text: &str, name: &str) -> Result<RawSettings, String> {
-    let text = text
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+    let text = text.trim_start_matches('\u{feff}');
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut reader = Reader {
         text: &text,
         name,
@@ -62,10 +60,8 @@ pub(crate) fn parse(text: &str, name: &str) -> Result<RawSettings, String> {
         let offset = error.span().map_or(0, |span| span.start);
         let (position, message) = (reader.position(offset), plain(error.message()));
         let line = text.lines().nth(reader.line(offset) - 1).unwrap_or_default();
-        format!(
-            "{position} is not valid TOML: {message}: {:?}",
-            excerpt(line.trim())
-        )
+        let line = excerpt(line.trim());
+        format!("{position} is not valid TOML: {message}: {line:?}")
     })?;
     reader.table("", table.get_ref())?;
     Ok(reader.values)
@@ -241,10 +237,8 @@ mod tests {
         ];
         for (text, want) in cases {
             let why = parse(text, "f").expect_err(want);
-            assert!(
-                why.contains(want) && !why.contains('\n') && why.len() < 300,
-                "{why}"
-            );
+            assert!(why.contains(want), "{why}");
+            assert!(why.len() < 300 && !why.contains('\n'), "{why}");
         }
     }
 
@@ -252,10 +246,8 @@ mod tests {
     fn unreadable_files_are_errors() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
-        std::fs::File::create(at("huge"))
-            .unwrap()
-            .set_len(FILE_BYTES_MAX + 1)
-            .unwrap();
+        let huge = std::fs::File::create(at("huge")).unwrap();
+        huge.set_len(FILE_BYTES_MAX + 1).unwrap();
         for (name, want) in [
             ("missing", "cannot read"),
             (".", "is not a file"),

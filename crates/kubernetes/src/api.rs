@@ -22,7 +22,7 @@ use crate::stateful_set::{Pod, StatefulSet, VOTERS_MAX};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A client for one namespace. A failed request is a [`Error::Retry`].
+/// A client for one namespace. A failed request is an [`Error::Retry`].
 pub(crate) struct Api {
     address: String,
     account: PathBuf,

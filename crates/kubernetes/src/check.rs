@@ -18,12 +18,10 @@ pub(crate) async fn run(
     client: &Client,
     set: &StatefulSet,
 ) -> Result<(), Error> {
-    let cluster = Cluster::read(connection, client, set)
-        .await
-        .map_err(|error| match error {
-            Error::Retry(why) => Error::Retry(set.explain(&why)),
-            other => other,
-        })?;
+    let cluster = match Cluster::read(connection, client, set).await {
+        Err(Error::Retry(why)) => return Err(Error::Retry(set.explain(&why))),
+        cluster => cluster?,
+    };
     let why = match plan::next(set, Ok(&cluster.members)) {
         Step::Done => None,
         Step::Wait(why) => Some(why),
@@ -36,11 +34,8 @@ pub(crate) async fn run(
     for member in cluster.members.iter().filter(|member| member.voter) {
         let status = client.cluster().status(NodeId(member.node_id)).await;
         let status = status.map_err(|error| connection.explain(error))?;
-        if let Some(warning) = status
-            .warnings
-            .iter()
-            .find(|text| text.starts_with(PUTS_REJECTED_PREFIX))
-        {
+        let mut warnings = status.warnings.iter();
+        if let Some(warning) = warnings.find(|text| text.starts_with(PUTS_REJECTED_PREFIX)) {
             return Err(Error::Failed(format!("{}: {warning}", member.name)));
         }
     }

@@ -25,10 +25,7 @@ pub(crate) async fn protect(api: &Api, pod: &str) -> Result<(), Error> {
     };
     let present = claim["metadata"]["annotations"][SYNC_OPTIONS].as_str();
     let mut options: Vec<&str> = present.into_iter().flat_map(|text| text.split(',')).collect();
-    let missing: Vec<&str> = KEEP_OPTIONS
-        .into_iter()
-        .filter(|keep| !options.contains(keep))
-        .collect();
+    let missing = Vec::from_iter(KEEP_OPTIONS.into_iter().filter(|keep| !options.contains(keep)));
     if missing.is_empty() {
         return Ok(());
     }
@@ -78,10 +75,8 @@ pub(crate) async fn finish_removals(
         let claim = api.claim(&claim_of(&pod.name)).await?;
         if claim.is_some_and(|claim| claim["metadata"]["deletionTimestamp"].is_string()) {
             api.delete_pod(pod).await?;
-            note(&format!(
-                "deleted {}, so that it joins with a new volume",
-                pod.name
-            ));
+            let name = &pod.name;
+            note(&format!("deleted {name}, so that it joins with a new volume"));
         }
     }
     Ok(())

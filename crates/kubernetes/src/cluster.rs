@@ -60,10 +60,8 @@ impl Cluster {
             // It may have joined between the two calls.
             unstarted.retain(|pending| pending.node_id != member.node_id);
             let is_leader = member.node_id == leader.0;
-            let peer = status
-                .peers
-                .iter()
-                .find(|peer| peer.node_id == member.node_id && peer.linked);
+            let mut connected_peers = status.peers.iter().filter(|peer| peer.linked);
+            let peer = connected_peers.find(|peer| peer.node_id == member.node_id);
             let matched = peer.map_or(0, |peer| peer.matched_index);
             members.push(Member {
                 name: member.name,

@@ -63,11 +63,7 @@ pub(crate) fn membership(set: &StatefulSet, members: &[Member]) -> Step {
     let desired = set.desired_pods();
     let named =
         |name: &str| -> Vec<&Member> { members.iter().filter(|member| member.name == name).collect() };
-    let unknown: Vec<String> = desired
-        .iter()
-        .filter(|name| named(name).is_empty())
-        .cloned()
-        .collect();
+    let unknown = Vec::from_iter(desired.iter().filter(|name| named(name).is_empty()).cloned());
     if !unknown.is_empty() {
         return Step::Approve(unknown);
     }

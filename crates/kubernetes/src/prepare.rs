@@ -175,11 +175,7 @@ fn is_copy(options: &Options, data_dir: &Path) -> bool {
 
 fn restore_request(options: &Options, file: &Path, data_dir: &Path) -> Restore {
     let progress = &options.progress;
-    let entries: Vec<String> = progress
-        .pods
-        .iter()
-        .filter_map(|pod| options.entry(pod))
-        .collect();
+    let entries = Vec::from_iter(progress.pods.iter().filter_map(|pod| options.entry(pod)));
     let bump = Some(options.bump_revision).filter(|amount| *amount > 0);
     Restore {
         file: file.to_owned(),
@@ -208,10 +204,8 @@ async fn recover(options: &Options, data_dir: &Path) -> Result<(), Error> {
     let listed = listed.transpose().map_err(Error::Usage)?.unwrap_or_default();
     let recovery = open(options, data_dir)?;
     let last = recovery.last();
-    let recovered = recovery
-        .run(listed.first())
-        .await
-        .map_err(|error| Error::Failed(chain(&error)))?;
+    let recovered = recovery.run(listed.first()).await;
+    let recovered = recovered.map_err(|error| Error::Failed(chain(&error)))?;
     note(&format!(
         "{name} is the new cluster {}, with everything up to index {} of term {}",
         recovered.cluster, last.index, last.term

@@ -110,10 +110,8 @@ async fn start(set: &StatefulSet, rebuild: &Rebuild, request: &RebuildRequest) -
     // Only the reconciler of the release that requests the rebuild has its file. A name without a dot comes
     // from the chart of 0.2.0, which does not say which reconciler that is.
     if request.rebuild.as_ref() != Some(&rebuild.name) && rebuild.name.contains('.') {
-        return Err(waiting(&format!(
-            "a newer reconciler must start {}",
-            rebuild.name
-        )));
+        let name = &rebuild.name;
+        return Err(waiting(&format!("a newer reconciler must start {name}")));
     }
     Ok(match request.check_file().await {
         Ok(()) => progress,

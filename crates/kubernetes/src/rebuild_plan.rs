@@ -47,16 +47,12 @@ pub(crate) fn next(set: &StatefulSet, rebuild: &Rebuild, progress: &Progress) ->
     let first = first.filter(|first| pending.contains(first));
     let next_pods = first.map_or(&pending[..], std::slice::from_ref);
     let pods = || {
-        next_pods
-            .iter()
-            .filter_map(|name| set.pod(name))
-            .filter(|pod| !pod.is_terminating)
+        let existing = next_pods.iter().filter_map(|name| set.pod(name));
+        existing.filter(|pod| !pod.is_terminating)
     };
     // The kubelet would retry a pod that had to wait only after minutes.
-    let stale: Vec<Pod> = pods()
-        .filter(|pod| pod.is_outdated || pod.init == InitState::Postponed)
-        .cloned()
-        .collect();
+    let is_stale = |pod: &&Pod| pod.is_outdated || pod.init == InitState::Postponed;
+    let stale: Vec<Pod> = pods().filter(is_stale).cloned().collect();
     if !stale.is_empty() {
         return Step::Delete(stale);
     }

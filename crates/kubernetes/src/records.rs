@@ -92,10 +92,8 @@ impl<'a> Records<'a> {
     pub(crate) async fn cancel_rebuilds(&mut self, except: Option<&str>) -> Result<(), Error> {
         for (name, progress) in self.rebuilds.clone() {
             if progress.is_running() && Some(name.as_str()) != except {
-                let why = format!(
-                    "it was cancelled before it reached {}",
-                    progress.pending.join(", ")
-                );
+                let pending = progress.pending.join(", ");
+                let why = format!("it was cancelled before it reached {pending}");
                 self.set_progress(&name, progress.failed(&why)).await?;
                 note(&format!("{name}: {why}"));
             }

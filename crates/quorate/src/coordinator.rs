@@ -72,15 +72,11 @@ impl Coordinator {
     /// so that its peers detect the failure immediately.
     pub async fn fault(&self) -> Arc<Fault> {
         let mut faults = self.0.replica.fault();
-        let fault = faults
-            .wait_for(Option::is_some)
-            .await
-            .ok()
-            .and_then(|fault| fault.clone());
+        let fault = faults.wait_for(Option::is_some).await.map(|fault| fault.clone());
         match fault {
-            Some(fault) => fault,
+            Ok(Some(fault)) => fault,
             // The replica stopped cleanly, so no fault will come.
-            None => std::future::pending().await,
+            _ => std::future::pending().await,
         }
     }
 

@@ -104,11 +104,8 @@ impl Coordinator {
     {
         let mut leadership = self.replica().leadership();
         loop {
-            let Ok(term) = leadership
-                .wait_for(|state| state.serving)
-                .await
-                .map(|state| state.term)
-            else {
+            let serving = leadership.wait_for(|state| state.serving);
+            let Ok(term) = serving.await.map(|state| state.term) else {
                 return;
             };
             let guard = LeaderGuard {

@@ -68,12 +68,9 @@ pub(crate) async fn listen(
             "this replica is listed with an IPv6 address but listens on IPv4 only; set bind to ::"
         );
     }
+    let host = bind.as_deref().unwrap_or_default();
     let or_listed = |configured: &[String], listed: &str| match configured {
-        [] => vec![format!(
-            "{}:{}",
-            bind.as_deref().unwrap_or_default(),
-            port(listed)
-        )],
+        [] => vec![format!("{host}:{}", port(listed))],
         configured => configured.to_vec(),
     };
 
@@ -104,10 +101,7 @@ pub(crate) async fn listen(
         addresses.clients.clone()
     };
     let clients = open(network, Port::Clients, &clients, wildcard).await?;
-    let mut clients: Vec<_> = clients
-        .into_iter()
-        .map(|listener| tls.client_listener(listener))
-        .collect();
+    let mut clients = Vec::from_iter(clients.into_iter().map(|listener| tls.client_listener(listener)));
     clients.extend(open(network, Port::Clients, &addresses.plain_clients, wildcard).await?);
     let http = open(network, Port::Http, &addresses.http, wildcard).await?;
     Ok(Bound {
@@ -351,11 +345,9 @@ mod tests {
             listen(&peer_network, &*network, &tls, &local, &entry)
                 .await
                 .unwrap();
-            assert_eq!(
-                network.addresses.lock().unwrap().join(" "),
-                format!("{host}:1 {host}:2 {host}:3 {http}:4"),
-                "{listed} {bind:?}"
-            );
+            let bound = network.addresses.lock().unwrap().join(" ");
+            let want = format!("{host}:1 {host}:2 {host}:3 {http}:4");
+            assert_eq!(bound, want, "{listed} {bind:?}");
         }
     }
 

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates() {
+    fn dates_are_in_utc() {
         let cases = [
             (0, "1970-01-01 00:00:00Z"),
             (951_782_399_999, "2000-02-28 23:59:59Z"),
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn durations() {
+    fn durations_get_a_fitting_unit() {
         let cases = [
             (0, "0 us"),
             (999, "999 us"),

@@ -13,19 +13,14 @@ pub(super) fn page() -> String {
     page += &header(&["Command", "Description"]);
     for command in root.get_subcommands() {
         let name = command.get_name();
-        page += &row(&[
-            &format!("[`{name}`](#quorate-{name})"),
-            &command.get_about().unwrap().to_string(),
-        ]);
+        let about = command.get_about().unwrap().to_string();
+        page += &row(&[&format!("[`{name}`](#quorate-{name})"), &about]);
     }
     page += &format!("\n```text\n{}\n```\n", root.get_after_help().unwrap());
     page += "\n## Connection flags\n\nEvery command that connects to a cluster takes these flags.\n\n";
     let status = root.find_subcommand("status").unwrap();
-    page += &table(
-        status
-            .get_arguments()
-            .filter(|flag| flag.get_help_heading() == Some(connect::HEADING)),
-    );
+    let is_connection_flag = |flag: &&Arg| flag.get_help_heading() == Some(connect::HEADING);
+    page += &table(status.get_arguments().filter(is_connection_flag));
     for command in root.get_subcommands() {
         section(command, "quorate", &mut page);
     }
@@ -62,7 +57,9 @@ fn section(command: &Command, parent: &str, page: &mut String) {
         let own = command
             .get_arguments()
             .filter(|flag| !flag.is_hide_set() && flag.get_id() != "help");
-        let own: Vec<_> = own.filter(|flag| !is_shared(flag) || is_own(flag)).collect();
+        let own: Vec<_> = own
+            .filter(|flag| !is_shared(flag) || only_inherits_heading(flag))
+            .collect();
         if !own.is_empty() {
             *page += &format!("\n{}", table(own.into_iter()));
         }
@@ -81,7 +78,7 @@ fn section(command: &Command, parent: &str, page: &mut String) {
 }
 
 /// A flag that follows the connection flags in its struct inherits their heading.
-fn is_own(flag: &Arg) -> bool {
+fn only_inherits_heading(flag: &Arg) -> bool {
     let connection = <connect::Connection as clap::Args>::augment_args(Command::new(""));
     flag.get_help_heading() == Some(connect::HEADING)
         && connection
@@ -106,10 +103,8 @@ fn flag_row(flag: &Arg) -> String {
     if flag.get_action().takes_values() {
         let values = flag.get_possible_values();
         if !values.is_empty() {
-            sentences.push(format!(
-                "Values: {}",
-                code(values.iter().map(|value| value.get_name()))
-            ));
+            let names = code(values.iter().map(|value| value.get_name()));
+            sentences.push(format!("Values: {names}"));
         }
         let defaults = flag.get_default_values().iter().filter(|value| !value.is_empty());
         let defaults = code(defaults.map(|value| value.display()));

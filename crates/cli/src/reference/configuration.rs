@@ -7,12 +7,8 @@ use super::{code, header, row};
 pub(super) fn page() -> String {
     let mut table = header(&["Key, flag and variable", "Default", "Description"]);
     for setting in SETTINGS {
-        let names = format!(
-            "`{}`<br>`--{}`<br>`{}`",
-            setting.key(),
-            setting.flag,
-            setting.variable()
-        );
+        let (key, flag, variable) = (setting.key(), setting.flag, setting.variable());
+        let names = format!("`{key}`<br>`--{flag}`<br>`{variable}`");
         table += &row(&[&names, &code(setting.default), &format!("{}.", setting.help)]);
     }
     include_str!("configuration.txt").replace("{settings}\n", &table)

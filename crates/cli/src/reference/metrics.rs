@@ -28,14 +28,11 @@ pub(super) async fn page() -> String {
     let ports = quorate_local::free_ports(9).unwrap();
     let entry =
         |(name, ports): (&str, &[u16])| format!("{name}=127.0.0.1:{}/{}/{},", ports[0], ports[1], ports[2]);
-    let list: String = ["a", "b", "c"]
-        .into_iter()
-        .zip(ports.chunks(3))
-        .map(entry)
-        .collect();
+    let names = ["a", "b", "c"];
+    let list: String = names.into_iter().zip(ports.chunks(3)).map(entry).collect();
     let list = parse_list(&list, None).unwrap();
     let mut replicas = Vec::new();
-    for name in ["a", "b", "c"] {
+    for name in names {
         let builder = Coordinator::builder().name(name).replicas(list.clone());
         let builder = builder
             .data_dir(directory.path().join(name))
@@ -91,12 +88,8 @@ fn table(text: &str) -> Option<String> {
         let samples: Vec<&str> = lines.filter(|line| !line.starts_with('#')).collect();
         samples.first()?;
         let suffix = if kind == "counter" { "_total" } else { "" };
-        rows.insert(row(&[
-            &format!("`{name}{suffix}`"),
-            kind,
-            &labels(&samples),
-            help,
-        ]));
+        let name = format!("`{name}{suffix}`");
+        rows.insert(row(&[&name, kind, &labels(&samples), help]));
     }
     Some(header(&["Metric", "Type", "Labels", "Description"]) + &String::from_iter(rows))
 }

@@ -19,10 +19,8 @@ fn check(name: &str, page: &str) {
         std::fs::write(&path, &page).unwrap();
     }
     let stored = std::fs::read_to_string(&path).unwrap_or_default();
-    let difference = stored
-        .lines()
-        .zip(page.lines())
-        .find(|(stored, generated)| stored != generated);
+    let mut lines = stored.lines().zip(page.lines());
+    let difference = lines.find(|(stored, generated)| stored != generated);
     assert!(
         stored == page,
         "docs/reference/{name} is out of date; run {UPDATE}\n{difference:#?}"
@@ -32,8 +30,7 @@ fn check(name: &str, page: &str) {
 /// One row of a Markdown table.
 fn row(cells: &[&str]) -> String {
     let cell = |text: &&str| {
-        text.split_whitespace()
-            .collect::<Vec<_>>()
+        Vec::from_iter(text.split_whitespace())
             .join(" ")
             .replace('|', "\\|")
     };

@@ -20,11 +20,8 @@ pub(crate) fn start(filter: &str, json: bool) -> Result<(), Failure> {
         .with_env_filter(filter)
         .with_writer(std::io::stderr);
     let started = if json {
-        lines
-            .json()
-            .flatten_event(true)
-            .map_event_format(NumericFields)
-            .try_init()
+        let lines = lines.json().flatten_event(true);
+        lines.map_event_format(NumericFields).try_init()
     } else {
         lines.with_ansi(std::io::stderr().is_terminal()).try_init()
     };
@@ -80,11 +77,8 @@ mod tests {
     fn numeric_fields_are_json_numbers() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
-        let subscriber = lines
-            .json()
-            .flatten_event(true)
-            .map_event_format(NumericFields)
-            .finish();
+        let lines = lines.json().flatten_event(true);
+        let subscriber = lines.map_event_format(NumericFields).finish();
         tracing::subscriber::with_default(subscriber, || {
             let quoted = ",\"term\":\"7\"";
             tracing::info!(quoted, term = %7, count = 3, name = %1, cluster = %"007", serial = "12", "5");

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::process::parent_id;
 
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustix::process::{Resource, Signal, getrlimit, setrlimit};
 
 use crate::exit::Failure;
 
@@ -26,9 +26,7 @@ pub(crate) fn stop_with_parent(parent: u32) -> Result<(), Failure> {
 
 #[cfg(target_os = "linux")]
 fn watch_parent(_parent: u32) -> io::Result<()> {
-    Ok(rustix::process::set_parent_process_death_signal(Some(
-        Signal::KILL,
-    ))?)
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into)
 }
 
 /// Polls, because only Linux has a parent-death signal.
@@ -49,19 +47,11 @@ fn watch_parent(parent: u32) -> io::Result<()> {
 /// Raises the open file limit, as far as the hard limit allows. A limit that is too low only causes a
 /// warning.
 pub(crate) fn raise_open_files_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let wanted = limit
-        .maximum
-        .map_or(OPEN_FILES_WANTED, |maximum| maximum.min(OPEN_FILES_WANTED));
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = OPEN_FILES_WANTED.min(limit.maximum.unwrap_or(u64::MAX));
     if limit.current.is_some_and(|current| current < wanted) {
-        let raised = setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: Some(wanted),
-                maximum: limit.maximum,
-            },
-        );
-        if let Err(errno) = raised {
+        limit.current = Some(wanted);
+        if let Err(errno) = setrlimit(Resource::Nofile, limit) {
             tracing::warn!(%errno, "cannot raise the open file limit");
         }
     }

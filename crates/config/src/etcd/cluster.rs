@@ -233,10 +233,8 @@ fn client_url(flags: &Flags, listen: &[Url], peer: &Url, warnings: &mut Vec<Stri
         ));
     };
     if is_list {
-        warnings.push(format!(
-            "a member has one client URL; advertising only {}",
-            url.address()
-        ));
+        let address = url.address();
+        warnings.push(format!("a member has one client URL; advertising only {address}"));
     }
     Ok(url.clone())
 }
@@ -259,10 +257,8 @@ impl Cluster {
         for (member, urls) in &members {
             let peer = preferred(urls).expect("a member has a URL");
             if urls.len() > 1 {
-                warnings.push(format!(
-                    "a member has one peer URL; using {} for {member}",
-                    peer.address()
-                ));
+                let address = peer.address();
+                warnings.push(format!("a member has one peer URL; using {address} for {member}"));
             }
             replicas.push(MemberConfig {
                 name: member.clone(),
@@ -286,11 +282,8 @@ impl Cluster {
         // A restart forms no cluster, so its list may have any length, as that of a joining member may.
         let joins = is_existing || !can_form || has_data && replicas.len() > INITIAL_MEMBERS_MAX;
         if !joins && !has_data && replicas.len().is_multiple_of(2) {
-            let count = replicas.len();
-            warnings.push(format!(
-                "{count} members tolerate no more failures than {}",
-                count - 1
-            ));
+            let (count, fewer) = (replicas.len(), replicas.len() - 1);
+            warnings.push(format!("{count} members tolerate no more failures than {fewer}"));
         }
 
         let has_https = clients.iter().any(|url| url.is_https);

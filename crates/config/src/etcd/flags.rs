@@ -50,10 +50,10 @@ impl Flags {
             entry.value = is_on.to_string();
         }
         if entry.value.is_empty() {
-            self.0.remove(flag.name)
+            self.0.remove(flag.name);
         } else {
-            self.0.insert(flag.name, entry)
-        };
+            self.0.insert(flag.name, entry);
+        }
         Ok(())
     }
 
@@ -87,10 +87,8 @@ impl Flags {
     pub(super) fn with_variables(mut self, variables: Self) -> Result<Self, String> {
         for (name, variable) in variables.0 {
             if let Some(flag) = self.0.get(name) {
-                return Err(format!(
-                    "both {} and {} are set; remove one",
-                    flag.origin, variable.origin
-                ));
+                let (flag, variable) = (&flag.origin, &variable.origin);
+                return Err(format!("both {flag} and {variable} are set; remove one"));
             }
             self.0.insert(name, variable);
         }

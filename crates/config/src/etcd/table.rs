@@ -238,14 +238,9 @@ mod tests {
                 Ignored(_) => {
                     let words = ["tls", "cert", "key", "ca", "crl", "auth", "cipher", "password"];
                     let sounds_like_security = flag.name.split('-').any(|word| words.contains(&word));
-                    let is_safe = SAFE_TO_IGNORE
-                        .iter()
-                        .flat_map(Row::names)
-                        .any(|name| name == flag.name);
-                    assert!(
-                        !flag.is_security && (is_safe || !sounds_like_security),
-                        "{flag:?}"
-                    );
+                    let mut safe = SAFE_TO_IGNORE.iter().flat_map(Row::names);
+                    let is_safe = !sounds_like_security || safe.any(|name| name == flag.name);
+                    assert!(is_safe && !flag.is_security, "{flag:?}");
                 }
                 Mapped(_) | Rejected(..) => {}
             }
@@ -259,12 +254,8 @@ mod tests {
             .filter(|line| !line.starts_with('#'))
             .flat_map(str::split_whitespace)
         {
-            let found = find(name.trim_end_matches('?'));
-            assert_eq!(
-                found.map(|flag| flag.is_boolean),
-                Some(name.ends_with('?')),
-                "{name}"
-            );
+            let flag = find(name.trim_end_matches('?')).expect(name);
+            assert_eq!(flag.is_boolean, name.ends_with('?'), "{name}");
         }
     }
 }

@@ -40,10 +40,8 @@ fn effect(member: Member) -> String {
 fn replicas(member: &Member) -> Vec<String> {
     let describe = |listed: &quorate_replica::MemberConfig| {
         assert_eq!(listed.liveness_address, listed.peer_address);
-        format!(
-            "{} {} {}",
-            listed.name, listed.peer_address, listed.client_address
-        )
+        let (peer, client) = (&listed.peer_address, &listed.client_address);
+        format!("{} {peer} {client}", listed.name)
     };
     member.cluster.replicas.iter().map(describe).collect()
 }
@@ -280,10 +278,8 @@ fn ignored_flags_cause_a_warning() {
     ];
     for (line, want) in cases {
         let member = read(line).unwrap();
-        assert!(
-            matches!(&member.warnings[..], [only] if only.contains(want)),
-            "{line}: {member:?}"
-        );
+        assert_eq!(member.warnings.len(), 1, "{line}: {member:?}");
+        assert!(member.warnings[0].contains(want), "{line}: {member:?}");
         assert_eq!(effect(member), effect(read("").unwrap()), "{line}");
     }
 }
@@ -400,10 +396,8 @@ colour: blue
          --peer-cert-file pc --peer-key-file pk --peer-trusted-ca-file pca"
     ));
     assert_eq!(effect(member), effect(flags.unwrap()));
-    assert_eq!(
-        effect(read_file("# empty\n", "").unwrap()),
-        effect(read("").unwrap())
-    );
+    let from_empty_file = read_file("# empty\n", "").unwrap();
+    assert_eq!(effect(from_empty_file), effect(read("").unwrap()));
 }
 
 #[test]

@@ -32,13 +32,8 @@ fn set(replicas: usize, letters: &str) -> StatefulSet {
 }
 
 fn step(set: &StatefulSet, members: &[Member]) -> String {
-    let names = |members: &[Member]| {
-        members
-            .iter()
-            .map(|member| member.name.clone())
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
+    let names =
+        |members: &[Member]| Vec::from_iter(members.iter().map(|member| member.name.clone())).join(" ");
     let members = Some(members).filter(|members| !members.is_empty());
     match next(set, members.ok_or_else(|| "no leader".to_owned())) {
         Step::Done => "done".to_owned(),
