@@ -1,7 +1,7 @@
 //! The script language of the differential tests, with one file for each area.
 //!
-//! A file is parsed completely before it runs, and errors give the line number. The module `comparison` executes
-//! scripts.
+//! A file is parsed completely before it runs, and errors give the line number. The module `comparison`
+//! executes scripts.
 //!
 //! A line that starts with a space continues the previous one. The operations are:
 //!

@@ -1,4 +1,4 @@
-//! The interface to a replica that the `Cluster` and `Maintenance` services need in addition to [`ReplicaApi`].
+//! What the `Cluster` and `Maintenance` services need from a replica in addition to [`ReplicaApi`].
 
 use bytes::Bytes;
 use quorate_replica::machine::{Command, Reply};
@@ -16,8 +16,8 @@ pub(crate) type Membership = Vec<(Member, bool)>;
 
 /// A replica's membership, leadership transfer, status and snapshots. Cheap to clone.
 pub(crate) trait AdminApi: ReplicaApi {
-    /// The committed membership that this replica knows. After a [`ReplicaApi::read`], it is at least as new as
-    /// that read.
+    /// The committed membership that this replica knows. After a [`ReplicaApi::read`], it is at least as new
+    /// as that read.
     fn membership(&self) -> impl Future<Output = Result<Membership, Unavailable>> + Send;
 
     /// Changes the membership through the leader. Returns the new members once the change is committed.
@@ -48,10 +48,8 @@ pub(crate) async fn propose_if_supported<R: ReplicaApi>(
     command: Command,
     deadline: Instant,
 ) -> Result<Reply, Status> {
-    replica
-        .local_image()?
-        .supports(&command)
-        .map_err(error::rejected)?;
+    let supported = replica.local_image()?.supports(&command);
+    supported.map_err(error::rejected)?;
     replica_api::propose(replica, command, deadline).await
 }
 

@@ -24,12 +24,12 @@ use crate::{error, require_leader};
 const GO_CLIENT_HEADER: &str = "client-api-version";
 /// How long a rejection is delayed. The Go client makes 100 attempts, which must last for ten seconds when no
 /// replica has a leader: that is how long Milvus waits for a call.
-const HOLD: Duration = Duration::from_millis(100);
+const REJECTION_DELAY: Duration = Duration::from_millis(100);
 
 /// How a method is treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// It is aimed at this replica, and never sent away.
+    /// It is meant for this particular replica, and is never sent away.
     Maintenance,
     /// Whether it needs a leader depends on the request, so its handler uses the [`Gate`].
     ByRequest,
@@ -56,7 +56,7 @@ impl Kind {
 
 /// Runs `handler` unless the call is sent away. A handler that has more to decide finds a [`Gate`] in its
 /// request.
-pub(crate) async fn around<B, F: Future>(
+pub(crate) async fn intercept<B, F: Future>(
     contact: &watch::Receiver<Contact>,
     mut request: http::Request<B>,
     handler: impl FnOnce(http::Request<B>) -> F,
@@ -152,7 +152,7 @@ impl Caller {
         if self.is_go {
             loop {
                 self.until(Contact::is_cut_off).await;
-                if timeout(HOLD, self.until(|contact| !contact.is_cut_off()))
+                if timeout(REJECTION_DELAY, self.until(|contact| !contact.is_cut_off()))
                     .await
                     .is_err()
                 {

@@ -39,7 +39,7 @@ async fn call(method: &str, headers: &[&'static str], states: &[Contact]) -> (St
     };
     let began = Instant::now();
     let result = tokio::select! {
-        result = around(&contact, request.body(()).unwrap(), handler) => result.flatten(),
+        result = intercept(&contact, request.body(()).unwrap(), handler) => result.flatten(),
         () = changes => unreachable!(),
     };
     let took = began.elapsed().as_millis();

@@ -87,7 +87,7 @@ impl<R: ReplicaApi> Kv<R> {
             call.gate.repeatable(image).await?
         };
         self.guard
-            .read(&self.replica, image, &call.credentials, need, call.deadline)
+            .check_read(&self.replica, image, &call.credentials, need, call.deadline)
             .await
     }
 

@@ -1,4 +1,5 @@
-//! The calls and headers that `quorate proxy` uses in addition to etcd's API. They are not a public interface.
+//! The calls and headers that `quorate proxy` uses in addition to etcd's API. They are not a public
+//! interface.
 //!
 //! A replica that does not know these headers ignores them, so the proxy calls [`HELLO`] on each connection
 //! first.

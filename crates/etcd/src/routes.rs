@@ -33,9 +33,9 @@ use crate::{
     maintenance, watch,
 };
 
-/// Builds the routes of all etcd services on `replica`. Member URLs are listed with `scheme`. Background tasks
-/// are spawned on `tasks`; they and all streams end when `shutdown` is cancelled. Passwords are hashed on
-/// blocking threads of `hashing`. Must be called in a tokio runtime.
+/// Builds the routes of all etcd services on `replica`. Member URLs are listed with `scheme`. Background
+/// tasks are spawned on `tasks`; they and all streams end when `shutdown` is cancelled. Passwords are hashed
+/// on blocking threads of `hashing`. Must be called in a tokio runtime.
 pub fn routes(
     replica: Replica,
     scheme: Scheme,
@@ -93,18 +93,18 @@ pub fn routes(
     let routes = with_proxy_routes(routes, replica.clone(), guard);
     let contact = replica.contact();
     let shared = Arc::new((replica, shutdown.clone(), contact));
-    let around_calls = middleware::from_fn(move |request: Request, next: Next| {
+    let every_call = middleware::from_fn(move |request: Request, next: Next| {
         let shared = Arc::clone(&shared);
         async move {
             let (replica, shutdown, contact) = &*shared;
             wait_until_loaded(replica, shutdown, request.headers()).await;
-            match gate::around(contact, request, |request| next.run(request)).await {
+            match gate::intercept(contact, request, |request| next.run(request)).await {
                 Ok(response) => large_response::with_chunks(error::with_go_decode_errors(response)),
                 Err(status) => status.into_http(),
             }
         }
     });
-    Routes::from(routes.into_axum_router().layer(around_calls))
+    Routes::from(routes.into_axum_router().layer(every_call))
 }
 
 /// Adds [`HELLO`] and [`RENEW_TOKEN`].

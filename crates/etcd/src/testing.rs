@@ -310,14 +310,18 @@ impl TestReplica {
         act(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Like [`Self::with`], but fails with the injected error if there is one.
+    fn with_available<T>(&self, act: impl FnOnce(&mut Inner) -> T) -> Result<T, Unavailable> {
+        self.with(|inner| inner.failure.clone().map_or_else(|| Ok(act(inner)), Err))
+    }
+
     /// A lease's remaining time. Leases never expire here.
     fn time(&self, lease: i64) -> Result<Option<KvLeaseTime>, Unavailable> {
-        self.with(|inner| match &inner.failure {
-            Some(unavailable) => Err(unavailable.clone()),
-            None => Ok(inner.machine.image().kv_lease(lease).map(|lease| KvLeaseTime {
+        self.with_available(|inner| {
+            inner.machine.image().kv_lease(lease).map(|lease| KvLeaseTime {
                 ttl_s: lease.ttl_s,
                 left: Duration::from_millis(lease.ttl_s * 1_000 - 1),
-            })),
+            })
         })
     }
 
@@ -327,14 +331,11 @@ impl TestReplica {
     }
 
     fn execute_with(&self, command: &Command, request: Option<RequestId>) -> Result<Outcome, Unavailable> {
-        self.with(|inner| {
-            if let Some(unavailable) = &inner.failure {
-                return Err(unavailable.clone());
-            }
+        self.with_available(|inner| {
             let entry = command.encode(1, request);
             let applied = inner.machine.apply(inner.next, &entry);
             inner.next = Index(inner.next.0 + 1);
-            Ok(applied.expect("the entry decodes").outcome)
+            applied.expect("the entry decodes").outcome
         })
     }
 }
@@ -359,12 +360,9 @@ impl ReplicaApi for TestReplica {
     }
 
     async fn read(&self, _: Instant) -> Result<Image, Unavailable> {
-        self.with(|inner| match &inner.failure {
-            Some(unavailable) => Err(unavailable.clone()),
-            None => {
-                (inner.lagging, inner.is_behind) = (None, false);
-                Ok(inner.machine.image())
-            }
+        self.with_available(|inner| {
+            (inner.lagging, inner.is_behind) = (None, false);
+            inner.machine.image()
         })
     }
 
@@ -376,13 +374,7 @@ impl ReplicaApi for TestReplica {
     }
 
     async fn report_holder_event(&self, report: HolderEvent, _: Instant) -> Result<(), Unavailable> {
-        self.with(|inner| match &inner.failure {
-            Some(unavailable) => Err(unavailable.clone()),
-            None => {
-                inner.holder_events.push(report);
-                Ok(())
-            }
-        })
+        self.with_available(|inner| inner.holder_events.push(report))
     }
 
     fn count_spared_leases(&self, leases: usize) {

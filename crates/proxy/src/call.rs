@@ -1,8 +1,8 @@
 //! Sends a unary call, and retries it while that is safe, until it has a response or its deadline passes.
 //!
-//! A write that may have been applied is resent only under the same request id, to a replica that knows such ids. From then
-//! on, only the state machine's own result is passed on. Any other error becomes a timeout, because the client would take
-//! it for proof that nothing was applied, and might repeat the write.
+//! A write that may have been applied is resent only under the same request id, to a replica that knows such
+//! ids. From then on, only the state machine's own result is passed on. Any other error becomes a timeout,
+//! because the client would take it for proof that nothing was applied, and might repeat the write.
 
 use std::time::Duration;
 
@@ -250,7 +250,8 @@ mod tests {
         };
         let (lost, no_leader, busy) = (grpc::timed_out, grpc::no_leader, grpc::too_many_requests);
         let denied = || Status::unauthenticated("etcdserver: invalid auth token");
-        // The kind, whether it has an id, the errors, what follows the last, and whether the outcome is unknown.
+        // The kind, whether it has an id, the errors, what follows the last, and whether the outcome is
+        // unknown.
         let cases = [
             (Read, false, vec![lost()], Retry, false),
             (Read, false, vec![lost(), denied()], Return, false),

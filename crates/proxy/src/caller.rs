@@ -12,8 +12,8 @@ use tonic::metadata::MetadataMap;
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
-/// A replica takes a request without credentials for the user that the connection's certificate names, which is the proxy's.
-/// A value that is not text prevents that, and counts as no token, in every release.
+/// A replica takes a request without credentials for the user that the connection's certificate names, which
+/// is the proxy's. A value that is not text prevents that, and counts as no token, in every release.
 const ANONYMOUS: &[u8] = b"\xff";
 
 /// The latest renewal of a client's auth token.

@@ -1,7 +1,7 @@
 //! `Lock` and `Campaign`, built from reads, writes and watches, as etcd's own client library builds them.
 //!
-//! These calls cannot be resent. A replica deletes a waiter's key when the call ends there, and a frozen replica would do so
-//! after the next one has granted the lock.
+//! These calls cannot be resent. A replica deletes a waiter's key when the call ends there, and a frozen
+//! replica would do so after the next one has granted the lock.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -128,7 +128,8 @@ impl Waiter {
     }
 
     async fn txn(&self, kind: Kind, request: &TxnRequest) -> Result<TxnResponse, Status> {
-        // A transaction repeats the name several times, so it can exceed a message limit that the call did not.
+        // A transaction repeats the name several times, so it can exceed a message limit that the call did
+        // not.
         let too_large = || Status::unknown("etcdserver: request is too large");
         if request.encoded_len() > REQUEST_BYTES_MAX {
             return Err(too_large());
@@ -171,14 +172,11 @@ impl Waiter {
                 create_revision,
             })
             .clone();
-        if let Some(value) = value.filter(|value| {
-            enqueued
-                .existing_value
-                .is_some_and(|existing_value| existing_value != *value)
-        }) && !self
-            .txn(Kind::Write, &entry.proclaim(&value, lease))
-            .await?
-            .succeeded
+        if let Some(value) = value.filter(|value| enqueued.has_other_value(value))
+            && !self
+                .txn(Kind::Write, &entry.proclaim(&value, lease))
+                .await?
+                .succeeded
         {
             return Err(Status::unknown("election: not leader"));
         }

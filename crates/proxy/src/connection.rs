@@ -24,14 +24,14 @@ use crate::grpc::{self, GRPC};
 use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval and the timeout of pings. A replica that was frozen for this long does not take the closed connection for a
-/// dead client.
+/// The interval and the timeout of pings. A replica that was frozen for this long does not take the closed
+/// connection for a dead client.
 const PING_EVERY: Duration = Duration::from_secs(5);
 /// Longer than a replica needs to give up on a client that does not respond to pings.
 const SILENT_FOR: Duration = Duration::from_secs(45);
 
-/// Ends all connections of one client, in the way that the client's own ended. The lease policy then sees what it would see
-/// without a proxy.
+/// Ends all connections of one client, in the way that the client's own ended. The lease policy then sees
+/// what it would see without a proxy.
 #[derive(Clone, Default)]
 pub(crate) struct Lifetime {
     ended: CancellationToken,

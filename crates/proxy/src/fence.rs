@@ -1,8 +1,8 @@
 //! Fencing: a deadline for the program, before which none of its leases can expire.
 //!
-//! The proxy grants each lease with the short fencing TTL, and renews it for as long as the program renews it within the
-//! TTL that it asked for. A lease lasts at least one TTL after a confirmed renewal was sent, also across elections. The program's
-//! deadline is the earliest of these ends, less a margin.
+//! The proxy grants each lease with the short fencing TTL, and renews it for as long as the program renews it
+//! within the TTL that it asked for. A lease lasts at least one TTL after a confirmed renewal was sent, also
+//! across elections. The program's deadline is the earliest of these ends, less a margin.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,5 @@
-//! gRPC's framing, and the errors that the proxy itself returns. A message in `Bytes` includes its five-byte prefix.
+//! gRPC's framing, and the errors that the proxy itself returns. A message in `Bytes` includes its five-byte
+//! prefix.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};

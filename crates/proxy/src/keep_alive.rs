@@ -1,8 +1,8 @@
 //! Serves a keepalive stream, and moves it to the next replica.
 //!
-//! Under the lease policy, a replica takes a closed connection for a dead client. So when the proxy leaves a replica, it
-//! first has that replica release the leases. It also renews them at the next one at once, which ties them to the new
-//! connection: the client's own next renewal can be a third of the TTL away.
+//! Under the lease policy, a replica takes a closed connection for a dead client. So when the proxy leaves a
+//! replica, it first has that replica release the leases. It also renews them at the next one at once, which
+//! ties them to the new connection: the client's own next renewal can be a third of the TTL away.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -94,7 +94,8 @@ pub(crate) async fn serve(downstream: ClientStream, mut requests: Messages) -> R
     }
 }
 
-/// A keepalive stream to a replica. After it is dropped, its connection stays open until closing it costs no lease.
+/// A keepalive stream to a replica. After it is dropped, its connection stays open until closing it costs no
+/// lease.
 struct KeepAliveStream {
     client: Arc<Client>,
     stream: Option<ReplicaStream>,
@@ -122,13 +123,15 @@ impl Drop for KeepAliveStream {
             return;
         };
         let shared = &self.client.shared;
-        // If the client closed the stream, it may be about to exit, and the replica must then see its connection break.
+        // If the client closed the stream, it may be about to exit, and the replica must then see its
+        // connection break.
         let release = (self.is_replaced || shared.stopping.is_cancelled()).then_some(self.end_marker);
         let linger = async move {
             if let Some(id) = release {
                 stream.send(&LeaseKeepAliveRequest { id });
                 stream.half_close();
-                // A replica that does not know the marker ends the stream without an error, and releases nothing.
+                // A replica that does not know the marker ends the stream without an error, and releases
+                // nothing.
                 if stream.drain().await {
                     return;
                 }

@@ -1,4 +1,5 @@
-//! The leases of the program that the proxy runs: those that were granted through the proxy and kept alive through it.
+//! The leases of the program that the proxy runs: those that were granted through the proxy and kept alive
+//! through it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,7 +14,8 @@ use crate::connection::Lifetime;
 use crate::limits::PROGRAM_LEASES_MAX;
 use crate::upstream::Upstream;
 
-/// The proxy sees a dead program's connections close within this time. One that stays open is another client's.
+/// The proxy sees a dead program's connections close within this time. One that stays open is another
+/// client's.
 const CLOSED_WITHIN: Duration = Duration::from_millis(500);
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const REVOCATIONS_IN_FLIGHT_MAX: usize = 256;

@@ -1,8 +1,8 @@
-//! `quorate proxy`: serves the etcd API beside a client, and hides the failures of replicas from it. Nothing here is a stable
-//! interface. docs/proxy.md describes the behaviour.
+//! `quorate proxy`: serves the etcd API beside a client, and hides the failures of replicas from it. Nothing
+//! here is a stable interface. docs/proxy.md describes the behaviour.
 //!
-//! The proxy forwards HTTP/2 requests to one replica at a time. It decodes only the messages that it needs to continue a call
-//! at another replica.
+//! The proxy forwards HTTP/2 requests to one replica at a time. It decodes only the messages that it needs to
+//! continue a call at another replica.
 //!
 //! | Modules | Job |
 //! |---|---|

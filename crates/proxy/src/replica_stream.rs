@@ -17,7 +17,8 @@ const REOPEN_AFTER: Duration = Duration::from_millis(100);
 
 pub(crate) struct ReplicaStream {
     pub(crate) link: Link,
-    /// Unbounded, so that sending never blocks reading. Each caller limits its requests that have no response yet.
+    /// Unbounded, so that sending never blocks reading. Each caller limits its requests that have no response
+    /// yet.
     requests: Option<UnboundedSender<Bytes>>,
     responses: Messages,
 }

@@ -1,6 +1,7 @@
 //! Follows the membership, probes every replica, and publishes the [`Selector`]'s choice.
 //!
-//! A probe is a linearizable read. It therefore also fails at a replica that is cut off from its peers, lags or is stopping.
+//! A probe is a linearizable read. It therefore also fails at a replica that is cut off from its peers, lags
+//! or is stopping.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -270,7 +271,8 @@ impl Replicas {
         }
     }
 
-    /// Asks a replica for the members, and records them. The hints come only when a stream opens, so each read opens one.
+    /// Asks a replica for the members, and records them. The hints come only when a stream opens, so each
+    /// read opens one.
     async fn read_topology(&self, connection: &Connection) -> Result<Topology, String> {
         let read = async {
             let request = Body::new(Full::new(grpc::encode(&WatchTopologyRequest { hurried: true })));

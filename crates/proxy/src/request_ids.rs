@@ -10,8 +10,8 @@ use quorate_types::ClientId;
 use quorate_types::limits::CLIENT_IDLE_MS;
 use tokio::time::Instant;
 
-/// The secrets are replaced long before the cluster could evict them as idle. A write that met an eviction during a failover
-/// would have an unknown outcome.
+/// The secrets are replaced long before the cluster could evict them as idle. A write that met an eviction
+/// during a failover would have an unknown outcome.
 const REPLACE_AFTER: Duration = Duration::from_millis(CLIENT_IDLE_MS / 4);
 
 /// The current ids, and when their secrets were created.

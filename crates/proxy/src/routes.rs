@@ -1,4 +1,5 @@
-//! Dispatches a client's request. Only etcd's API is forwarded: the proxy's certificate must not open any other to its clients.
+//! Dispatches a client's request. Only etcd's API is forwarded: the proxy's certificate must not open any
+//! other to its clients.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,7 +34,8 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 /// The path prefixes of etcd's HTTP API.
 const HTTP_API: [&str; 6] = ["/v3/", "/v3beta/", "/version", "/health", "/livez", "/readyz"];
 
-/// How a call may be resent, or `None` if it is not part of etcd's API. A method of a later release is sent once.
+/// How a call may be resent, or `None` if it is not part of etcd's API. A method of a later release is sent
+/// once.
 fn kind(path: &str) -> Option<Kind> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     let (reads, writes): (&[&str], &[&str]) = match service {

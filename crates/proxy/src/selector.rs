@@ -1,7 +1,8 @@
 //! Chooses the replica to use, from the results of probes. No I/O and no clock.
 //!
-//! The proxy stays with a replica until it fails a probe or the failure detector suspects it. It then switches to one that
-//! has passed a probe since. During an election no replica passes one, so there is nowhere to go until it is over.
+//! The proxy stays with a replica until it fails a probe or the failure detector suspects it. It then
+//! switches to one that has passed a probe since. During an election no replica passes one, so there is
+//! nowhere to go until it is over.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,7 +30,8 @@ pub(crate) struct Target {
     pub(crate) cluster: Vec<u8>,
     pub(crate) node: u64,
     pub(crate) takes_request_ids: bool,
-    /// A seed that is not a member's address may be a load balancer, whose next connection leads to another replica.
+    /// A seed that is not a member's address may be a load balancer, whose next connection leads to another
+    /// replica.
     pub(crate) is_member_address: bool,
 }
 
@@ -141,8 +143,8 @@ impl Selector {
         self.last_served.is_some() && !self.is_lost(now)
     }
 
-    /// Whether the proxy may use a replica of this cluster. A stale DNS record can lead to another one, but a restored
-    /// cluster has a new id too. So the cluster changes only when nothing is left of the old one.
+    /// Whether the proxy may use a replica of this cluster. A stale DNS record can lead to another one, but a
+    /// restored cluster has a new id too. So the cluster changes only when nothing is left of the old one.
     pub(crate) fn accepts(&self, cluster: &[u8], now: Instant) -> bool {
         self.chosen.as_ref().is_none_or(|chosen| {
             let mut connected = self.replicas.values();
@@ -151,7 +153,8 @@ impl Selector {
         })
     }
 
-    /// Call it after each event, and at every probe interval. Returns the reason if it has chosen another replica.
+    /// Call it after each event, and at every probe interval. Returns the reason if it has chosen another
+    /// replica.
     pub(crate) fn decide(&mut self, now: Instant) -> Option<&'static str> {
         let last_response = self.current().and_then(|current| current.last_response);
         let is_silent = self.detector.tick(now, last_response);

@@ -42,7 +42,8 @@ impl Simulation {
         Self::with(target(0), target(1))
     }
 
-    /// Runs for `ms`, while each replica takes so many milliseconds for a probe. Returns the reasons of the switches.
+    /// Runs for `ms`, while each replica takes so many milliseconds for a probe. Returns the reasons of the
+    /// switches.
     fn run(&mut self, ms: u32, latencies_ms: [Option<u64>; 2]) -> Vec<&'static str> {
         let mut reasons = Vec::new();
         for _ in 0..ms / 20 {

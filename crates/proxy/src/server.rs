@@ -77,7 +77,8 @@ pub enum Error {
     Listen(String, #[source] io::Error),
 }
 
-/// A running proxy. It needs a current-thread runtime: a client's end must reach its connections before they send more.
+/// A running proxy. It needs a current-thread runtime: a client's end must reach its connections before they
+/// send more.
 pub struct Proxy {
     shared: Arc<Shared>,
     /// Aborted when the proxy is dropped.
@@ -146,7 +147,8 @@ impl Proxy {
         })
     }
 
-    /// When the program must be killed. There is no deadline without fencing, or while the program has no lease.
+    /// When the program must be killed. There is no deadline without fencing, or while the program has no
+    /// lease.
     #[must_use]
     pub fn deadlines(&self) -> watch::Receiver<Option<Instant>> {
         match &self.shared.fence {

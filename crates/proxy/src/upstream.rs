@@ -1,4 +1,5 @@
-//! One client's connection to the replica in use. Clients share none, because the lease policy tracks clients by their connections.
+//! One client's connection to the replica in use. Clients share none, because the lease policy tracks clients
+//! by their connections.
 
 use std::sync::Arc;
 use std::time::Duration;

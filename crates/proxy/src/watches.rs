@@ -1,9 +1,10 @@
 //! The watches of one client stream, and the revision that each has reached. No I/O.
 //!
-//! A watch has the same id at the replica as at the client. The proxy chooses the ids that a replica would choose, because
-//! the next replica would begin at zero again.
+//! A watch has the same id at the replica as at the client. The proxy chooses the ids that a replica would
+//! choose, because the next replica would begin at zero again.
 //!
-//! The proxy asks for progress regularly. Otherwise a quiet watch would resume at an old revision, which may be compacted.
+//! The proxy asks for progress regularly. Otherwise a quiet watch would resume at an old revision, which may
+//! be compacted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,8 +21,8 @@ struct Watch {
     request: WatchCreateRequest,
     /// The client has all events up to this revision.
     delivered: i64,
-    /// Whether to resume at `delivered`, and drop its events. A replica reports no progress for a stream with a watch that
-    /// begins in the future, as one from `delivered + 1` does in an idle cluster.
+    /// Whether to resume at `delivered`, and drop its events. A replica reports no progress for a stream with
+    /// a watch that begins in the future, as one from `delivered + 1` does in an idle cluster.
     overlaps: bool,
 }
 
@@ -237,7 +238,8 @@ impl Watches {
         self.live.insert(response.watch_id, watch);
     }
 
-    /// Whether a compaction has taken only the revision by which this watch overlaps. If so, none overlaps it any more.
+    /// Whether a compaction has taken only the revision by which this watch overlaps. If so, none overlaps it
+    /// any more.
     fn may_resume_later(&mut self, id: i64, compacted: i64) -> bool {
         let is_hit = |watch: &Watch| watch.overlaps && compacted > 0 && watch.delivered == compacted - 1;
         let may_resume = self.live.get(&id).is_some_and(is_hit);

@@ -30,7 +30,7 @@ impl TokenChecker {
     pub fn new(replica: Replica, clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
         Self {
             replica,
-            guard: Guard::with(clock, token_ttl),
+            guard: Guard::with_clock(clock, token_ttl),
             is_certificate_user: false,
         }
     }

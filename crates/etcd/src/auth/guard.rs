@@ -36,10 +36,10 @@ pub(crate) struct Guard {
 impl Guard {
     #[cfg(test)]
     pub(crate) fn new() -> Self {
-        Self::with(Arc::new(quorate_host::SystemClock), crate::limits::TOKEN_TTL)
+        Self::with_clock(Arc::new(quorate_host::SystemClock), crate::limits::TOKEN_TTL)
     }
 
-    pub(super) fn with(clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
+    pub(super) fn with_clock(clock: Arc<dyn Clock>, token_ttl: Duration) -> Self {
         Self {
             usage: Arc::new(TokenUsage::new(token_ttl)),
             freshness: Arc::default(),
@@ -232,7 +232,7 @@ impl Guard {
 
     /// Checks a read of `image`, which must come from a read barrier or from [`Self::recent`]. Returns the
     /// state to serve.
-    pub(crate) async fn read<R: ReplicaApi>(
+    pub(crate) async fn check_read<R: ReplicaApi>(
         &self,
         replica: &R,
         image: Image,

@@ -1,7 +1,7 @@
 //! Proposes a write on behalf of its caller, who is checked here and again when the write is applied.
 //!
-//! A write may carry a proxy's request id ([`crate::proxy`]). The state machine returns a cached result to any
-//! caller that repeats such an id. So the client id is a hash of the proxy's secret and the caller's user
+//! A write may carry a proxy's request id ([`crate::proxy`]). The state machine returns a cached result to
+//! any caller that repeats such an id. So the client id is a hash of the proxy's secret and the caller's user
 //! name, and the caller is authorised before each attempt. Even with the secret, a user reaches only its own
 //! results, and never those of a replica or of the coordinator API.
 

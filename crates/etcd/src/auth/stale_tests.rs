@@ -14,7 +14,7 @@ use tokio::time::{Instant, advance};
 use tonic::{Request, Status};
 
 use super::freshness::{BARRIER_VALID_FOR, FALLBACK_AFTER};
-use super::testing::{as_root, enable, request_as};
+use super::testing::{as_root, enable_auth, request_as};
 use super::{Credentials, Guard};
 use crate::cluster::Cluster;
 use crate::convert::member::Scheme;
@@ -105,7 +105,7 @@ async fn a_replica_that_has_missed_auth_enable_catches_up_before_it_decides() {
     for name in CALLS {
         let replica = with_a_key();
         replica.start_lagging(false);
-        enable(&replica);
+        enable_auth(&replica);
         let status = call(&replica, name).await.expect_err(name);
         assert!(
             status.message().ends_with("user name is empty"),
@@ -119,7 +119,7 @@ async fn a_joining_replica_without_a_leader_serves_nothing() {
     for name in CALLS {
         let replica = with_a_key();
         replica.start_lagging(true);
-        enable(&replica);
+        enable_auth(&replica);
         replica.fail_without_leader();
         let status = call(&replica, name).await.expect_err(name);
         assert!(status.message().contains("leader"), "{name}: {status:?}");
@@ -129,7 +129,7 @@ async fn a_joining_replica_without_a_leader_serves_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_revocation_reaches_serializable_reads_on_a_lagging_replica() {
     let kv = Kv::new(with_a_key(), Guard::new());
-    enable(&kv.replica);
+    enable_auth(&kv.replica);
     kv.range(serializable("one")).await.unwrap();
     kv.replica.start_lagging(false);
     let (user, role) = ("one".to_owned(), "r".to_owned());
@@ -158,7 +158,7 @@ async fn without_a_leader_only_a_cluster_without_a_root_user_is_readable() {
     call(&kv.replica, "HashKV").await.expect("no users");
 
     kv.replica.recover();
-    enable(&kv.replica);
+    enable_auth(&kv.replica);
     kv.replica.fail_without_leader();
     let status = kv.range(serializable("root")).await.expect_err("unconfirmed");
     assert_eq!(status.message(), "etcdserver: no leader");

@@ -17,7 +17,7 @@ fn secret() -> KvSecret {
 
 /// Enables authentication with root, and a user `one` that may read `a` to `m` and write `a` to `c`. No
 /// password matches either user.
-pub(crate) fn enable(replica: &TestReplica) {
+pub(crate) fn enable_auth(replica: &TestReplica) {
     let named = str::to_owned;
     let user = |name| KvAuthChange::AddUser {
         name: named(name),

@@ -14,7 +14,7 @@ use quorate_api::etcdserverpb::{
 use quorate_replica::Unavailable;
 use tonic::Code;
 
-use super::testing::{enable, request_as};
+use super::testing::{enable_auth, request_as};
 use super::*;
 use crate::cluster::Cluster;
 use crate::convert::member::Scheme;
@@ -160,7 +160,7 @@ async fn a_login_returns_a_token_that_lasts_until_the_password_changes() {
 async fn kv_requests_need_permission_for_their_keys() {
     let (auth, kv) = services();
     auth.replica.put(&[("a", "1"), ("d", "1"), ("z", "1")]);
-    enable(&auth.replica);
+    enable_auth(&auth.replica);
     let rows = |response: RpcResult<RangeResponse>| {
         response
             .map(|response| response.into_inner().count)
@@ -221,7 +221,7 @@ async fn kv_requests_need_permission_for_their_keys() {
 #[tokio::test]
 async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
     let (auth, _) = services();
-    enable(&auth.replica);
+    enable_auth(&auth.replica);
     let named = str::to_owned;
     let get = |name| AuthUserGetRequest { name: named(name) };
     let roles =
@@ -325,7 +325,7 @@ async fn only_root_manages_users_and_roles_but_users_can_read_their_own() {
 #[tokio::test]
 async fn the_quota_also_applies_to_users() {
     let replica = TestReplica::new();
-    enable(&replica);
+    enable_auth(&replica);
     replica.set_free_quota(0);
     let kv = Kv::new(replica, Guard::new());
     let (code, _) = error_of(kv.put(request_as("one", put_request("a", "v"))).await);
@@ -340,7 +340,7 @@ async fn the_quota_also_applies_to_users() {
 #[tokio::test]
 async fn maintenance_and_membership_changes_need_root() {
     let (auth, _) = services();
-    enable(&auth.replica);
+    enable_auth(&auth.replica);
     let maintenance = Maintenance::new(auth.replica.clone(), Guard::new());
     let cluster = Cluster {
         replica: auth.replica.clone(),
@@ -402,7 +402,7 @@ async fn maintenance_and_membership_changes_need_root() {
 #[tokio::test]
 async fn a_stale_or_malformed_token_is_rejected_even_without_a_leader() {
     let (auth, kv) = services();
-    enable(&auth.replica);
+    enable_auth(&auth.replica);
     // This token's auth revision is from before authentication was enabled.
     let root = KvCaller {
         user: "root".to_owned(),
@@ -435,7 +435,7 @@ fn add_hashed(name: &str, hashed_password: &str) -> AuthUserAddRequest {
 #[tokio::test]
 async fn a_hashed_password_is_stored_and_an_invalid_one_changes_nothing() {
     let (auth, _) = services();
-    enable(&auth.replica);
+    enable_auth(&auth.replica);
     let invalid = failure(
         Code::InvalidArgument,
         "etcdserver: hashedPassword must be a bcrypt hash in base64, with a cost of at most 14",
@@ -484,7 +484,7 @@ async fn bcrypt_waits_until_every_replica_has_it_and_older_hashes_keep_working()
         Handle::current(),
     );
     raise(ETCD_OPERATIONS - 1);
-    enable(&replica);
+    enable_auth(&replica);
     let added = auth.user_add(request_as("root", add_hashed("old", HASHED))).await;
     assert_eq!(error_of(added).0, Code::FailedPrecondition);
     auth.user_add(request_as("root", add("old", "secret")))

@@ -133,23 +133,18 @@ impl<R: ReplicaApi> WaitQueues<R> {
             let key = queue.key(lease);
             let enqueued = self.enqueue(metadata, &queue, &key, &waiter, lease).await;
             let enqueued = enqueued.map_err(|status| (None, status))?;
-            let (header, create_revision, is_first) =
-                (enqueued.header, enqueued.create_revision, enqueued.is_first);
+            let (header, create_revision) = (enqueued.header, enqueued.create_revision);
             let entry = QueueEntry {
                 queue,
                 key,
                 create_revision,
             };
-            let new_value = waiter.value.filter(|value| {
-                enqueued
-                    .existing_value
-                    .is_some_and(|existing_value| existing_value != *value)
-            });
+            let new_value = waiter.value.filter(|value| enqueued.has_other_value(value));
             let wait = async {
                 if let Some(new_value) = new_value {
                     self.proclaim(metadata, &entry, &new_value, lease).await?;
                 }
-                if is_first {
+                if enqueued.is_first {
                     Ok(header)
                 } else {
                     self.wait_until_first(metadata, &entry).await

@@ -45,7 +45,7 @@ pub struct Enqueued {
     /// The create revision of the waiter's key.
     pub create_revision: i64,
     /// The key's value, if the key existed already.
-    pub existing_value: Option<Bytes>,
+    existing_value: Option<Bytes>,
     /// Whether the waiter has no predecessor.
     pub is_first: bool,
 }
@@ -101,6 +101,13 @@ impl Queue {
 }
 
 impl Enqueued {
+    /// Whether the key existed already, with a value other than this one.
+    pub fn has_other_value(&self, value: &Bytes) -> bool {
+        self.existing_value
+            .as_ref()
+            .is_some_and(|existing| existing != value)
+    }
+
     /// Parses the response to [`Queue::enqueue`]. `None` if it has another shape.
     pub fn of(response: TxnResponse) -> Option<Self> {
         let header = response.header?;

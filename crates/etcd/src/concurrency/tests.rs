@@ -7,7 +7,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tonic::Code;
 
 use super::*;
-use crate::auth::testing::{enable, request_as};
+use crate::auth::testing::{enable_auth, request_as};
 use crate::lock::Lock;
 use crate::testing::{Fixture, bytes, delete_command, error_of, failure};
 
@@ -194,7 +194,7 @@ async fn shutdown_fails_waiters_and_deletes_their_keys() {
 #[tokio::test]
 async fn a_lock_needs_permission_for_its_keys() {
     let fixture = Fixture::with_leases(&[1, 2]);
-    enable(&fixture.replica);
+    enable_auth(&fixture.replica);
     let lock_as = |user: &str, name: &str, lease| {
         let name = bytes(name);
         spawn_lock(&fixture, request_as(user, LockRequest { name, lease }))

@@ -230,13 +230,13 @@ mod tests {
                 ..TxnRequest::default()
             };
             assert_eq!(check(&inside), want, "{name}, as failure");
-            let both = TxnRequest {
-                success: vec![put("s"), put("t")],
-                failure: vec![put("s"), put("t")],
-                ..TxnRequest::default()
-            };
-            assert_eq!(check(&both), Ok(()), "branches are checked separately");
         }
+        let both = TxnRequest {
+            success: vec![put("s"), put("t")],
+            failure: vec![put("s"), put("t")],
+            ..TxnRequest::default()
+        };
+        assert_eq!(check(&both), Ok(()), "branches are checked separately");
     }
 
     #[test]

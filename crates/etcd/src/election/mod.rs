@@ -1,7 +1,7 @@
 //! The `Election` service. The candidate with the oldest key leads, and publishes a value.
 //!
-//! Candidates queue as described in `concurrency`. `Proclaim` and `Resign` take effect only if the key and create
-//! revision in the request still match. Observers receive the leaders' values ([`observe`]).
+//! Candidates queue as described in `concurrency`. `Proclaim` and `Resign` take effect only if the key and
+//! create revision in the request still match. Observers receive the leaders' values ([`observe`]).
 
 mod observe;
 #[cfg(test)]

@@ -193,7 +193,7 @@ fn leader_response(header: ResponseHeader, kv: KeyValue) -> LeaderResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::testing::enable;
+    use crate::auth::testing::enable_auth;
     use crate::testing::{Fixture, bytes};
 
     #[tokio::test]
@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(status.message(), "etcdserver: too many requests");
 
         // A watch that is denied looks the same.
-        enable(&fixture.replica);
+        enable_auth(&fixture.replica);
         observer.watching = Watching::Leader(Box::pin(stream::iter([Ok(full)])));
         let status = observer.next().await.expect_err("no user");
         assert_eq!(status.message(), "etcdserver: user name is empty");

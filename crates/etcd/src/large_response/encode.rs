@@ -216,9 +216,9 @@ pub(super) fn range_stream(
     header: ResponseHeader,
     KvRanged { rows, more, count }: KvRanged,
 ) -> impl Iterator<Item = (usize, RangeStreamResponse)> + Send + 'static {
-    let (mut rows, mut is_over) = (rows.into_iter(), false);
+    let (mut rows, mut is_finished) = (rows.into_iter(), false);
     std::iter::from_fn(move || {
-        if is_over {
+        if is_finished {
             return None;
         }
         let (mut response, mut bytes) = (RangeResponse::default(), 0);
@@ -228,8 +228,8 @@ pub(super) fn range_stream(
             bytes += row_len(&row);
             response.kvs.push(response::key_value(row));
         }
-        is_over = rows.as_slice().is_empty();
-        if is_over {
+        is_finished = rows.as_slice().is_empty();
+        if is_finished {
             (response.header, response.more, response.count) = (Some(header), more, signed(count));
         }
         let range_response = Some(response);

@@ -2,7 +2,7 @@
 //!
 //! A read that visits many keys runs off the runtime's threads. It first finds the size of its result and
 //! reserves that in the [budget]. The result only refers to the rows of the state, and is [encoded](encode) a
-//! chunk at a time while the client [reads](delivery) it. Small reads take part in none of this.
+//! chunk at a time while the client [reads](delivery) it. Small reads skip all of this.
 
 mod blocking;
 mod budget;

@@ -5,8 +5,8 @@
 //! opens another. The number of renewals in flight is bounded. At the limit the stream is not read, so flow
 //! control slows the client down.
 //!
-//! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::require_leader`]), even if it
-//! is idle. The Go client's ends sooner ([`crate::gate`]).
+//! A stream with `hasleader` also ends when this replica has lost the leader ([`crate::require_leader`]),
+//! even if it is idle. The Go client's ends sooner ([`crate::gate`]).
 //!
 //! With the lease policy, the stream also records which leases its connection renews ([`super::holders`]).
 

@@ -140,16 +140,13 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         };
         let required = self.guard.require(&self.replica, &credentials, &need, deadline);
         required.await.map_err(error::denied)?;
-        let time = self
-            .replica
-            .lease_time(lease, deadline)
-            .await
-            .map_err(error::unavailable)?;
+        let time = self.replica.lease_time(lease, deadline).await;
+        let time = time.map_err(error::unavailable)?;
         let image = self.replica.read(deadline).await.map_err(error::unavailable)?;
         // Authorise again, against the state from which the keys are read.
         let image = self
             .guard
-            .read(&self.replica, image, &credentials, &need, deadline)
+            .check_read(&self.replica, image, &credentials, &need, deadline)
             .await?;
         let keys = if time.is_some() && request.keys {
             image.kv_lease_keys(lease).cloned().collect()
@@ -167,7 +164,7 @@ impl<R: ReplicaApi> lease_server::Lease for Lease<R> {
         let need = KvNeed::ReadLeases;
         let image = self
             .guard
-            .read(&self.replica, image, &credentials, &need, deadline)
+            .check_read(&self.replica, image, &credentials, &need, deadline)
             .await?;
         let header = self.replica.header(image.kv_revision());
         Ok(Response::new(convert::leases(header, &image.kv_leases())))

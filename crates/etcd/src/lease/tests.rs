@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::lease_server::Lease as _;
 use tonic::{Code, Status};
 
 use super::*;
-use crate::auth::testing::{enable, request_as};
+use crate::auth::testing::{enable_auth, request_as};
 use crate::kv::Kv;
 use crate::testing::{TestReplica, error_of, failure, get_request, put_request};
 
@@ -221,7 +221,7 @@ async fn a_keepalive_response_has_the_revision_from_before_the_renewal() {
 async fn lease_requests_need_permission_for_the_attached_keys() {
     let lease = service();
     let kv = Kv::new(lease.replica.clone(), Guard::new());
-    enable(&lease.replica);
+    enable_auth(&lease.replica);
     let denied = || failure(Code::PermissionDenied, "etcdserver: permission denied");
     let grant = |user, id| lease.lease_grant(request_as(user, LeaseGrantRequest { id, ttl: 60 }));
     assert!(grant("one", 7).await.is_ok());

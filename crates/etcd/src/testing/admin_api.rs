@@ -44,11 +44,7 @@ impl Default for State {
             leader: Some(NodeId(2)),
             change_error: None,
             transfer_winner: None,
-            file: vec![
-                Bytes::from_static(b"piece"),
-                Bytes::from_static(b"by"),
-                Bytes::from_static(b"piece"),
-            ],
+            file: ["piece", "by", "piece"].map(Bytes::from).into(),
         }
     }
 }
@@ -84,10 +80,8 @@ impl AdminApi for TestReplica {
                 .retain(|(member, _)| !change.remove.contains(&member.node));
             for (member, is_voter) in &mut cluster.membership {
                 *is_voter |= change.promote.contains(&member.node);
-                if let Some(relocation) = change
-                    .relocate
-                    .as_ref()
-                    .filter(|relocation| relocation.node == member.node)
+                if let Some(relocation) = &change.relocate
+                    && relocation.node == member.node
                 {
                     member.peer_address.clone_from(&relocation.peer_address);
                 }
@@ -99,8 +93,8 @@ impl AdminApi for TestReplica {
     async fn transfer_leadership(&self, to: NodeId, _: Instant) -> Result<Option<NodeId>, TransferError> {
         self.with(|inner| {
             let cluster = &mut inner.cluster;
-            let is_voter = |(member, is_voter): &(Member, bool)| *is_voter && member.node == to;
-            if !cluster.membership.iter().any(is_voter) {
+            let is_target = |(member, is_voter): &(Member, bool)| *is_voter && member.node == to;
+            if !cluster.membership.iter().any(is_target) {
                 return Err(TransferError::NotVoter(to));
             }
             cluster.leader = cluster.transfer_winner.or(Some(to));
@@ -120,12 +114,9 @@ impl AdminApi for TestReplica {
     }
 
     async fn snapshot(&self, _: Instant) -> Result<SnapshotFile, Unavailable> {
-        self.with(|inner| match &inner.failure {
-            Some(unavailable) => Err(unavailable.clone()),
-            None => Ok(SnapshotFile {
-                bytes: inner.cluster.file.iter().map(|chunk| chunk.len() as u64).sum(),
-                chunks: Box::new(inner.cluster.file.clone().into_iter()),
-            }),
+        self.with_available(|inner| SnapshotFile {
+            bytes: inner.cluster.file.iter().map(|chunk| chunk.len() as u64).sum(),
+            chunks: Box::new(inner.cluster.file.clone().into_iter()),
         })
     }
 }

@@ -4,14 +4,14 @@ use quorate_replica::Unavailable;
 use tonic::Code;
 
 use super::testing::{on, serve};
-use crate::auth::testing::{as_root, enable};
+use crate::auth::testing::{as_root, enable_auth};
 use crate::testing::{TestReplica, put_command};
 
 #[tokio::test(start_paused = true)]
 async fn a_lagging_replica_checks_a_new_watch_against_the_current_state() {
     let fixture = serve(TestReplica::new()).await;
     fixture.replica.start_lagging(false);
-    enable(&fixture.replica);
+    enable_auth(&fixture.replica);
     let reason = fixture.client().create_rejected(on("a", "")).await;
     assert!(reason.ends_with("user name is empty"), "{reason}");
 }
@@ -26,7 +26,7 @@ async fn a_watch_created_without_a_leader_ends_when_authentication_turns_out_to_
     fixture.replica.put(&[("a", "public")]);
     assert_eq!(client.next().await.events.len(), 1);
 
-    enable(&fixture.replica);
+    enable_auth(&fixture.replica);
     fixture
         .replica
         .apply_all([as_root(&fixture.replica, put_command("a", "secret"))]);

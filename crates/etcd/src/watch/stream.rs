@@ -248,8 +248,8 @@ where
         }
     }
 
-    /// Reads the state itself, because [`ReplicaApi::auth_is_on`] can trail the events of a batch that is being
-    /// applied.
+    /// Reads the state itself, because [`ReplicaApi::auth_is_on`] can trail the events of a batch that is
+    /// being applied.
     fn may_need_login(&self) -> bool {
         match self.image() {
             Ok(image) => image.kv_auth().is_on(),

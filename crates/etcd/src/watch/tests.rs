@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::testing::*;
 use super::*;
-use crate::auth::testing::enable;
+use crate::auth::testing::enable_auth;
 use crate::limits::{MESSAGE_BYTES_MAX, WATCH_QUEUE_SETS};
 use crate::testing::{TestReplica, bytes, delete, delete_command, put, put_command, txn_command};
 
@@ -344,7 +344,7 @@ async fn ten_thousand_watches_on_a_key_all_receive_its_events() {
     for stream in 0..STREAMS {
         let mut client = fixture.client();
         for watch in 0..WATCHES {
-            // As many idle ones as on the key.
+            // Each watch on the hot key has an idle one beside it.
             client.create(on("hot", "")).await;
             client.create(on(&format!("idle {stream} {watch}"), "")).await;
         }
@@ -549,7 +549,7 @@ async fn a_watch_needs_read_permission_for_all_its_keys() {
     let fixture = serve(TestReplica::new()).await;
     let mut before = fixture.client();
     before.create(on("a", "\0")).await;
-    enable(&fixture.replica);
+    enable_auth(&fixture.replica);
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     let invalid = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     let no_user = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";

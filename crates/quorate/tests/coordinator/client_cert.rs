@@ -48,7 +48,7 @@ impl Secured {
     }
 
     fn address(&self) -> &str {
-        &self.cluster.listed[0].client_address
+        &self.cluster.members[0].client_address
     }
 
     fn files(&self, name: &str) -> TlsFiles {

@@ -36,7 +36,7 @@ impl ReservedPorts {
         address
     }
 
-    pub(crate) async fn listed(&self, name: &str) -> MemberConfig {
+    pub(crate) async fn member(&self, name: &str) -> MemberConfig {
         MemberConfig {
             name: MemberName::new(name).unwrap(),
             client_address: self.address().await,
@@ -68,7 +68,7 @@ impl Network for ReservedPorts {
 
 /// A cluster whose replicas use in-memory stores.
 pub(crate) struct Cluster {
-    pub(crate) listed: Vec<MemberConfig>,
+    pub(crate) members: Vec<MemberConfig>,
     pub(crate) disks: Vec<MemoryDisk>,
     network: Arc<ReservedPorts>,
     tls: Option<TlsFiles>,
@@ -98,13 +98,13 @@ impl Cluster {
         configure: fn(usize, Builder) -> Builder,
     ) -> Self {
         let network = Arc::new(ReservedPorts::default());
-        let mut listed = Vec::new();
+        let mut members = Vec::new();
         for number in 0..size {
-            listed.push(network.listed(&format!("r{number}")).await);
+            members.push(network.member(&format!("r{number}")).await);
         }
         let disks = (0..size).map(|_| MemoryDisk::default()).collect();
         let mut cluster = Self {
-            listed,
+            members,
             disks,
             network,
             tls,
@@ -123,8 +123,8 @@ impl Cluster {
     pub(crate) fn builder(&self, number: usize) -> Builder {
         let store = MemoryStore::open(&self.disks[number], MemoryLatency::default()).unwrap();
         let builder = Coordinator::builder()
-            .name(self.listed[number].name.as_str())
-            .replicas(self.listed.clone())
+            .name(self.members[number].name.as_str())
+            .replicas(self.members.clone())
             .store(Arc::new(store))
             .bind("127.0.0.1")
             .http("127.0.0.1:0")
@@ -147,8 +147,9 @@ impl Cluster {
 
     /// Reserves the name and the addresses of one more replica, and returns its number.
     pub(crate) async fn reserve_member(&mut self) -> usize {
-        let number = self.listed.len();
-        self.listed.push(self.network.listed(&format!("r{number}")).await);
+        let number = self.members.len();
+        self.members
+            .push(self.network.member(&format!("r{number}")).await);
         self.disks.push(MemoryDisk::default());
         self.running.push(None);
         number
@@ -206,7 +207,7 @@ impl Cluster {
                 .running
                 .iter()
                 .position(|one| one.as_ref().is_some_and(serving))?;
-            let address = &self.listed[leader].client_address;
+            let address = &self.members[leader].client_address;
             let knows = |coordinator: &Coordinator| {
                 let leadership = coordinator.replica().leadership();
                 let leader = leadership.borrow().leader.clone();
@@ -230,11 +231,11 @@ impl Cluster {
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::connect(self.listed.iter().map(|listed| listed.client_address.clone())).unwrap()
+        Client::connect(self.members.iter().map(|member| member.client_address.clone())).unwrap()
     }
 
     pub(crate) fn channel(&self, number: usize) -> Channel {
-        channel(&self.listed[number].client_address)
+        channel(&self.members[number].client_address)
     }
 
     pub(crate) async fn watch_topology(&self, number: usize) -> Streaming<v1::Topology> {

@@ -15,7 +15,7 @@ async fn a_replica_starts_from_a_file_and_serves() {
         directory.path().join("data"),
     );
     let network = Arc::new(ReservedPorts::default());
-    let listed = network.listed("a").await;
+    let listed = network.member("a").await;
     let clients = &listed.client_address;
     let [peers, liveness] =
         [&listed.peer_address, &listed.liveness_address].map(|address| address.rsplit_once(':').unwrap().1);

@@ -61,7 +61,7 @@ async fn members_status_and_hashes_agree_at_every_replica() {
         let mut members = clients.list(at).await;
         members.sort_by(|one, other| one.name.cmp(&other.name));
         for (number, member) in members.iter().enumerate() {
-            let listed = &cluster.listed[number];
+            let listed = &cluster.members[number];
             let want = Member {
                 id: cluster.node(number),
                 name: listed.name.to_string(),
@@ -121,7 +121,7 @@ async fn a_snapshot_of_a_follower_is_a_backup() {
     assert_eq!(contents.members.len(), 3);
     let name = MemberName::new("r0").unwrap();
     let data = directory.path().join("r0");
-    let restored = restore(&path, &data, &name, &cluster.listed, "").await.unwrap();
+    let restored = restore(&path, &data, &name, &cluster.members, "").await.unwrap();
     assert_eq!(restored.contents, contents);
     cluster.stop().await;
 }
@@ -155,7 +155,7 @@ async fn a_learner_is_added_and_promoted_through_a_follower() {
     let members = ClusterClient::new(cluster.channel(cluster.follower().await));
     let number = cluster.join().await;
     let add = MemberAddRequest {
-        peer_ur_ls: vec![format!("http://{}", cluster.listed[number].peer_address)],
+        peer_ur_ls: vec![format!("http://{}", cluster.members[number].peer_address)],
         is_learner: true,
     };
     until("it has joined", || async {

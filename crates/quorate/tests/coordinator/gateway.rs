@@ -77,7 +77,7 @@ fn sample(page: &str, series: &str) -> f64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_takes_further_requests_and_ends_with_an_error_when_the_replica_stops() {
     let cluster = Cluster::start(1).await;
-    let address = cluster.listed[0].client_address.clone();
+    let address = cluster.members[0].client_address.clone();
     let mut watch = Stream::open(&address, "watch", r#"{"create_request":{"key":"YQ=="}}"#).await;
     assert_eq!(watch.next().await["result"]["created"], true);
     watch.send(r#"{"create_request":{"key":"Yg==","#).await;
@@ -101,7 +101,7 @@ async fn a_watch_takes_further_requests_and_ends_with_an_error_when_the_replica_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_get_an_error_and_write_nothing() {
     let cluster = Cluster::start(1).await;
-    let address = &cluster.listed[0].client_address;
+    let address = &cluster.members[0].client_address;
     let large = json!({"key": "YQ==", "value": "A".repeat(2_200_000)}).to_string();
     let deep = r#"{"success":[{"request_txn":"#.repeat(5_000) + "{}" + &"}]}".repeat(5_000);
     let cases = [
@@ -137,7 +137,7 @@ async fn bad_requests_get_an_error_and_write_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_response_arrives_whole() {
     let cluster = Cluster::start(1).await;
-    let address = &cluster.listed[0].client_address;
+    let address = &cluster.members[0].client_address;
     let value = "MTIz".repeat(100_000);
     for key in ["YQ==", "Yg=="] {
         post(address, "kv/put", json!({"key": key, "value": value})).await;
@@ -157,7 +157,7 @@ async fn a_closed_keepalive_connection_does_not_orphan_its_lease() {
         })
     })
     .await;
-    let address = &cluster.listed[0].client_address;
+    let address = &cluster.members[0].client_address;
     for id in [1, 2] {
         post(address, "lease/grant", json!({"ID": id, "TTL": 600})).await;
     }
@@ -179,7 +179,7 @@ async fn probes_follow_alarms_and_the_loss_of_quorum() {
     let mut cluster = Cluster::start(3).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
-    let address = cluster.listed[leader].client_address.clone();
+    let address = cluster.members[leader].client_address.clone();
     let codes = async |paths: &[&str]| {
         let mut codes = Vec::new();
         for path in paths {
@@ -216,7 +216,7 @@ async fn probes_follow_alarms_and_the_loss_of_quorum() {
 async fn a_follower_counts_its_calls() {
     let cluster = Cluster::start(3).await;
     let follower = cluster.follower().await;
-    let address = &cluster.listed[follower].client_address;
+    let address = &cluster.members[follower].client_address;
     post(address, "lease/grant", json!({"TTL": 600})).await;
     for key in ["YQ==", "Yg==", "Yg=="] {
         post(address, "kv/put", json!({ "key": key })).await;

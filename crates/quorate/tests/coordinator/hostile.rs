@@ -59,7 +59,7 @@ async fn garbage_on_every_port_harms_nothing() {
         b"GET / HTTP/9.9\r\n\r\n",
         &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
     ];
-    let listed = &cluster.listed[leader];
+    let listed = &cluster.members[leader];
     let http = cluster.at(leader).http_address().unwrap();
     for address in [
         &listed.client_address,
@@ -94,7 +94,7 @@ async fn oversized_and_missing_request_headers_are_cut_off() {
     for _ in 0..100 {
         silent.push(TcpStream::connect(&http).await.unwrap());
         silent.push(
-            TcpStream::connect(&cluster.listed[0].client_address)
+            TcpStream::connect(&cluster.members[0].client_address)
                 .await
                 .unwrap(),
         );
@@ -300,7 +300,7 @@ async fn unknown_or_invalid_values_are_reported_with_their_field() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_opens_thousands_of_streams_and_leaves_affects_no_other() {
     let cluster = Cluster::start(1).await;
-    let connection = channel(&cluster.listed[0].client_address);
+    let connection = channel(&cluster.members[0].client_address);
     let mut streams = Vec::new();
     for _ in 0..1_000 {
         let mut cluster_client = ClusterClient::new(connection.clone());

@@ -1,4 +1,5 @@
-//! Joining a cluster: members that are added before they start, and root's approval while authentication is on.
+//! Joining a cluster: members that are added before they start, and root's approval while authentication is
+//! on.
 
 use quorate::MemoryDisk;
 use quorate_api::etcdserverpb::cluster_client::ClusterClient;
@@ -10,7 +11,7 @@ use crate::login::{PASSWORD, assert_denied, client_as, enable_auth, log_in, with
 
 pub(crate) async fn add(cluster: &Cluster, token: &str, number: usize, is_learner: bool) -> Member {
     let request = MemberAddRequest {
-        peer_ur_ls: vec![format!("http://{}", cluster.listed[number].peer_address)],
+        peer_ur_ls: vec![format!("http://{}", cluster.members[number].peer_address)],
         is_learner,
     };
     let mut client = ClusterClient::new(cluster.channel(0));
@@ -30,7 +31,7 @@ async fn listed(cluster: &Cluster, id: u64) -> Option<Member> {
 
 async fn assert_rejected(cluster: &Cluster, number: usize) {
     let replica = cluster.at(number).replica();
-    let listed = &cluster.listed[number];
+    let listed = &cluster.members[number];
     let command = format!(
         "quorate member add {} --peer-address {}",
         listed.name, listed.peer_address
@@ -115,19 +116,19 @@ async fn with_authentication_a_new_replica_waits_for_root() {
 async fn with_authentication_a_wiped_replica_rejoins_only_at_its_old_address() {
     let mut cluster = Cluster::start(3).await;
     enable_auth(&cluster).await;
-    let old = cluster.listed[2].clone();
+    let old = cluster.members[2].clone();
     cluster.stop_one(2).await;
 
     let elsewhere = cluster.reserve_member().await;
-    cluster.listed.swap(2, elsewhere);
-    cluster.listed.truncate(3);
-    cluster.listed[2].name = old.name.clone();
+    cluster.members.swap(2, elsewhere);
+    cluster.members.truncate(3);
+    cluster.members[2].name = old.name.clone();
     cluster.disks[2] = MemoryDisk::default();
     cluster.start_joining(2).await;
     assert_rejected(&cluster, 2).await;
     cluster.stop_one(2).await;
 
-    cluster.listed[2] = old;
+    cluster.members[2] = old;
     cluster.start_joining(2).await;
     assert!(joined(&cluster, 2).await > 3);
     cluster.stop().await;

@@ -20,7 +20,7 @@ use crate::cluster::{Cluster, LONG, ReservedPorts, database, receive, rpc, soon,
 async fn data_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let network = Arc::new(ReservedPorts::default());
-    let listed = network.listed("solo").await;
+    let listed = network.member("solo").await;
     let start = || {
         Coordinator::builder()
             .name("solo")
@@ -57,7 +57,7 @@ async fn data_survives_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn startup_errors_are_one_line_and_leave_no_port_open() {
     let network = Arc::new(ReservedPorts::default());
-    let listed = network.listed("solo").await;
+    let listed = network.member("solo").await;
     let builder = || {
         let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap();
         Coordinator::builder()
@@ -152,7 +152,7 @@ async fn the_leadership_stream_reports_the_successor() {
     let first = soon(seen.next()).await.unwrap();
     assert!(first.is_me && first.serving);
     let new = cluster.transfer().await;
-    let address = cluster.listed[new].client_address.clone();
+    let address = cluster.members[new].client_address.clone();
     loop {
         let leadership = soon(seen.next()).await.unwrap();
         if leadership
@@ -217,9 +217,9 @@ async fn several_clusters_run_in_one_process() {
 async fn a_coordinator_reports_which_members_it_is_waiting_for() {
     let network = Arc::new(ReservedPorts::default());
     let listed = [
-        network.listed("a").await,
-        network.listed("b").await,
-        network.listed("c").await,
+        network.member("a").await,
+        network.member("b").await,
+        network.member("c").await,
     ];
     let store = MemoryStore::open(&MemoryDisk::new(), MemoryLatency::default()).unwrap();
     let alone = Coordinator::builder()

@@ -61,7 +61,7 @@ pub(crate) fn with_token<T>(token: &str, message: T) -> Request<T> {
 }
 
 pub(crate) fn client_as(cluster: &Cluster, name: &str, password: &str) -> Client {
-    let seeds = cluster.listed.iter().map(|listed| listed.client_address.clone());
+    let seeds = cluster.members.iter().map(|member| member.client_address.clone());
     let builder = Client::builder(seeds).deadline(LONG);
     builder
         .credentials(Credentials::new(name, password))

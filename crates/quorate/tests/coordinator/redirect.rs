@@ -90,7 +90,7 @@ async fn a_follower_names_the_leader_for_every_kind_of_call() {
         ),
         ("a session's stream", soon(stream.message()).await.map(drop)),
     ];
-    let address = cluster.listed[leader].client_address.as_str();
+    let address = cluster.members[leader].client_address.as_str();
     let node = cluster.node(leader).to_string();
     for (call, response) in responses {
         let status = response.expect_err(call);
@@ -264,7 +264,7 @@ async fn calls_are_held_while_there_is_no_leader_and_fail_at_their_deadline() {
             let seen: Vec<_> = cluster.running().map(|one| one.replica().status()).collect();
             let address = trailer(&status, "quorate-leader-address");
             let address = address.unwrap_or_else(|| panic!("no redirect: {status:?}; {seen:#?}"));
-            assert_eq!(address, cluster.listed[other].client_address);
+            assert_eq!(address, cluster.members[other].client_address);
         }
     }
     cluster.stop().await;

@@ -204,7 +204,7 @@ async fn a_restored_cluster_waits_out_a_grant_that_its_backup_lacks() {
     cluster.stop().await;
 
     let network = std::sync::Arc::new(crate::cluster::ReservedPorts::default());
-    let listed = vec![network.listed("r0").await];
+    let listed = vec![network.member("r0").await];
     let name = MemberName::new("r0").unwrap();
     quorate::backup::restore(&path, &data, &name, &listed, "")
         .await
@@ -225,7 +225,7 @@ async fn any_user_may_campaign_and_only_root_may_transfer() {
     enable_auth(&cluster).await;
     let client_of = |user: &str| {
         let credentials = Credentials::parse(&format!("{user}:{PASSWORD}"), None).unwrap();
-        let builder = Client::builder([cluster.listed[0].client_address.clone()]);
+        let builder = Client::builder([cluster.members[0].client_address.clone()]);
         builder.credentials(credentials).deadline(LONG).connect().unwrap()
     };
     let anonymous = cluster.client().roles().campaign(ROLE, "a").start().await;

@@ -276,7 +276,7 @@ async fn a_change_of_leader_sends_every_stream_to_the_new_one() {
         let hint = closed.leader.expect("a hint");
         assert_eq!(
             (hint.node_id, &hint.address),
-            (cluster.node(leader), &cluster.listed[leader].client_address)
+            (cluster.node(leader), &cluster.members[leader].client_address)
         );
         let mut stream = SessionStream::open(&cluster, leader, resume(&opened)).await;
         let resumed = stream.opened().await;

@@ -42,7 +42,7 @@ struct SlowLink {
 impl SlowLink {
     /// The client sends no pings, and its window is so large that it need not acknowledge a value.
     fn channel(&self, cluster: &Cluster) -> Channel {
-        let endpoint = Endpoint::from_shared(format!("http://{}", cluster.listed[0].client_address));
+        let endpoint = Endpoint::from_shared(format!("http://{}", cluster.members[0].client_address));
         connect_lazy(&endpoint.unwrap(), Arc::new(self.clone()))
     }
 }
@@ -152,7 +152,7 @@ async fn a_large_value_and_a_large_event_reach_a_client_that_the_lease_policy_tr
 async fn the_rust_client_downloads_a_backup_whose_chunks_take_longer_than_its_deadline() {
     let cluster = Cluster::start(1).await;
     put(&cluster, VALUE_BYTES / 2).await;
-    let client = Client::builder([cluster.listed[0].client_address.clone()])
+    let client = Client::builder([cluster.members[0].client_address.clone()])
         .network(Arc::new(SlowLink::default()))
         .deadline(Duration::from_secs(3))
         .connect()
@@ -197,7 +197,7 @@ async fn a_pause_ends_only_the_connection_that_the_lease_policy_tracks() {
 async fn the_keepalive_settings_end_the_connection_of_a_silent_client() {
     const SECOND: Duration = Duration::from_secs(1);
     let cluster = Cluster::configured(1, |_, builder| builder.grpc_keepalive(SECOND, SECOND)).await;
-    let mut socket = Tcp.dial(&cluster.listed[0].client_address).await.unwrap();
+    let mut socket = Tcp.dial(&cluster.members[0].client_address).await.unwrap();
     let began = tokio::time::Instant::now();
     let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     socket.write_all(preface_and_settings).await.unwrap();

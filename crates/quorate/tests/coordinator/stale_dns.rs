@@ -52,7 +52,7 @@ async fn a_client_follows_a_redirect_to_a_stale_name() {
     let network = Arc::new(ReservedPorts::default());
     let mut listed = Vec::new();
     for name in ["a", "b", "c"] {
-        listed.push(network.listed(name).await);
+        listed.push(network.member(name).await);
     }
     let mut replicas = Vec::new();
     for entry in &listed {

@@ -78,7 +78,7 @@ async fn a_follower_redirects_and_a_stream_ends_with_its_leader() {
     let request = v1::AllocTimestampRequest { count: 1 };
     let mut unary = TimestampsClient::new(cluster.channel(follower));
     let redirect = unary.alloc_timestamp(request).await.unwrap_err();
-    let address = cluster.listed[leader].client_address.as_str();
+    let address = cluster.members[leader].client_address.as_str();
     assert_eq!(trailer(&redirect, "quorate-leader-address"), Some(address));
 
     let (requests, mut responses) = open(&cluster, leader).await;
@@ -86,7 +86,7 @@ async fn a_follower_redirects_and_a_stream_ends_with_its_leader() {
     assert!(soon(responses.message()).await.unwrap().is_some());
     let next = cluster.transfer().await;
     let redirect = soon(responses.message()).await.unwrap_err();
-    let address = cluster.listed[next].client_address.as_str();
+    let address = cluster.members[next].client_address.as_str();
     assert_eq!(trailer(&redirect, "quorate-leader-address"), Some(address));
     cluster.stop().await;
 }

@@ -60,7 +60,7 @@ impl TestCa {
 }
 
 fn client(cluster: &Cluster, files: Option<quorate_client::TlsFiles>) -> Client {
-    let builder = Client::builder(cluster.listed.iter().map(|listed| listed.client_address.clone()));
+    let builder = Client::builder(cluster.members.iter().map(|member| member.client_address.clone()));
     match files {
         Some(files) => builder.tls(files),
         None => builder,
@@ -73,7 +73,7 @@ fn client(cluster: &Cluster, files: Option<quorate_client::TlsFiles>) -> Client 
 /// A client of etcd's API at the first replica, which trusts the CA of these files.
 fn etcd_client(cluster: &Cluster, files: &quorate_client::TlsFiles) -> KvClient<Channel> {
     let endpoint =
-        quorate_host::channel_endpoint(&cluster.listed[0].client_address, Duration::from_secs(10)).unwrap();
+        quorate_host::channel_endpoint(&cluster.members[0].client_address, Duration::from_secs(10)).unwrap();
     let network = quorate_tls::ClientTls::load(files)
         .unwrap()
         .network(Arc::new(Tcp));
@@ -194,7 +194,7 @@ async fn untrusted_peers_are_rejected_on_the_replica_ports_and_harm_nothing() {
         &[0, 0, 0, 4, 0, 0, 0, 0, 0],
     ]
     .concat();
-    let listed = &cluster.listed[leader];
+    let listed = &cluster.members[leader];
     for (case, network) in &untrusted {
         for _ in 0..20 {
             assert!(
@@ -315,7 +315,7 @@ async fn certificates_are_replaced_while_the_cluster_runs() {
 async fn unusable_tls_files_fail_the_start_before_anything_is_opened() {
     let authority = TestCa::new("cluster");
     let network = ReservedPorts::default();
-    let listed = network.listed("solo").await;
+    let listed = network.member("solo").await;
     let data = authority.directory.path().join("data");
     let builder = || {
         let files = TlsFiles {

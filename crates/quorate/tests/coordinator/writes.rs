@@ -173,6 +173,6 @@ async fn a_stream_ends_with_a_redirect_when_its_replica_loses_leadership() {
     };
     assert_eq!(status.code(), Code::FailedPrecondition);
     let address = trailer(&status, "quorate-leader-address");
-    assert_eq!(address, Some(cluster.listed[leader].client_address.as_str()));
+    assert_eq!(address, Some(cluster.members[leader].client_address.as_str()));
     cluster.stop().await;
 }

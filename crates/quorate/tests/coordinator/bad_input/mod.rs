@@ -10,8 +10,8 @@
     reason = "`rows!` adds the defaults even if a row sets every field"
 )]
 
-/// Builds rows of one message each from the case's name, the message and an [`Expected`]. It is defined before the
-/// modules that use it.
+/// Builds rows of one message each from the case's name, the message and an [`Expected`]. It is defined
+/// before the modules that use it.
 macro_rules! rows {
     ($(
         $case:literal $request:ident { $($field:ident: $value:expr),* $(,)? }
